@@ -1,8 +1,8 @@
 //! Topic filters with which clients consume a queue or stream.
 
-use dunlin_topic::{MountPoint, SubscriptionBuf};
+use dunlin_topic::{MountPoint, SubscriptionBuf, TopicFilter};
 
-use crate::definition::{FeedId, FeedKind};
+use crate::definition::{Catalog, FeedId, FeedKind};
 
 /// Meaning of `$queue/NAME[/FILTER]`, `$share/NAME/FILTER` or `$stream/NAME[@START][/FILTER]` while a feed has that name.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -10,6 +10,9 @@ pub struct Address {
     pub id: FeedId,
     /// Filter for the topics of the messages, with the mount point. `None` for all messages.
     pub filter: Option<String>,
+    /// Tenant of a client that has named no filter. It gets all topics of the tenant, also those that start with `$`, which
+    /// `filter` doesn't match.
+    pub tenant: Option<String>,
     /// Text of the [`Start`](crate::Start) in a stream.
     pub start: Option<String>,
     /// Whether the client has used a shared subscription, to which the rules of MQTT 5, section 4.8.2 apply.
@@ -25,6 +28,7 @@ impl Address {
             return Some(Address {
                 id: FeedId::new(FeedKind::Queue, name).ok()?,
                 filter: Some(filter.into()),
+                tenant: None,
                 start: None,
                 is_shared: true,
             });
@@ -38,13 +42,33 @@ impl Address {
             },
             _ => return None,
         };
-        let rest = levels.next().or((!mount_point.is_empty()).then_some("#"));
+        let named = levels.next();
+        let tenant = mount_point.tenant().filter(|_| named.is_none());
+        let rest = named.or((!mount_point.is_empty()).then_some("#"));
         Some(Address {
             id: FeedId::new(kind, name).ok()?,
             filter: rest.map(|rest| mount_point.add_prefix(rest).into_owned()),
+            tenant: tenant.map(Into::into),
             start,
             is_shared: false,
         })
+    }
+
+    /// Returns whether the address names a declared feed. A shared subscription only does if the queue takes some of its topics,
+    /// because an unrelated group can have the same name.
+    pub fn is_declared(&self, catalog: &Catalog) -> bool {
+        let Some(definition) = catalog.get(&self.id) else {
+            return false;
+        };
+        let Some(shared) = self.filter.as_deref().filter(|_| self.is_shared) else {
+            return true;
+        };
+        let mut taken = definition
+            .topics
+            .iter()
+            .map(|topic| topic.as_subscription().filter);
+        TopicFilter::new_bounded(shared, usize::MAX)
+            .is_ok_and(|shared| taken.any(|filter| filter.overlaps(shared)))
     }
 
     /// Returns whether a subscription can be an address behind some mount point.

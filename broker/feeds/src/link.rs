@@ -3,7 +3,7 @@
 //! | [`Request`] | Offers of the host | Answers |
 //! |---|---|---|
 //! | `Watch` | `Filters`, now and after each change | |
-//! | `Work` | `Messages`, as long as the worker's window has room; `Evicted` | `Settled`, `Permitted`, `Stop`, `Leave` |
+//! | `Work` | `Messages`, as long as the worker's window has room; `Evicted` | `Settled`, `Renew`, `Permitted`, `Stop`, `Leave` |
 //! | `Read` | `Opened`, then two batches of `Messages` ahead | `Next` for each batch |
 //! | `Manage` | `Messages` for a list, then `Reply` | |
 //!
@@ -11,9 +11,10 @@
 
 use std::task::{Context, Poll};
 
+use dunlin_codec::PacketId;
 use dunlin_journal::Cursor;
 use dunlin_session::Message;
-use dunlin_topic::{TopicFilterBuf, TopicName};
+use dunlin_topic::{TopicFilterBuf, TopicName, tenant};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use crate::management::{Command, Reply};
@@ -36,6 +37,8 @@ pub struct Consumer {
     pub client_id: String,
     /// Topic filter that restricts the messages.
     pub filter: Option<String>,
+    /// Value of [`Address::tenant`](crate::Address::tenant), which takes precedence over `filter`.
+    pub tenant: Option<String>,
 }
 
 /// Parsed filter of a [`Consumer`].
@@ -44,12 +47,16 @@ pub(crate) enum TopicMatcher {
     #[default]
     All,
     Filter(TopicFilterBuf),
+    Tenant(String),
     /// The filter is invalid.
     Nothing,
 }
 
 impl TopicMatcher {
     pub fn new(consumer: &Consumer) -> Self {
+        if let Some(name) = &consumer.tenant {
+            return Self::Tenant(name.clone());
+        }
         let parse =
             |text: &str| TopicFilterBuf::new(text.into()).map_or(Self::Nothing, Self::Filter);
         consumer.filter.as_deref().map_or(Self::All, parse)
@@ -60,6 +67,7 @@ impl TopicMatcher {
             TopicMatcher::All => true,
             TopicMatcher::Filter(filter) => TopicName::new_bounded(message.topic(), usize::MAX)
                 .is_ok_and(|it| filter.as_filter().matches(it)),
+            TopicMatcher::Tenant(name) => tenant::of(message.topic()) == Some(name.as_str()),
             TopicMatcher::Nothing => false,
         }
     }
@@ -113,15 +121,22 @@ pub struct Item {
     pub deliveries: u32,
 }
 
+/// Returns the packet ID with which to send the message of a queue that has this [number](Item::number).
+pub fn packet_id_of_lease(number: u64) -> PacketId {
+    PacketId::MIN.saturating_add((number % u64::from(u16::MAX)) as u16)
+}
+
 /// Frame to the host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
     Settled(Vec<(u64, Outcome)>),
+    /// The client has answered a message of another subscription, behind which the messages from this number on have waited.
+    Renew(u64),
     /// The access rules have changed, so the worker may read messages that it has found unreadable.
     Permitted,
     /// The worker wants no more messages, but will settle those that it has.
     Stop,
-    /// The worker ends the link. Its client has got none of the messages that aren't settled.
+    /// The worker ends the link. The messages that aren't settled have not failed.
     Leave,
     /// The reader has sent a batch to its client.
     Next,
@@ -135,12 +150,24 @@ pub enum Outcome {
     Rejected(u8),
     /// Like `Rejected`, but the message must not go to another worker [MQTT-4.8.2-6].
     Discarded(u8),
-    /// The client didn't get the message, because it may not read it or accepts no packets of this size.
+    /// The client didn't get the message, because it may not read it.
     Unreadable,
+    /// The client didn't get the message, because it exceeds the Maximum Packet Size.
+    TooLarge,
     /// The client didn't get the message, because it is leaving.
     Returned,
-    /// The connection has ended before the client acknowledged the message.
+    /// The connection has broken before the client acknowledged the message. The link ends next.
     Lost,
+}
+
+impl Outcome {
+    /// Returns whether the client has processed the message, successfully or not.
+    pub(crate) fn is_from_client(self) -> bool {
+        matches!(
+            self,
+            Outcome::Accepted | Outcome::Rejected(_) | Outcome::Discarded(_)
+        )
+    }
 }
 
 /// Consumer's end of a link.

@@ -7,6 +7,7 @@ mod dead_letters;
 mod effects;
 mod expiry;
 mod jobs;
+mod lease_numbers;
 mod schedule;
 mod worker;
 
@@ -14,6 +15,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
 use std::future::poll_fn;
+use std::hash::BuildHasher;
 use std::pin::pin;
 use std::task::{Poll, Waker};
 use std::time::Duration;
@@ -23,12 +25,13 @@ use dunlin_router::ports::Commit;
 use dunlin_router::{FeedSession, QueueLimits, WhenFull};
 use dunlin_session::MessageId;
 use dunlin_time::{Monotonic, Now};
+use foldhash::quality::FixedState;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::{Instant, sleep};
 
 pub(crate) use self::dead_letters::DeadLetters;
 use self::jobs::KeyHash;
-use self::schedule::{Schedule, WorkerId};
+use self::schedule::{Departure, Schedule, WorkerId};
 use crate::annotation::accepted_ms;
 use crate::definition::QueueSettings;
 use crate::failures::FailureObserver;
@@ -74,8 +77,11 @@ struct State {
 
 impl Queue {
     pub fn new(session: FeedSession, dead_letters: DeadLetters, observer: FailureObserver) -> Self {
+        // The packet IDs should differ from those of other queues, and of this queue's previous host.
+        let origin = (&*session.session().client_id, session.router().system_ms());
+        let seed = FixedState::default().hash_one(origin) as u16;
         let state = RefCell::new(State {
-            schedule: Schedule::new(QueueSettings::default()),
+            schedule: Schedule::new(QueueSettings::default(), seed),
             is_declared: false,
             links: BTreeMap::new(),
             failures: session.router().progress(session.session()).failures,
@@ -141,7 +147,7 @@ impl Queue {
         self.change(|state| state.links.insert(id, peer.offers.clone()));
         // The messages aren't to blame if this node closes connections.
         let is_excused = || router.is_shutting_down() || !router.may_serve(router.now().monotonic);
-        let has_left = loop {
+        let departure = loop {
             match peer.answers.recv().await {
                 Some(Answer::Settled(outcomes)) => self.change(|State { schedule, .. }| {
                     let now = router.now().monotonic;
@@ -154,15 +160,15 @@ impl Queue {
                 Some(Answer::Permitted) => self.change(|state| state.schedule.permit(id)),
                 Some(Answer::Stop) => self.change(|state| state.schedule.stop(id)),
                 Some(Answer::Next) => {}
-                Some(Answer::Leave) => break true,
-                None => break false,
+                Some(Answer::Renew(from)) => {
+                    self.change(|state| state.schedule.renew(id, from, router.now().monotonic));
+                }
+                Some(Answer::Leave) | None if is_excused() => break Departure::Excused,
+                Some(Answer::Leave) => break Departure::Left,
+                None => break Departure::LinkLost,
             }
         };
-        self.change(|state| {
-            state
-                .schedule
-                .leave(id, has_left || is_excused(), router.now().monotonic)
-        });
+        self.change(|state| state.schedule.leave(id, departure, router.now().monotonic));
         self.change(|state| state.links.remove(&id));
     }
 

@@ -69,7 +69,13 @@ pub(crate) async fn carry<Out: Frame, In: Frame>(
 pub(crate) fn encode(router: &Router, frame: &impl Frame, out: &mut Vec<u8>) {
     let start = out.len();
     out.extend([0; 4]);
-    frame.put(router.now().wall, out);
+    if router.cluster_version() <= 4
+        && let Some(older) = frame.for_version_4()
+    {
+        older.put(router.now().wall, out);
+    } else {
+        frame.put(router.now().wall, out);
+    }
     let length = (out.len() - start - 4) as u32;
     out[start..start + 4].copy_from_slice(&length.to_be_bytes());
 }

@@ -22,6 +22,9 @@ use crate::link::{Answer, Consumer, Item, Offer, Opened, Outcome, Request};
 /// Publisher of messages from another node. It matches no session.
 const REMOTE_PUBLISHER: SessionId = SessionId::new(u16::MAX, 0);
 
+/// Kind of frame with [`Consumer::tenant`], followed by the consumer's request. Since cluster version 5.
+const TENANT_REQUEST: u8 = 6;
+
 /// Bytes that are no frame of this release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid frame for a queue or stream")]
@@ -37,10 +40,21 @@ impl From<TryGetError> for InvalidFrame {
 pub(crate) trait Frame: Sized {
     fn put(&self, now: WallTime, out: &mut Vec<u8>);
     fn get(now: WallTime, input: &mut &[u8]) -> Result<Self, InvalidFrame>;
+
+    /// Returns the frame to send instead while the cluster has version 4, or `None` if this one needs no change.
+    fn for_version_4(&self) -> Option<Self> {
+        None
+    }
 }
 
 impl Frame for (FeedId, Request) {
     fn put(&self, _: WallTime, out: &mut Vec<u8>) {
+        if let Request::Work(consumer, _) | Request::Read(consumer, _) = &self.1
+            && let Some(tenant) = &consumer.tenant
+        {
+            out.put_u8(TENANT_REQUEST);
+            put_bytes(out, tenant.as_bytes());
+        }
         match &self.1 {
             Request::Watch => out.put_u8(1),
             Request::Work(consumer, window) => {
@@ -69,8 +83,17 @@ impl Frame for (FeedId, Request) {
     }
 
     fn get(_: WallTime, input: &mut &[u8]) -> Result<Self, InvalidFrame> {
+        let mut tenant = None;
+        if input.first() == Some(&TENANT_REQUEST) {
+            input.advance(1);
+            tenant = Some(get_text(input)?.to_owned());
+        }
         let consumer = |input: &mut &[u8]| {
-            get_json(input).map(|(client_id, filter)| Consumer { client_id, filter })
+            get_json(input).map(|(client_id, filter)| Consumer {
+                client_id,
+                filter,
+                tenant,
+            })
         };
         let request = match input.try_get_u8()? {
             1 => Request::Watch,
@@ -95,6 +118,14 @@ impl Frame for (FeedId, Request) {
             FeedId::from_client_id(get_text(input)?).ok_or(InvalidFrame)?,
             request,
         ))
+    }
+
+    fn for_version_4(&self) -> Option<Self> {
+        let mut frame = self.clone();
+        if let Request::Work(consumer, _) | Request::Read(consumer, _) = &mut frame.1 {
+            consumer.tenant = None;
+        }
+        Some(frame)
     }
 }
 
@@ -162,6 +193,7 @@ impl Frame for Answer {
                         Outcome::Unreadable => [3, 0],
                         Outcome::Returned => [4, 0],
                         Outcome::Lost => [5, 0],
+                        Outcome::TooLarge => [6, 0],
                     });
                 }
             }
@@ -169,6 +201,10 @@ impl Frame for Answer {
             Answer::Stop => out.put_u8(3),
             Answer::Next => out.put_u8(4),
             Answer::Leave => out.put_u8(5),
+            Answer::Renew(from) => {
+                out.put_u8(6);
+                out.put_u64(*from);
+            }
         }
     }
 
@@ -185,6 +221,7 @@ impl Frame for Answer {
                         [3, _] => Outcome::Unreadable,
                         [4, _] => Outcome::Returned,
                         [5, _] => Outcome::Lost,
+                        [6, _] => Outcome::TooLarge,
                         _ => return Err(InvalidFrame),
                     };
                     outcomes.push((number, outcome));
@@ -195,8 +232,23 @@ impl Frame for Answer {
             3 => Answer::Stop,
             4 => Answer::Next,
             5 => Answer::Leave,
+            6 => Answer::Renew(input.try_get_u64()?),
             _ => return Err(InvalidFrame),
         })
+    }
+
+    fn for_version_4(&self) -> Option<Self> {
+        let convert = |&(number, outcome): &(u64, Outcome)| match outcome {
+            Outcome::TooLarge => (number, Outcome::Unreadable),
+            _ => (number, outcome),
+        };
+        match self {
+            Answer::Settled(outcomes) => {
+                Some(Answer::Settled(outcomes.iter().map(convert).collect()))
+            }
+            Answer::Renew(_) => Some(Answer::Settled(Vec::new())),
+            _ => None,
+        }
     }
 }
 

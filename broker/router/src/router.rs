@@ -118,6 +118,11 @@ impl Router {
         }
     }
 
+    /// Returns the cluster version, or `u16::MAX` without a cluster.
+    pub fn cluster_version(&self) -> u16 {
+        self.cluster_version.load(Ordering::Relaxed)
+    }
+
     /// Sets the cluster version. The store may then write all formats that this version includes.
     pub fn set_cluster_version(&self, version: u16) {
         let format = FormatVersion::for_cluster_version(version);

@@ -448,6 +448,13 @@ impl Outbound {
         self.inflight.last_packet_id()
     }
 
+    /// Makes a packet ID the next one, unless it is in use.
+    pub(crate) fn prefer_packet_id(&mut self, packet_id: PacketId) {
+        if self.inflight.find(packet_id).is_none() {
+            self.inflight.skip_to(packet_id);
+        }
+    }
+
     /// Assigns the next packet ID.
     pub(crate) fn reserve_packet_id(&mut self) -> PacketId {
         self.inflight.reserve_packet_id()

@@ -187,6 +187,11 @@ impl Server {
         outbound.send(delivery, context, out)
     }
 
+    /// Chooses the packet ID of the next message, which has QoS 1. Has no effect if the ID is in use.
+    pub fn prefer_packet_id(&mut self, packet_id: PacketId) {
+        self.outbound.prefer_packet_id(packet_id);
+    }
+
     /// Returns the packet ID of the last QoS 1 or 2 message that was sent.
     pub fn last_packet_id(&self) -> PacketId {
         self.outbound.last_packet_id()

@@ -142,6 +142,7 @@ impl Excerpt {
         let consumer = Consumer {
             client_id: READER.into(),
             filter: call.text(FILTER.name).map(Into::into),
+            tenant: None,
         };
         let reader = call.admin.feeds.feeds.history(&id, consumer, start).await;
         Ok(Excerpt {

@@ -32,7 +32,8 @@ section! {
         /// the Nth level of the topic, `"client_id"` of the publisher, or `"property:NAME"` for a
         /// User Property.
         pub key: Option<String> = None,
-        /// Time in which a worker must acknowledge a message. Otherwise it is delivered again.
+        /// Time in which a worker must acknowledge a message. Otherwise it is delivered again. The time
+        /// restarts whenever the worker acknowledges an older message.
         pub ack_timeout: Duration = QueueSettings::default().ack_timeout; 50..=86_400_000,
         /// Number of failed deliveries after which a message becomes a dead letter.
         pub max_deliveries: u32 = QueueSettings::default().max_deliveries.get(); 1..=1_000_000,
@@ -40,8 +41,8 @@ section! {
         pub retry_delay: Duration = QueueSettings::default().retry_delay; 0..=86_400_000,
         /// Longest pause between two deliveries of a message.
         pub max_retry_delay: Duration = QueueSettings::default().max_retry_delay; 0..=86_400_000,
-        /// Maximum number of unacknowledged messages of one worker. Lower it if a message takes
-        /// long, because `ack_timeout` also runs while a message waits in the worker.
+        /// Maximum number of unacknowledged messages of one worker, including overdue ones. Lower it
+        /// if a message takes long, so that messages don't wait in one worker while others are idle.
         pub max_inflight: u16 = QueueSettings::default().max_inflight.get(); 1..=65_535,
     }
 }

@@ -35,6 +35,8 @@ pub(crate) struct WorkerState {
     pub window: u16,
     /// Results that the host doesn't know yet.
     outcomes: Vec<(u64, Outcome)>,
+    /// Argument of an [`Answer::Renew`] that the host doesn't know yet.
+    renewal: Option<u64>,
     /// Whether the subscription is gone, and the consumer only waits for acknowledgements.
     pub is_retired: bool,
 }
@@ -94,6 +96,7 @@ impl Consumer {
         let description = dunlin_feeds::Consumer {
             client_id: client_id.into(),
             filter: address.filter.clone(),
+            tenant: address.tenant.clone(),
         };
         let request = first_cursor.map_or_else(
             || role.request(&description),
@@ -162,6 +165,7 @@ impl Consumer {
                     self.number = new_number();
                     self.pending.clear();
                     worker.outcomes.clear();
+                    worker.renewal = None;
                     if worker.is_retired {
                         break;
                     }
@@ -193,6 +197,16 @@ impl Consumer {
         }
     }
 
+    /// Notes that the client has answered a message of another consumer, so that the messages behind it get more time.
+    /// `next_sent` returns the number of the first such message of this consumer that the client has.
+    pub fn renew(&mut self, next_sent: impl FnOnce() -> Option<u64>) {
+        if let Role::Worker(worker) = &mut self.role
+            && worker.renewal.is_none()
+        {
+            worker.renewal = next_sent().or(self.pending.front().map(|item| item.number));
+        }
+    }
+
     pub fn answer(&self, answer: Answer) {
         self.link.answer(answer);
     }
@@ -209,6 +223,9 @@ impl Consumer {
                 if !worker.outcomes.is_empty() {
                     self.link
                         .answer(Answer::Settled(std::mem::take(&mut worker.outcomes)));
+                }
+                if let Some(from) = worker.renewal.take() {
+                    self.link.answer(Answer::Renew(from));
                 }
                 return None;
             }

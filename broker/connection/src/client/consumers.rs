@@ -14,6 +14,7 @@ use dunlin_session::Server;
 use dunlin_time::Monotonic;
 
 use crate::client::consumer::{Consumer, Role};
+use crate::close_reason::CloseReason;
 
 /// Maximum number of queues and streams that one client consumes. Each can have about a megabyte of unsent messages.
 pub(crate) const MAX_CONSUMERS: usize = 64;
@@ -53,9 +54,23 @@ impl Consumers {
             .inflight
             .iter()
             .position(|it| it.packet_id == packet_id);
-        let Some(sent) = at.and_then(|at| self.inflight.remove(at)) else {
+        let Some(at) = at else {
             return;
         };
+        let sent = self.inflight[at];
+        self.inflight.remove(at);
+        for other in self
+            .list
+            .iter_mut()
+            .filter(|other| other.number != sent.consumer)
+        {
+            let number = other.number;
+            let mut behind = self
+                .inflight
+                .range(at..)
+                .filter(|later| later.consumer == number);
+            other.renew(|| behind.next().map(|later| later.number));
+        }
         if let Some(consumer) = self.list.iter_mut().find(|it| it.number == sent.consumer) {
             let outcome = if !reason.is_error() {
                 Outcome::Accepted
@@ -105,13 +120,25 @@ impl Consumers {
     }
 
     /// Returns the unacknowledged messages to their queues and streams, at the end of the connection.
-    pub fn close(mut self, router: &Router, session: &Session, mqtt: &mut Server) {
+    pub fn close(
+        mut self,
+        router: &Router,
+        session: &Session,
+        mqtt: &mut Server,
+        reason: &CloseReason,
+    ) {
+        let is_orderly =
+            matches!(reason, CloseReason::Disconnected(packet) if !packet.reason.is_error());
         for sent in &self.inflight {
             mqtt.abandon(sent.packet_id);
-            let consumer = self.list.iter_mut().find(|it| it.number == sent.consumer);
-            consumer
-                .into_iter()
-                .for_each(|it| it.settle(sent.number, Outcome::Lost));
+            if !is_orderly
+                && let Some(consumer) = self
+                    .list
+                    .iter_mut()
+                    .find(|consumer| consumer.number == sent.consumer)
+            {
+                consumer.settle(sent.number, Outcome::Lost);
+            }
         }
         self.report(router, session, Urgency::Later);
     }

@@ -70,7 +70,7 @@ pub(crate) async fn finish(mut connection: Connection, reason: CloseReason) {
     let will = publisher.take_due_will(&mut client, &worker, &reason);
     remove_probe(&mut client);
     if let Some(consumers) = client.consumers.take() {
-        consumers.close(&worker.router, &client.session, &mut client.mqtt);
+        consumers.close(&worker.router, &client.session, &mut client.mqtt, &reason);
     }
     let request = DetachRequest {
         session_expiry: client.mqtt.session_expiry(),

@@ -2,7 +2,7 @@
 
 use dunlin_auth::Decision;
 use dunlin_codec::Qos;
-use dunlin_feeds::{FeedId, FeedKind, Item, Outcome, Start};
+use dunlin_feeds::{FeedId, FeedKind, Item, Outcome, Start, packet_id_of_lease};
 use dunlin_metrics::Counter;
 use dunlin_router::ports::Urgency;
 use dunlin_session::{Delivery, Failure, SendOutcome};
@@ -112,6 +112,9 @@ fn send_pending(
         } else {
             Decision::Allow
         };
+        if kind == FeedKind::Queue && qos == Qos::AtLeastOnce {
+            client.mqtt.prefer_packet_id(packet_id_of_lease(number));
+        }
         let sent = match decision {
             Decision::Allow if is_inside => Some(write(client, output, turn, delivery)),
             Decision::Unavailable => return *retry_at = Some(now + ACCESS_RETRY_INTERVAL),
@@ -138,13 +141,12 @@ fn send_pending(
             }
             // The queue drops an expired message itself.
             Some(SendOutcome::Expired) | None => consumer.settle(number, Outcome::Unreadable),
+            Some(SendOutcome::TooLarge) if kind == FeedKind::Queue => {
+                consumer.settle(number, Outcome::TooLarge)
+            }
             Some(SendOutcome::TooLarge) => {
-                counters.add(
-                    Counter::DroppedTooLarge,
-                    u64::from(kind == FeedKind::Stream),
-                );
+                counters.add(Counter::DroppedTooLarge, 1);
                 client.report_too_large(counters);
-                consumer.settle(number, Outcome::Unreadable);
             }
         }
     }

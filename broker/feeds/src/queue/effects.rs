@@ -17,6 +17,7 @@ impl Queue {
         let effects = &mut state.schedule.effects;
         for Retry {
             message,
+            delivery,
             failures,
             cause,
             worker,
@@ -26,14 +27,14 @@ impl Queue {
                 queue: self.name(),
                 message: &message,
                 worker: &worker,
-                delivery: failures,
+                delivery,
                 reason: &cause.to_string(),
                 is_last: false,
             });
-            let failed = message
-                .id()
-                .map(|message| ProgressChange::Failed { message, failures });
-            failed.map(|change| self.session.record(change, Urgency::Later));
+            if let (Some(message), Some(failures)) = (message.id(), failures) {
+                self.session
+                    .record(ProgressChange::Failed { message, failures }, Urgency::Later);
+            }
         }
         if !effects.finished.is_empty() {
             let keys = Vec::from_iter(effects.finished.iter().filter_map(|job| job.key));
@@ -79,7 +80,7 @@ impl Queue {
             queue: self.name(),
             message: &job.message,
             worker,
-            delivery: job.failures,
+            delivery: job.attempts(),
             reason: &reason,
             is_last: true,
         });
@@ -89,7 +90,7 @@ impl Queue {
                 event: "message became a dead letter",
                 client_id: Some(client_id.into()),
                 topic: Some(job.message.topic().into()),
-                cause: format!("delivery {} to {worker} failed: {reason}", job.failures),
+                cause: format!("delivery {} to {worker} failed: {reason}", job.attempts()),
                 ..Incident::default()
             }
         });

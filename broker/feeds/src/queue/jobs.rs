@@ -29,8 +29,13 @@ pub(super) type KeyHash = u64;
 pub(super) struct Job {
     pub message: Message,
     pub key: Option<KeyHash>,
+    /// Failed deliveries that count towards `max_deliveries`.
     pub failures: u32,
-    /// Whether the message may only go to a worker without other retries, so that a poison message can't take it along.
+    /// Deliveries that failed while the message was only prefetched.
+    pub interruptions: u32,
+    /// Number of workers that got this message first, and left in an orderly way without answering any.
+    pub returns: u32,
+    /// Whether the message may only go to an idle worker. It is then the one to blame for a failure, and meets no other suspect.
     pub needs_care: bool,
     /// Values of `Worker::access` with which the message is unreadable.
     pub unreadable: Vec<u64>,
@@ -39,8 +44,13 @@ pub(super) struct Job {
 }
 
 impl Job {
-    pub fn with_failures(self, failures: u32) -> Job {
-        Job { failures, ..self }
+    /// Returns the number of failed deliveries, whichever message was to blame.
+    pub fn attempts(&self) -> u32 {
+        self.failures.saturating_add(self.interruptions)
+    }
+
+    pub fn is_ready(&self) -> bool {
+        matches!(self.state, State::Ready(_))
     }
 }
 
@@ -61,6 +71,8 @@ pub(super) struct Jobs {
     bytes: usize,
     /// Keys that a message has, each with the messages that wait for it. These may have been removed since.
     keys: HashMap<KeyHash, VecDeque<JobId>, RandomState>,
+    /// Elements of `keys` that must be released twice.
+    held_keys: BTreeSet<KeyHash>,
     /// Messages that can be leased, by the turn in which they became ready. The second map has those that need care.
     ready: [BTreeMap<u64, JobId>; 2],
     paused: BTreeSet<(Monotonic, JobId)>,
@@ -128,6 +140,8 @@ impl Jobs {
             message,
             key,
             failures,
+            interruptions: 0,
+            returns: 0,
             needs_care,
             unreadable,
             state,
@@ -175,8 +189,17 @@ impl Jobs {
         Some(job)
     }
 
+    /// Keeps the key of a removed message taken until an additional [release](Jobs::release).
+    pub fn hold(&mut self, key: KeyHash) {
+        let is_new = self.held_keys.insert(key);
+        debug_assert!(is_new && self.keys.contains_key(&key));
+    }
+
     /// Passes a key on to its next message.
     pub fn release(&mut self, key: KeyHash) {
+        if self.held_keys.remove(&key) {
+            return;
+        }
         let Entry::Occupied(mut followers) = self.keys.entry(key) else {
             return;
         };

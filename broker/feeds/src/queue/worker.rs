@@ -1,35 +1,50 @@
 //! Worker of a queue, with the messages that it has not settled.
+//!
+//! MQTT doesn't tell when a client begins a message, but clients begin them in the order of arrival. So the answers divide the
+//! unanswered messages into three [stages](Stage):
+//!
+//! ```text
+//!  oldest   skipped   (answered)   skipped   (answered)   current   prefetched   prefetched   newest
+//! ```
+//!
+//! An answer restarts the timeout of all newer messages, which may have waited for the answered one.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use dunlin_time::Monotonic;
 
-use super::jobs::JobId;
+use super::jobs::{Job, JobId, KeyHash};
+use crate::definition::QueueSettings;
 use crate::link::{Consumer, TopicMatcher};
 use crate::management::ConsumerStatus;
 
 /// Limit for [`Worker::strikes`], each of which doubles the worker's rest.
 const MAX_STRIKES: u32 = 4;
 
+/// Multiple of `ack_timeout` for which overdue messages may fill `max_inflight`. It leaves time to finish a long job.
+const MAX_FULL_TIMEOUTS: u32 = 10;
+
 pub(super) struct Worker {
     pub consumer: Consumer,
-    pub matcher: TopicMatcher,
+    matcher: TopicMatcher,
     /// Receive Maximum of the client.
-    pub window: usize,
+    window: usize,
     /// Number that stands for the worker's current permissions.
     pub access: u64,
     /// Turn from which ready messages may suit the worker.
     pub cursor: u64,
     pub is_stopped: bool,
-    /// Messages that the worker still has time for, oldest first.
-    pub leases: VecDeque<Lease>,
-    /// Messages that have gone to others meanwhile. They still take the client's send quota.
-    pub overdue: VecDeque<Lease>,
-    /// Number of timeouts since the worker's last answer.
+    /// Unanswered deliveries, ordered by their numbers. Bounded by [`Worker::room`].
+    leases: VecDeque<Lease>,
+    /// Number of `leases` that are overdue.
+    overdue: usize,
+    /// Highest number of a lease that the client has answered.
+    last_answered: Option<u64>,
+    /// Number of timeouts since the client's last answer.
     strikes: u32,
-    /// Time until which an unresponsive worker only gets messages that no other one can take.
-    rests_until: Monotonic,
+    /// Time of the last timeout, or of the last progress with overdue leases.
+    overdue_since: Monotonic,
 }
 
 /// One delivery of a message.
@@ -37,10 +52,29 @@ pub(super) struct Worker {
 pub(super) struct Lease {
     pub number: u64,
     pub job: JobId,
-    pub due: Monotonic,
-    pub is_retry: bool,
+    /// Whether the message has returned to the queue. A message has at most one lease that isn't overdue.
+    pub is_overdue: bool,
+    /// Whether the client had the message when its connection broke.
+    pub is_lost: bool,
+    /// Key to release when the lease ends or becomes overdue, because an older lease has finished the message.
+    pub held_key: Option<KeyHash>,
+    /// Time before which the timeouts of this lease and of all newer ones don't start.
+    since: Monotonic,
+    is_retry: bool,
+    needs_care: bool,
 }
 
+/// Presumed progress of a client with an unanswered message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Stage {
+    /// The client has answered a newer message.
+    Skipped,
+    Current,
+    /// The message waits behind the current one.
+    Prefetched,
+}
+
+/// Fitness for further messages.
 impl Worker {
     pub fn new(consumer: Consumer, window: u16, access: u64) -> Self {
         Worker {
@@ -51,71 +85,200 @@ impl Worker {
             cursor: 0,
             is_stopped: false,
             leases: VecDeque::new(),
-            overdue: VecDeque::new(),
+            overdue: 0,
+            last_answered: None,
             strikes: 0,
-            rests_until: Monotonic::default(),
+            overdue_since: Monotonic::default(),
         }
     }
 
-    /// Returns how many more messages the worker can take, if it may have `max_inflight` that aren't overdue.
+    /// Returns how many more messages the worker can take.
     pub fn room(&self, max_inflight: usize) -> usize {
-        let limit = max_inflight.min(self.window.saturating_sub(self.overdue.len()));
         if self.is_stopped {
-            0
-        } else {
-            limit.saturating_sub(self.leases.len())
+            return 0;
         }
+        max_inflight
+            .min(self.window)
+            .saturating_sub(self.leases.len())
+    }
+
+    pub fn can_take(&self, job: &Job) -> bool {
+        self.matcher.matches(&job.message) && !job.unreadable.contains(&self.access)
     }
 
     pub fn is_responsive(&self) -> bool {
         self.strikes == 0 && !self.is_stopped
     }
 
-    /// Returns whether the worker may get a message that a responsive worker could take. After its rest, an unresponsive one
+    /// Returns whether the worker has no messages except overdue ones.
+    pub fn is_idle(&self) -> bool {
+        self.leases.len() == self.overdue
+    }
+
+    pub fn has_answered(&self) -> bool {
+        self.last_answered.is_some()
+    }
+
+    /// Returns whether the worker has a message that [needs care](Job::needs_care).
+    pub fn takes_care(&self) -> bool {
+        self.running().any(|lease| lease.needs_care)
+    }
+
+    /// Returns whether the worker may get a retry. An unresponsive one gets one at a time, because it may only be slow, and
+    /// would then process all its prefetched messages twice.
+    pub fn takes_retries(&self) -> bool {
+        self.is_responsive() || !self.running().any(|lease| lease.is_retry)
+    }
+
+    /// Returns whether the worker may get a message that a responsive worker could take. After a rest, an unresponsive one
     /// gets a single message, which shows whether it has recovered.
-    pub fn competes(&self, now: Monotonic) -> bool {
-        self.is_responsive() || self.leases.is_empty() && now >= self.rests_until
-    }
-
-    /// Removes a lease that the worker has answered, and returns it with whether it was in time.
-    pub fn settle(&mut self, number: u64) -> Option<(Lease, bool)> {
-        let take = |leases: &mut VecDeque<Lease>| {
-            leases.remove(leases.iter().position(|it| it.number == number)?)
-        };
-        self.strikes = 0;
-        (take(&mut self.leases).map(|it| (it, true)))
-            .or_else(|| Some((take(&mut self.overdue)?, false)))
-    }
-
-    /// Returns the leases that have become overdue.
-    pub fn time_out(&mut self, now: Monotonic, timeout: Duration) -> Vec<Lease> {
-        let late = Vec::from_iter(std::iter::from_fn(|| {
-            self.leases.pop_front_if(|it| it.due <= now)
-        }));
-        if !late.is_empty() {
-            self.strikes = MAX_STRIKES.min(self.strikes + 1);
-            self.rests_until = now + timeout * (1 << self.strikes);
-            self.overdue.extend(&late);
+    pub fn competes(&self, now: Monotonic, timeout: Duration) -> bool {
+        if self.is_responsive() {
+            return true;
         }
-        late
+        self.is_idle() && now >= self.overdue_since + timeout * (1 << self.strikes)
     }
 
-    /// Returns whether overdue messages have filled the window for another `timeout`. Only a new connection frees it.
-    pub fn is_stuck(&self, now: Monotonic, timeout: Duration) -> bool {
-        self.overdue.len() >= self.window
-            && self
-                .overdue
-                .back()
-                .is_some_and(|it| it.due + timeout <= now)
+    /// Returns whether overdue messages have left no room for so long that the worker needs a new connection.
+    pub fn is_stuck(&self, now: Monotonic, settings: &QueueSettings) -> bool {
+        // A full window is more urgent, because it also stops the client's other subscriptions.
+        let timeouts = if self.overdue >= self.window {
+            1
+        } else if self.overdue >= usize::from(settings.max_inflight.get()) {
+            MAX_FULL_TIMEOUTS
+        } else {
+            return false;
+        };
+        now >= self.overdue_since + settings.ack_timeout * timeouts
     }
 
     pub fn describe(&self) -> ConsumerStatus {
         ConsumerStatus {
             client_id: self.consumer.client_id.clone(),
             filter: self.consumer.filter.clone(),
-            inflight: self.leases.len() as u64,
-            overdue: self.overdue.len() as u64,
+            inflight: (self.leases.len() - self.overdue) as u64,
+            overdue: self.overdue as u64,
             lag: 0,
         }
+    }
+}
+
+/// Leases.
+impl Worker {
+    pub fn leases(&self) -> impl Iterator<Item = &Lease> {
+        self.leases.iter()
+    }
+
+    /// Returns the leases that aren't overdue, oldest first.
+    pub fn running(&self) -> impl Iterator<Item = &Lease> {
+        self.leases().filter(|lease| !lease.is_overdue)
+    }
+
+    pub fn running_lease_of(&mut self, job: JobId) -> Option<&mut Lease> {
+        self.leases
+            .iter_mut()
+            .find(|lease| lease.job == job && !lease.is_overdue)
+    }
+
+    pub fn stage(&self, lease: &Lease) -> Stage {
+        let last_answered = self.last_answered.unwrap_or(0);
+        let current = self.leases.get(self.position(last_answered));
+        if lease.number < last_answered {
+            Stage::Skipped
+        } else if current.is_some_and(|current| current.job == lease.job) {
+            Stage::Current
+        } else {
+            Stage::Prefetched
+        }
+    }
+
+    pub fn lend(&mut self, number: u64, id: JobId, job: &Job, now: Monotonic) {
+        debug_assert!(self.leases.back().is_none_or(|last| last.number < number));
+        self.leases.push_back(Lease {
+            number,
+            job: id,
+            is_overdue: false,
+            is_lost: false,
+            held_key: None,
+            since: now,
+            is_retry: job.attempts() > 0,
+            needs_care: job.needs_care,
+        });
+    }
+
+    pub fn remove(&mut self, number: u64) -> Option<Lease> {
+        let at = self.find(number)?;
+        let lease = self.leases.remove(at)?;
+        self.overdue -= usize::from(lease.is_overdue);
+        if let Some(next) = self.leases.get_mut(at) {
+            next.since = next.since.max(lease.since);
+        }
+        if self.strikes > 0 {
+            // The worker may now get messages that it has passed over.
+            self.cursor = 0;
+        }
+        Some(lease)
+    }
+
+    pub fn mark_lost(&mut self, number: u64) {
+        self.is_stopped = true;
+        if let Some(at) = self.find(number) {
+            self.leases[at].is_lost = true;
+        }
+    }
+
+    /// Notes that the client has sent a PUBACK for a lease.
+    pub fn note_answer(&mut self, number: u64) {
+        self.last_answered = self.last_answered.max(Some(number));
+        self.strikes = 0;
+    }
+
+    /// Restarts the timeouts of the leases from a number on. Overdue ones run again if `reclaim` gets their message back.
+    pub fn renew(&mut self, from: u64, now: Monotonic, mut reclaim: impl FnMut(JobId) -> bool) {
+        let at = self.position(from);
+        if let Some(first) = self.leases.get_mut(at) {
+            first.since = now;
+        }
+        if self.overdue == 0 {
+            return;
+        }
+        self.overdue_since = now;
+        for lease in self.leases.range_mut(at..) {
+            if lease.is_overdue && reclaim(lease.job) {
+                lease.is_overdue = false;
+                self.overdue -= 1;
+            }
+        }
+    }
+
+    /// Returns the leases that have become overdue. The caller releases their keys.
+    pub fn time_out(&mut self, now: Monotonic, timeout: Duration) -> Vec<Lease> {
+        let mut late = Vec::new();
+        let expired = self
+            .leases
+            .iter_mut()
+            .take_while(|lease| lease.since + timeout <= now);
+        for lease in expired.filter(|lease| !lease.is_overdue) {
+            lease.is_overdue = true;
+            late.push(*lease);
+            lease.held_key = None;
+        }
+        if !late.is_empty() {
+            self.overdue += late.len();
+            self.strikes = MAX_STRIKES.min(self.strikes + 1);
+            self.overdue_since = now;
+        }
+        late
+    }
+
+    fn find(&self, number: u64) -> Option<usize> {
+        self.leases
+            .binary_search_by_key(&number, |lease| lease.number)
+            .ok()
+    }
+
+    /// Returns the index of the first lease with at least this number.
+    fn position(&self, number: u64) -> usize {
+        self.leases.partition_point(|lease| lease.number < number)
     }
 }

@@ -37,6 +37,7 @@ fn requests_keep_their_bytes() {
     let consumer = || Consumer {
         client_id: "c".into(),
         filter: Some("#".into()),
+        tenant: None,
     };
     let (epoch, offset) = (1, 2);
     let read = |cursor| Request::Read(consumer(), cursor);
@@ -119,6 +120,7 @@ fn answers_keep_their_bytes() {
         (Outcome::Unreadable, "0300"),
         (Outcome::Returned, "0400"),
         (Outcome::Lost, "0500"),
+        (Outcome::TooLarge, "0600"),
     ] {
         check(
             &Answer::Settled(vec![(1, outcome)]),
@@ -130,9 +132,34 @@ fn answers_keep_their_bytes() {
         (Answer::Stop, "03"),
         (Answer::Next, "04"),
         (Answer::Leave, "05"),
+        (Answer::Renew(1), "06 0000000000000001"),
     ] {
         check(&answer, expected);
     }
+}
+
+#[test]
+fn nodes_with_cluster_version_4_get_only_frames_that_they_know() {
+    let consumer = Consumer {
+        client_id: "c".into(),
+        filter: Some("f".into()),
+        tenant: Some("t".into()),
+    };
+    let request = (
+        FeedId::new(FeedKind::Queue, "q").unwrap(),
+        Request::Work(consumer, 10),
+    );
+    check(&request, r#"06 't 02 '["c","f"] 000a '$queue.q"#);
+    check(
+        &request.for_version_4().unwrap(),
+        r#"02 '["c","f"] 000a '$queue.q"#,
+    );
+    let too_large = Answer::Settled(vec![(1, Outcome::TooLarge)]);
+    check(
+        &too_large.for_version_4().unwrap(),
+        "01 0000000000000001 0300",
+    );
+    check(&Answer::Renew(1).for_version_4().unwrap(), "01");
 }
 
 /// Checks that a frame in arbitrary bytes has an encoding that can be read again.

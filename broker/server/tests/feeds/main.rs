@@ -2,6 +2,7 @@
 
 mod access;
 mod consumer;
+mod prefetch;
 mod presence;
 mod queues;
 mod retries;

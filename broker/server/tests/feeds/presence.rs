@@ -125,3 +125,20 @@ fn a_tenant_gets_only_its_own_events() {
     );
     watchers.iter_mut().for_each(|it| it.ping());
 }
+
+#[test]
+fn a_tenant_needs_no_filter_to_get_its_events_from_a_queue_or_stream() {
+    let feed = "[{ name = 'events', topics = ['$tenant/+/brokers/+/clients/pump/connected'] }]";
+    let broker = Daemon::with(&format!(
+        "{ENABLED}tenants = [{{ name = 'a' }}, {{ name = 'ab' }}]\nqueues = {feed}\nstreams = {feed}\n"
+    ));
+    let _pumps = ["ada@ab", "ada@a"].map(|user| Device::new("pump", user).connect(&broker));
+    for filter in ["$queue/events", "$stream/events@earliest"] {
+        let mut consumer = Device::new("consumer", "app@a").connect(&broker);
+        consumer.subscribe(filter, Qos::AtLeastOnce);
+        let (topic, event) = receive_json(&mut consumer);
+        assert_eq!(topic, "$SYS/brokers/one/clients/pump/connected");
+        assert_eq!(event["tenant"], "a");
+        consumer.ping();
+    }
+}

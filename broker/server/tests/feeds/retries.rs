@@ -1,8 +1,9 @@
 //! Failed deliveries from a queue: retries, the order of a key, and dead letters.
 
+use std::num::NonZeroU32;
 use std::time::{Duration, Instant};
 
-use dunlin_codec::{Property, Publish, Qos, ReasonCode, Version};
+use dunlin_codec::{Connect, Property, Publish, Qos, ReasonCode, Version};
 use dunlin_testkit::{Client, Daemon, properties};
 
 use crate::consumer::{Received, consumer, publish, queue, take};
@@ -134,5 +135,45 @@ fn each_kind_of_key_holds_back_only_its_own_messages() {
         }
         let mut worker = consumer(&daemon, "worker", "$queue/jobs", 10);
         assert_eq!(take(&mut worker, 3), ["first", "other", "second"], "{key}");
+    }
+}
+
+#[test]
+fn a_message_that_is_too_large_for_all_workers_becomes_a_dead_letter() {
+    let mut daemon = Daemon::with(&queue(KEYED));
+    publish(
+        &daemon,
+        &[("jobs/a", &"x".repeat(2000)), ("jobs/a", "next")],
+    );
+    let limit = Property::MaximumPacketSize(NonZeroU32::new(500).expect("a size"));
+    let mut worker = daemon.client_with(&Connect {
+        version: Version::Mqtt5,
+        client_id: "worker",
+        clean_start: true,
+        properties: properties(&[limit]).as_properties(),
+        ..Connect::default()
+    });
+    worker.subscribe("$queue/jobs", Qos::AtLeastOnce);
+    assert_eq!(take(&mut worker, 1), ["next"]);
+    let line = daemon.expect_log("message became a dead letter");
+    assert!(line.contains("Maximum Packet Size"), "{line}");
+}
+
+#[test]
+fn a_puback_from_the_previous_connection_finishes_no_other_message() {
+    for client_id in ["worker", ""] {
+        let daemon = Daemon::with(&queue("max_inflight = 1\nretry_delay = \"1h\""));
+        publish(&daemon, &[("jobs/a", "a"), ("jobs/b", "b")]);
+        let mut broken = consumer(&daemon, client_id, "$queue/jobs", 10);
+        let first = Received::by(&mut broken);
+        broken.lose();
+        let mut worker = consumer(&daemon, client_id, "$queue/jobs", 10);
+        assert_eq!(Received::by(&mut worker).text, "b");
+        first.accept(&mut worker);
+        worker.disconnect();
+        assert_eq!(
+            take(&mut consumer(&daemon, "next", "$queue/jobs", 10), 1),
+            ["b"]
+        );
     }
 }

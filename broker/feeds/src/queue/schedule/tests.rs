@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::{NonZeroU16, NonZeroU32};
+use std::time::Duration;
 
 use dunlin_codec::Qos;
 use dunlin_session::{MessageParts, SessionId};
@@ -9,7 +10,9 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::definition::Key;
+use crate::link::Outcome;
 
+const SECOND: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Schedule whose effects are carried out at once. Each message has a unique number as its payload.
@@ -28,12 +31,15 @@ struct Bench {
 impl Bench {
     fn new(max_deliveries: u32) -> Self {
         Bench {
-            schedule: Schedule::new(QueueSettings {
-                key: Some(Key::Level(NonZeroU16::new(2).unwrap())),
-                ack_timeout: TIMEOUT,
-                max_deliveries: NonZeroU32::new(max_deliveries).unwrap(),
-                ..QueueSettings::default()
-            }),
+            schedule: Schedule::new(
+                QueueSettings {
+                    key: Some(Key::Level(NonZeroU16::new(2).unwrap())),
+                    ack_timeout: TIMEOUT,
+                    max_deliveries: NonZeroU32::new(max_deliveries).unwrap(),
+                    ..QueueSettings::default()
+                },
+                0,
+            ),
             now: Monotonic::default(),
             added: 0,
             held: BTreeMap::new(),
@@ -67,7 +73,7 @@ impl Bench {
 
     fn crash(&mut self, id: WorkerId) {
         self.held.remove(&id);
-        self.schedule.leave(id, false, self.now);
+        self.schedule.leave(id, Departure::LinkLost, self.now);
     }
 
     /// Answers the oldest delivery of a worker, if it has one.
@@ -90,6 +96,7 @@ impl Bench {
             .map(|it| (it, false))
             .chain(dead)
         {
+            assert!(job.failures <= self.schedule.settings.max_deliveries.get());
             let list = if is_dead {
                 &mut self.dead
             } else {
@@ -104,6 +111,26 @@ impl Bench {
         for (id, items) in std::mem::take(&mut self.schedule.effects.leased) {
             self.delivered.extend(items.iter().cloned());
             self.held.get_mut(&id).unwrap().extend(items);
+        }
+    }
+
+    fn add_many(&mut self, count: u8) {
+        (0..count).for_each(|_| self.add("t"));
+        self.step(Duration::ZERO);
+    }
+
+    /// Lets all workers process their messages one after the other for an hour. Each takes `seconds`.
+    fn work_in_turn(&mut self, seconds: u32) {
+        let mut spent = BTreeMap::from_iter(self.held.keys().map(|id| (*id, 0)));
+        for _ in 0..3600 {
+            self.step(SECOND);
+            for (id, spent) in &mut spent {
+                *spent += u32::from(!self.held[id].is_empty());
+                if *spent == seconds {
+                    *spent = 0;
+                    self.answer(*id, Outcome::Accepted);
+                }
+            }
         }
     }
 
@@ -182,6 +209,156 @@ fn a_message_that_crashes_each_worker_takes_no_other_along() {
     assert_eq!((bench.dead, bench.finished.len()), (vec![0], 19));
 }
 
+#[test]
+fn a_worker_that_keeps_acknowledging_gets_each_message_once() {
+    for (count, seconds) in [(64, 1), (200, 1), (100, 2), (20, 10), (100, 29)] {
+        let mut bench = Bench::new(5);
+        bench.join(1024);
+        bench.add_many(count);
+        bench.work_in_turn(seconds);
+        assert_eq!(bench.finished, Vec::from_iter(0..count));
+        assert_eq!(bench.delivered.len(), usize::from(count));
+    }
+}
+
+#[test]
+fn a_late_acknowledgement_finishes_a_message_that_was_lent_again() {
+    let mut bench = Bench::new(5);
+    bench.join(1024);
+    bench.join(1024);
+    bench.add_many(1);
+    bench.work_in_turn(45);
+    assert_eq!((bench.finished, bench.delivered.len()), (vec![0], 2));
+}
+
+#[test]
+fn a_key_waits_for_the_retry_of_a_finished_message() {
+    let mut bench = Bench::new(5);
+    let slow = bench.join(10);
+    let other = bench.join(10);
+    bench.add("t/key");
+    bench.add("t/key");
+    for time in [Duration::ZERO, TIMEOUT, SECOND] {
+        bench.step(time);
+    }
+    bench.answer(slow, Outcome::Accepted);
+    bench.step(SECOND);
+    assert_eq!((bench.finished.len(), bench.delivered.len()), (1, 2));
+    bench.answer(other, Outcome::Rejected(0x80));
+    bench.step(SECOND);
+    assert_eq!(bench.held_by(slow), [1]);
+}
+
+#[test]
+fn a_worker_that_was_slow_once_keeps_its_prefetched_messages() {
+    let mut bench = Bench::new(5);
+    bench.join(1024);
+    bench.add_many(20);
+    bench.step(TIMEOUT);
+    bench.work_in_turn(10);
+    assert_eq!((bench.finished.len(), bench.delivered.len()), (20, 21));
+}
+
+#[test]
+fn a_skipped_message_times_out_while_later_ones_are_acknowledged() {
+    let mut bench = Bench::new(3);
+    let worker = bench.join(10);
+    for _ in 0..100 {
+        bench.add_many(1);
+        bench
+            .held
+            .get_mut(&worker)
+            .unwrap()
+            .retain(|item| number(&item.message) != 0);
+        bench.answer(worker, Outcome::Accepted);
+        bench.step(SECOND);
+    }
+    assert_eq!((bench.dead, bench.finished.len()), (vec![0], 99));
+}
+
+#[test]
+fn overdue_messages_count_towards_max_inflight_until_the_worker_is_evicted() {
+    let mut bench = Bench::new(5);
+    let hung = bench.join(1024);
+    bench.add_many(200);
+    (0..10).for_each(|_| bench.step(TIMEOUT));
+    assert_eq!(bench.held_by(hung).len(), 64);
+    bench.step(TIMEOUT);
+    assert!(bench.held.is_empty());
+}
+
+#[test]
+fn a_changed_timeout_applies_to_messages_that_are_already_lent() {
+    for (timeout, overdue) in [(SECOND, 2), (2 * TIMEOUT, 0)] {
+        let mut bench = Bench::new(5);
+        bench.join(10);
+        bench.add_many(1);
+        bench.schedule.settings.ack_timeout = timeout;
+        bench.add_many(1);
+        bench.step(timeout.min(TIMEOUT));
+        assert_eq!(bench.schedule.describe_workers()[0].overdue, overdue);
+    }
+}
+
+#[test]
+fn messages_behind_one_that_stops_each_worker_do_not_become_dead_letters() {
+    // Without a departure, the worker hangs.
+    for departure in [None, Some(Departure::LinkLost), Some(Departure::Left)] {
+        for max_deliveries in [1, 2, 5] {
+            let mut bench = Bench::new(max_deliveries);
+            let mut worker = bench.join(1024);
+            bench.add_many(30);
+            for _ in 0..4000 {
+                if !bench.held.contains_key(&worker) {
+                    worker = bench.join(1024);
+                }
+                if bench.held_by(worker).first() != Some(&3) {
+                    bench.answer(worker, Outcome::Accepted);
+                } else if let Some(departure) = departure {
+                    bench.held.remove(&worker);
+                    bench.schedule.leave(worker, departure, bench.now);
+                }
+                bench.step(5 * SECOND);
+            }
+            assert_eq!(
+                (bench.dead, bench.finished.len()),
+                (vec![3], 29),
+                "{departure:?}, {max_deliveries}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_poison_message_is_found_among_others_that_are_processed_in_parallel() {
+    let mut bench = Bench::new(3);
+    let mut worker = bench.join(8);
+    bench.add_many(100);
+    for _ in 0..300 {
+        if bench.held_by(worker).contains(&5) {
+            bench.crash(worker);
+            worker = bench.join(8);
+        }
+        bench.answer(worker, Outcome::Accepted);
+        bench.step(SECOND);
+    }
+    assert_eq!((bench.dead, bench.finished.len()), (vec![5], 99));
+}
+
+#[test]
+fn an_oversized_message_fails_only_when_no_other_worker_can_take_it() {
+    let mut bench = Bench::new(1);
+    let busy = bench.join(1);
+    let small = bench.join(1);
+    bench.add_many(2);
+    bench.answer(small, Outcome::TooLarge);
+    bench.step(SECOND);
+    assert!(bench.dead.is_empty());
+    bench.schedule.stop(busy);
+    bench.step(SECOND);
+    assert_eq!(bench.dead, [1]);
+}
+
 #[derive(Clone, Debug)]
 enum Event {
     Add(u8),
@@ -192,13 +369,14 @@ enum Event {
 }
 
 fn event() -> impl Strategy<Value = Event> {
-    use Outcome::{Accepted, Discarded, Lost, Rejected, Returned};
+    use Outcome::{Accepted, Discarded, Lost, Rejected, Returned, TooLarge};
     let outcome = prop::sample::select(vec![
         Accepted,
         Accepted,
         Rejected(0x80),
         Discarded(0x80),
         Returned,
+        TooLarge,
         Lost,
     ]);
     prop_oneof![
@@ -242,7 +420,6 @@ proptest! {
         for item in &bench.delivered {
             let this = number(&item.message);
             prop_assert!(last.insert(item.message.topic(), this).is_none_or(|before| before <= this));
-            prop_assert!(item.deliveries <= 3);
             seen.insert(this);
         }
         prop_assert_eq!(Vec::from_iter(seen), ended);

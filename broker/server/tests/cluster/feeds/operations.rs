@@ -68,6 +68,20 @@ fn read_history(node: &Daemon, end: u32) -> u32 {
 }
 
 #[test]
+fn a_puback_from_a_connection_to_another_node_finishes_no_other_message() {
+    let nodes = declaring(FEEDS);
+    fill(&mut nodes[0].client("publisher"), 0..2);
+    let mut broken = consumer(&nodes[1], "worker", "$queue/jobs");
+    let old_id = broken.receive().publish().packet_id.expect("QoS 1");
+    broken.lose();
+    let mut worker = consumer(&nodes[2], "worker", "$queue/jobs");
+    assert_eq!(number(&worker.receive()), 1);
+    worker.puback(old_id);
+    worker.disconnect();
+    work(&nodes[0], "$queue/jobs", 1..2);
+}
+
+#[test]
 fn a_queue_serves_the_publishers_and_workers_of_all_nodes_from_their_start() {
     let ((directory, token), port) = (init_cluster(), free_port());
     let mut first = Daemon::prepared(directory, &node(port, FEEDS));

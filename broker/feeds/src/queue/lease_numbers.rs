@@ -1,0 +1,89 @@
+//! Numbers of leases, from which connections derive packet IDs.
+//!
+//! Some libraries send the PUBACK for a message of a lost connection on their next connection. That connection can have another
+//! session, client ID and node, so only the queue can keep the packet ID from naming another message.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use dunlin_codec::PacketId;
+
+use crate::link::packet_id_of_lease;
+
+/// Maximum number of reserved packet IDs, which is a quarter of all. The oldest are used again.
+const MAX_RESERVED: usize = 1 << 14;
+
+/// Size of a [gap](LeaseNumbers::leave_gap), which is the default of `limits.inflight_messages`.
+const GAP: u64 = 1024;
+
+/// Source of increasing numbers above 0.
+pub(super) struct LeaseNumbers {
+    last: u64,
+    reserved: BTreeSet<PacketId>,
+    /// Elements of `reserved`, oldest first.
+    reservations: VecDeque<PacketId>,
+}
+
+impl LeaseNumbers {
+    pub fn starting_after(last: u16) -> Self {
+        LeaseNumbers {
+            last: last.into(),
+            reserved: BTreeSet::new(),
+            reservations: VecDeque::new(),
+        }
+    }
+
+    /// Returns a new number whose packet ID isn't reserved.
+    pub fn assign(&mut self) -> u64 {
+        self.last += 1;
+        while self.reserved.contains(&packet_id_of_lease(self.last)) {
+            self.last += 1;
+        }
+        self.last
+    }
+
+    /// Skips the packet IDs that connections may have used because other messages had the IDs of the latest leases.
+    pub fn leave_gap(&mut self) {
+        self.last += GAP;
+    }
+
+    /// Reserves the packet ID of a lease that was unanswered at the end of its connection.
+    pub fn reserve(&mut self, number: u64) {
+        let packet_id = packet_id_of_lease(number);
+        if self.reserved.insert(packet_id) {
+            self.reservations.push_back(packet_id);
+        }
+        if self.reservations.len() > MAX_RESERVED
+            && let Some(oldest) = self.reservations.pop_front()
+        {
+            self.reserved.remove(&oldest);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reserved_packet_id_is_skipped_when_the_ids_wrap_around() {
+        let mut numbers = LeaseNumbers::starting_after(7);
+        let lost = numbers.assign();
+        numbers.reserve(lost);
+        for _ in 0..140_000 {
+            assert_ne!(
+                packet_id_of_lease(numbers.assign()),
+                packet_id_of_lease(lost)
+            );
+        }
+    }
+
+    #[test]
+    fn reservations_never_use_up_the_packet_ids() {
+        let mut numbers = LeaseNumbers::starting_after(0);
+        for _ in 0..70_000 {
+            let number = numbers.assign();
+            numbers.reserve(number);
+        }
+        assert_eq!(numbers.reserved.len(), MAX_RESERVED);
+    }
+}

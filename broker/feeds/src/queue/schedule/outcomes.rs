@@ -1,0 +1,244 @@
+//! Ends of leases: acknowledgements, timeouts and departures of workers, and the retries and dead letters that follow.
+
+use std::time::Duration;
+
+use dunlin_time::Monotonic;
+
+use super::{Cause, Death, Departure, Retry, Schedule, WorkerId};
+use crate::link::Outcome;
+use crate::queue::jobs::JobId;
+use crate::queue::worker::{Lease, Stage};
+
+/// Maximum number of permissions with which a message is known to be unreadable. The oldest are tried again.
+const MAX_UNREADABLE: usize = 1024;
+
+/// Number of [returns](crate::queue::jobs::Job::returns) that don't count as failures. Without a limit, a message that makes
+/// workers exit in an orderly way would never become a dead letter.
+const MAX_RETURNS: u32 = 20;
+
+impl Schedule {
+    /// Applies the answer of a worker about one message.
+    pub fn settle(&mut self, id: WorkerId, number: u64, outcome: Outcome, now: Monotonic) {
+        let Some(worker) = self.workers.get_mut(&id) else {
+            return;
+        };
+        if outcome == Outcome::Lost {
+            // The worker leaves next, and its messages are then judged together.
+            return worker.mark_lost(number);
+        }
+        let Some(lease) = worker.remove(number) else {
+            return;
+        };
+        if outcome.is_from_client() {
+            worker.note_answer(number);
+        }
+        let cause = match outcome {
+            Outcome::Rejected(reason) if !lease.is_overdue => Some(Cause::Rejected(reason)),
+            Outcome::Discarded(reason) if !lease.is_overdue || !self.jobs.is_leased(lease.job) => {
+                Some(Cause::Discarded(reason))
+            }
+            _ => None,
+        };
+        if let Some(cause) = cause {
+            let client_id = worker.consumer.client_id.clone();
+            self.fail(lease.job, cause, Stage::Current, &client_id, now);
+        } else if outcome == Outcome::Accepted {
+            self.finish(&lease);
+        } else if !lease.is_overdue {
+            let access = worker.access;
+            self.take_back(lease.job, outcome, id, access);
+        }
+        self.release_held_key(&lease);
+        if outcome.is_from_client() {
+            self.renew(id, number, now);
+        }
+    }
+
+    /// Restarts the timeouts of a worker's leases from a number on, because its client has answered an older message.
+    pub fn renew(&mut self, id: WorkerId, from: u64, now: Monotonic) {
+        let jobs = &mut self.jobs;
+        if let Some(worker) = self.workers.get_mut(&id) {
+            worker.renew(from, now, |job| {
+                !jobs.is_leased(job) && jobs.lease(job).is_some()
+            });
+        }
+    }
+
+    /// Removes a worker, and returns its messages to the queue.
+    pub fn leave(&mut self, id: WorkerId, departure: Departure, now: Monotonic) {
+        let Some(worker) = self.workers.remove(&id) else {
+            return;
+        };
+        for lease in worker.leases() {
+            self.lease_numbers.reserve(lease.number);
+        }
+        let client_id = &worker.consumer.client_id;
+        for lease in worker.running() {
+            let stage = worker.stage(lease);
+            let is_first = stage == Stage::Current && !worker.has_answered();
+            if lease.is_lost || departure == Departure::LinkLost {
+                self.fail(lease.job, Cause::ConnectionLost, stage, client_id, now);
+            } else if departure == Departure::Left
+                && is_first
+                && self.count_return(lease.job) > MAX_RETURNS
+            {
+                self.fail(lease.job, Cause::Disconnected, stage, client_id, now);
+            } else {
+                self.jobs.make_ready(lease.job);
+            }
+            self.release_held_key(lease);
+        }
+        self.search_again();
+    }
+
+    /// Ends the leases and pauses whose time is over.
+    pub fn tick(&mut self, now: Monotonic) {
+        let mut late = Vec::new();
+        let mut stuck = Vec::new();
+        for (id, worker) in &mut self.workers {
+            for lease in worker.time_out(now, self.settings.ack_timeout) {
+                late.push((
+                    lease,
+                    worker.stage(&lease),
+                    worker.consumer.client_id.clone(),
+                ));
+            }
+            if worker.is_stuck(now, &self.settings) {
+                stuck.push(*id);
+            }
+        }
+        for (lease, stage, client_id) in &late {
+            self.fail(lease.job, Cause::Timeout, *stage, client_id, now);
+            self.release_held_key(lease);
+        }
+        if !late.is_empty() {
+            self.search_again();
+        }
+        for id in stuck {
+            self.leave(id, Departure::Excused, now);
+            self.effects.evicted.push(id);
+        }
+        self.fail_oversized(now);
+        self.jobs.resume(now);
+    }
+
+    /// Returns the pause after a number of failures. A message without failures waits as long as after the first.
+    pub(super) fn retry_delay(&self, failures: u32) -> Duration {
+        let factor = 2_u32.saturating_pow(failures.saturating_sub(1));
+        let limit = self.settings.max_retry_delay.max(self.settings.retry_delay);
+        self.settings.retry_delay.saturating_mul(factor).min(limit)
+    }
+
+    /// Removes an acknowledged message, even if it was lent again meanwhile.
+    fn finish(&mut self, lease: &Lease) {
+        let Some(job) = self.jobs.remove(lease.job) else {
+            return;
+        };
+        // The next message of the key must not overtake a retry that is being processed.
+        if lease.is_overdue
+            && let Some(key) = job.key
+            && let Some(retry) = self
+                .workers
+                .values_mut()
+                .find_map(|worker| worker.running_lease_of(lease.job))
+        {
+            retry.held_key = Some(key);
+            self.jobs.hold(key);
+        }
+        self.totals.acknowledged += 1;
+        self.effects.finished.push(job);
+    }
+
+    fn release_held_key(&mut self, lease: &Lease) {
+        if let Some(key) = lease.held_key {
+            self.jobs.release(key);
+        }
+    }
+
+    /// Makes a message ready that has not reached the client of a worker.
+    fn take_back(&mut self, id: JobId, outcome: Outcome, worker: WorkerId, access: u64) {
+        debug_assert!(!outcome.is_from_client());
+        if outcome != Outcome::Returned
+            && let Some(job) = self.jobs.get_mut(id)
+        {
+            if job.unreadable.len() == MAX_UNREADABLE {
+                job.unreadable.remove(0);
+            }
+            job.unreadable.push(access);
+        }
+        if outcome == Outcome::TooLarge {
+            self.oversized.insert(id, worker);
+        }
+        self.totals.delivered -= 1;
+        self.jobs.make_ready(id);
+    }
+
+    /// Adds to the returns of a message, and returns their number.
+    fn count_return(&mut self, id: JobId) -> u32 {
+        let Some(job) = self.jobs.get_mut(id) else {
+            return 0;
+        };
+        job.returns += 1;
+        job.returns
+    }
+
+    /// Fails the messages that are too large for a worker, and that no other worker can take.
+    fn fail_oversized(&mut self, now: Monotonic) {
+        for (id, refused_by) in std::mem::take(&mut self.oversized) {
+            let Some(job) = self.jobs.get_mut(id) else {
+                continue;
+            };
+            let mut workers = self.workers.values().filter(|worker| !worker.is_stopped);
+            if !job.is_ready() || workers.any(|worker| worker.can_take(job)) {
+                self.oversized.insert(id, refused_by);
+                continue;
+            }
+            // The next attempt asks all workers again.
+            job.unreadable.clear();
+            if let Some(worker) = self.workers.get(&refused_by) {
+                let client_id = worker.consumer.client_id.clone();
+                self.fail(id, Cause::TooLarge, Stage::Current, &client_id, now);
+            } else {
+                self.jobs.make_ready(id);
+            }
+        }
+    }
+
+    /// Retries a message later, or makes it a dead letter. A prefetched message isn't to blame, so it is always retried.
+    fn fail(&mut self, id: JobId, cause: Cause, stage: Stage, client_id: &str, now: Monotonic) {
+        let Some(job) = self.jobs.get_mut(id) else {
+            return;
+        };
+        let is_blamed = stage != Stage::Prefetched;
+        if is_blamed {
+            job.failures = job.failures.saturating_add(1);
+        } else {
+            job.interruptions = job.interruptions.saturating_add(1);
+        }
+        let failures = job.failures;
+        let delivery = job.attempts();
+        let worker = client_id.to_owned();
+        let is_last =
+            failures >= self.settings.max_deliveries.get() || matches!(cause, Cause::Discarded(_));
+        if is_blamed && is_last {
+            let death = self.jobs.remove(id).map(|job| Death { job, cause, worker });
+            return self.effects.dead.extend(death);
+        }
+        self.effects.failed.push(Retry {
+            message: job.message.clone(),
+            delivery,
+            failures: is_blamed.then_some(failures),
+            cause,
+            worker,
+        });
+        self.totals.retried += 1;
+        // If a client processes messages in parallel, any of them may have made it crash or hang.
+        let is_blame_uncertain =
+            cause == Cause::ConnectionLost || cause == Cause::Timeout && stage != Stage::Skipped;
+        let needs_care = is_blame_uncertain && self.is_endangered(delivery);
+        self.jobs.pause(id, now + self.retry_delay(failures));
+        if let Some(job) = self.jobs.get_mut(id) {
+            job.needs_care = needs_care;
+        }
+    }
+}
