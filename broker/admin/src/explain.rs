@@ -136,6 +136,7 @@ async fn publish_steps(call: &Call, client: &Client, topic: &str) -> Vec<Step> {
     });
     let is_storage_low = admin.router.is_storage_low();
     let mut steps = permission::publish(client, topic, qos, PAYLOAD, is_storage_low).await;
+    steps.extend(consuming::undeclared_for_topic(admin, client, topic));
     let topic = client.mounted(topic);
     // The access check has already explained an invalid topic.
     if let Ok(topic) = TopicName::new_bounded(&topic, usize::MAX) {
@@ -162,6 +163,8 @@ async fn receive_steps(admin: &Admin, client: &Client, topic: &str) -> Vec<Step>
             }
             None => steps.push(consuming::undeclared(&address.id)),
         }
+    } else {
+        steps.extend(consuming::undeclared_subscription(admin, client));
     }
     let topic = client.mounted(topic);
     let Ok(topic) = TopicName::new_bounded(&topic, usize::MAX) else {

@@ -63,6 +63,7 @@ async fn follow_catalog<P: Placement>(site: Rc<Site<P>>) {
     })
     .await;
     stored.sort_unstable();
+    let mut known_topics = Vec::new();
     loop {
         let catalog = declared.borrow_and_update().clone();
         let refuses = |it: &Arc<Definition>| matches!(&it.settings, Settings::Queue(queue) if queue.when_full == WhenFull::Refuse);
@@ -72,7 +73,6 @@ async fn follow_catalog<P: Placement>(site: Rc<Site<P>>) {
         for id in stored.drain(..).chain(catalog.keys().cloned()) {
             (hosts.entry(id.clone())).or_insert_with(|| spawn_local(host::run(site.clone(), id)));
         }
-        let has_new_names = !watchers.keys().eq(catalog.keys());
         for (id, watcher) in watchers.extract_if(.., |id, _| !catalog.contains_key(id)) {
             watcher.abort();
             set_confirmed(&site, &id, None);
@@ -81,7 +81,14 @@ async fn follow_catalog<P: Placement>(site: Rc<Site<P>>) {
             (watchers.entry(id.clone()))
                 .or_insert_with(|| spawn_local(watch_topics(site.clone(), id.clone())));
         }
-        if has_new_names {
+        // Names and topics decide which subscriptions are addresses.
+        let topics = Vec::from_iter(
+            catalog
+                .values()
+                .map(|feed| (feed.id.clone(), feed.topics.clone())),
+        );
+        if topics != known_topics {
+            known_topics = topics;
             notify_consumers(&site.router).await;
         }
         if declared.changed().await.is_err() {

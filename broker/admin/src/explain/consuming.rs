@@ -1,12 +1,15 @@
 //! Checks whether a client gets messages from a declared queue or stream.
 
 use dunlin_api::explain::Step;
+use dunlin_codec::Qos;
 use dunlin_feeds::{Address, Catalog, Definition, FeedId};
+use dunlin_router::Publication;
 use dunlin_text::display::capitalize;
-use dunlin_topic::{MountPoint, SubscriptionBuf, TopicFilter, TopicName};
+use dunlin_topic::{MountPoint, SubscriptionBuf, TopicFilter, TopicName, tenant};
 
 use super::client::Client;
 use super::permission;
+use super::recipients::PAYLOAD;
 use crate::context::Admin;
 
 const SUBSCRIPTIONS: &str = "Subscriptions";
@@ -24,6 +27,48 @@ pub fn undeclared(id: &FeedId) -> Step {
         "No {kind} is called {name}, so this is an ordinary topic. Declare it with `dunlin {kind}s add {name} --topic FILTER`."
     );
     Step::obstacle(&capitalize(kind), true, text)
+}
+
+/// Returns a warning if the client subscribes to a queue or stream that doesn't exist.
+pub fn undeclared_subscription(admin: &Admin, client: &Client) -> Option<Step> {
+    let catalog = admin.feeds.feeds.catalog();
+    let mount_point = mount_point(client);
+    let subscriptions = admin.router.subscriptions_of(client.session.as_ref()?);
+    subscriptions.iter().find_map(|subscription| {
+        let address = Address::parse(subscription, &mount_point)?;
+        if address.is_shared || address.is_declared(&catalog) {
+            return None;
+        }
+        let mut step = undeclared(&address.id);
+        step.text = format!(
+            "The client subscribes to {}. {}",
+            subscription.as_str(),
+            step.text
+        );
+        Some(step)
+    })
+}
+
+/// Returns a warning if subscribers expect a topic of the client from `$queue/FILTER`, a shared subscription before EMQX 6.
+pub fn undeclared_for_topic(admin: &Admin, client: &Client, topic: &str) -> Option<Step> {
+    let prefixed = format!("$queue/{topic}");
+    let address = parse(&prefixed)?;
+    // Behind a mount point, unrelated filters with wildcards would match as well.
+    if !mount_point(client).is_empty() || address.is_declared(&admin.feeds.feeds.catalog()) {
+        return None;
+    }
+    let name = TopicName::new_bounded(&prefixed, usize::MAX).ok()?;
+    let message = Publication::from_server(name, Qos::AtLeastOnce, false, PAYLOAD);
+    let plan = admin.dispatch.borrow_mut().plan(&message);
+    if plan.sessions.is_empty() && plan.nodes.is_empty() {
+        return None;
+    }
+    let mut step = undeclared(&address.id);
+    step.text = format!(
+        "Subscribers of {prefixed} do not get the message. {}",
+        step.text
+    );
+    Some(step)
 }
 
 /// Explains whether the client may consume a queue or stream, and gets the topic in the address from it.
@@ -87,20 +132,23 @@ fn subscriptions(
     client: &Client,
     catalog: &Catalog,
 ) -> Vec<(SubscriptionBuf, Option<Address>)> {
-    let listener = client.listener.as_ref();
-    let mount_point = listener.map_or_else(
-        || MountPoint::new(""),
-        |it| it.mount_point_of(client.principal.client_id()),
-    );
+    let mount_point = mount_point(client);
     let all = (client.session.iter()).flat_map(|session| admin.router.subscriptions_of(session));
     let with_address = |subscription| {
         let address = Address::parse(&subscription, &mount_point);
         (
             subscription,
-            address.filter(|it| catalog.contains_key(&it.id)),
+            address.filter(|address| address.is_declared(catalog)),
         )
     };
     all.map(with_address).collect()
+}
+
+fn mount_point(client: &Client) -> MountPoint {
+    match &client.listener {
+        Some(listener) => listener.mount_point_of(client.principal.client_id()),
+        None => MountPoint::default(),
+    }
 }
 
 async fn may_consume(client: &Client, id: &FeedId) -> Step {
@@ -133,6 +181,9 @@ fn takes(definition: &Definition, topic: TopicName<'_>) -> bool {
 }
 
 fn wants(address: &Address, topic: TopicName<'_>) -> bool {
+    if address.tenant.is_some() {
+        return tenant::of(topic.as_str()) == address.tenant.as_deref();
+    }
     (address.filter.as_deref()).is_none_or(|filter| {
         TopicFilter::new_bounded(filter, usize::MAX).is_ok_and(|it| it.matches(topic))
     })

@@ -3,6 +3,7 @@
 use std::mem::discriminant;
 
 use dunlin_auth::{Action, Decision, Principal, RequestedSubscription};
+use dunlin_feeds::FeedId;
 use dunlin_metrics::{DisconnectReason, Incident, WorkerCounters};
 use dunlin_topic::TopicName;
 
@@ -165,6 +166,19 @@ impl Client {
             format!("denied: {cause} ({filter})")
         };
         turn.trace_notes.add(note);
+    }
+
+    /// Logs a subscription to a queue or stream that doesn't exist.
+    #[cold]
+    pub fn report_undeclared(&self, counters: &WorkerCounters, filter: &str, feed: &FeedId) {
+        let kind = feed.kind().as_str();
+        let name = feed.name();
+        self.report(counters, "no such queue or stream", filter, filter, || {
+            format!(
+                "no {kind} is called {name}, so this is an ordinary topic filter; correct the name, or run \
+                 `dunlin {kind}s add {name} --topic FILTER`"
+            )
+        });
     }
 
     fn explain_receive(&self, principal: &Principal, topic: &str) -> String {

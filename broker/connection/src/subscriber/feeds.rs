@@ -216,17 +216,20 @@ pub(crate) fn review(client: &mut Client, worker: &Worker, default_start: Start)
     }
 }
 
+/// Returns `None` for an ordinary subscription, and logs if it looks like the address of a missing feed.
 fn declared_address(
     client: &Client,
     worker: &Worker,
     subscription: &SubscriptionBuf,
 ) -> Option<Address> {
     let address = Address::parse(subscription, &client.mqtt.options().mount_point)?;
-    worker
-        .feeds
-        .catalog()
-        .contains_key(&address.id)
-        .then_some(address)
+    if address.is_declared(&worker.feeds.catalog()) {
+        return Some(address);
+    }
+    if !address.is_shared {
+        client.report_undeclared(&worker.counters, subscription.as_str(), &address.id);
+    }
+    None
 }
 
 fn has_consumer(client: &Client, subscription: &SubscriptionBuf) -> bool {

@@ -109,3 +109,11 @@ fn a_consumer_only_gets_the_topics_below_its_mount_point() {
         client.expect_message("x", b"own");
     }
 }
+
+#[test]
+fn a_shared_subscription_for_other_topics_needs_no_permission_for_the_queue_of_its_name() {
+    let daemon = with_rules("topic read #\n");
+    let mut member = consumer(&daemon, "member", "$share/jobs/sensors/#", 10);
+    publish(&daemon, &[("sensors/a", "shared")]);
+    assert_eq!(take(&mut member, 1), ["shared"]);
+}

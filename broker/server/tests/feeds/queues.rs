@@ -209,3 +209,30 @@ fn a_worker_can_finish_its_message_after_it_has_unsubscribed() {
     assert_eq!(Received::by(&mut next).attempt(), ("2", 1));
     leaving.ping();
 }
+
+#[test]
+fn a_member_becomes_a_worker_when_the_queue_of_its_name_gets_its_topics() {
+    let daemon = Daemon::with(&queue(""));
+    let mut member = consumer(&daemon, "member", "$share/jobs/mails/#", 10);
+    daemon.configure(&(queue("").replace("jobs/#", "mails/#") + LISTENER));
+    daemon.signal(Signal::HUP);
+    daemon.expect_metric("queue_workers{queue=\"jobs\"}", 1);
+    publish(&daemon, &[("mails/a", "mail")]);
+    assert_eq!(take(&mut member, 1), ["mail"]);
+}
+
+#[test]
+fn the_log_and_explanations_say_that_a_queue_or_stream_does_not_exist() {
+    let mut daemon = Daemon::with(&queue(""));
+    for (filter, action, text) in [
+        ("$queue/job", "receive", "queue is called job,"),
+        ("$stream/log@1h", "receive", "stream is called log,"),
+        ("$queue/sensors/#", "publish", "queue is called sensors,"),
+    ] {
+        let _worker = consumer(&daemon, "worker", filter, 10);
+        daemon.expect_log(&format!("no {text}"));
+        let path = format!("/api/v1/explain?client=worker&action={action}&topic=sensors/1");
+        let (_, explanation) = daemon.http("GET", &path, "");
+        assert!(explanation.contains(&format!("No {text}")), "{explanation}");
+    }
+}
