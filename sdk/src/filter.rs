@@ -33,6 +33,12 @@ use crate::{Client, Plugin, Property, Qos};
 pub trait Filter: Plugin {
     /// Decides what to do with a published message.
     fn on_publish(&mut self, client: &Client, message: &Message) -> Verdict;
+
+    /// Returns the topic filters that select the messages for this configuration. Only called if the manifest has
+    /// [`configures_topics`](crate::Manifest::configures_topics).
+    fn configured_topics(&self) -> Vec<String> {
+        Self::describe().topics
+    }
 }
 
 /// Published message. The publisher is already authorized to publish it.

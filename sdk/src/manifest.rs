@@ -10,7 +10,8 @@ pub struct Manifest {
     name: String,
     version: String,
     imports: Vec<Import>,
-    topics: Vec<String>,
+    pub(crate) topics: Vec<String>,
+    observed_topics: Vec<String>,
     /// Keys of the manifest that are `true`.
     pub(crate) flags: BTreeSet<&'static str>,
     schema: Option<String>,
@@ -41,6 +42,7 @@ impl Manifest {
             version: version.into(),
             imports: Vec::new(),
             topics: Vec::new(),
+            observed_topics: Vec::new(),
             flags: BTreeSet::new(),
             schema: None,
         }
@@ -57,6 +59,27 @@ impl Manifest {
     #[must_use]
     pub fn topics<T: Into<String>>(mut self, filters: impl IntoIterator<Item = T>) -> Self {
         self.topics.extend(filters.into_iter().map(T::into));
+        self
+    }
+
+    /// Declares that [`Filter::configured_topics`](crate::Filter::configured_topics) replaces the topics of the
+    /// manifest. Requires Dunlin 0.4.0.
+    #[must_use]
+    pub fn configures_topics(mut self) -> Self {
+        self.flags.insert("configures_topics");
+        self
+    }
+
+    /// Adds topic filters for the messages that a [`Filter`](crate::Filter) plugin neither changes nor drops. By
+    /// default, they pass if the plugin fails. With `$SYS/#`, the plugin's topics can select client events. Requires
+    /// Dunlin 0.4.0.
+    #[must_use]
+    pub fn observed_topics<T: Into<String>>(
+        mut self,
+        filters: impl IntoIterator<Item = T>,
+    ) -> Self {
+        self.observed_topics
+            .extend(filters.into_iter().map(T::into));
         self
     }
 
@@ -119,6 +142,9 @@ impl Manifest {
         }
         if !self.topics.is_empty() {
             json.insert("topics".into(), json!(self.topics));
+        }
+        if !self.observed_topics.is_empty() {
+            json.insert("observed_topics".into(), json!(self.observed_topics));
         }
         for &flag in &self.flags {
             json.insert(flag.into(), json!(true));

@@ -35,6 +35,11 @@ pub trait PublishFilter: Send + Sync {
         false
     }
 
+    /// Returns whether the filter also gets the client events to which it applies. It can't change or drop them.
+    fn observes_client_events(&self) -> bool {
+        false
+    }
+
     /// Decides whether a message is published unchanged, changed or dropped.
     fn on_publish(&self, principal: &Principal, message: &PublishedMessage<'_>) -> FilterOutcome;
 }

@@ -48,9 +48,9 @@ enum NotJson {
 
 impl Plugin for FilterJson {
     fn describe() -> Manifest {
-        // The topics depend on the configuration, so the plugin must see all messages.
         Manifest::new("filter-json", env!("CARGO_PKG_VERSION"))
             .topics(["#"])
+            .configures_topics()
             .checks_payloads()
             .schema(include_str!("../schema.json"))
     }
@@ -68,6 +68,13 @@ impl Plugin for FilterJson {
 }
 
 impl Filter for FilterJson {
+    fn configured_topics(&self) -> Vec<String> {
+        self.rules
+            .iter()
+            .flat_map(|rule| rule.topics.clone())
+            .collect()
+    }
+
     fn on_publish(&mut self, _: &Client, message: &Message) -> Verdict {
         if message.retain && message.payload.is_empty() {
             // An empty retained message clears the topic.

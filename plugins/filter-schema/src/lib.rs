@@ -39,9 +39,9 @@ struct Validator {
 
 impl Plugin for FilterSchema {
     fn describe() -> Manifest {
-        // The topics depend on the configuration, so the plugin must see all messages.
         Manifest::new("filter-schema", env!("CARGO_PKG_VERSION"))
             .topics(["#"])
+            .configures_topics()
             .checks_payloads()
             .explains_drops()
             .uses_client_topics()
@@ -60,6 +60,13 @@ impl Plugin for FilterSchema {
 }
 
 impl Filter for FilterSchema {
+    fn configured_topics(&self) -> Vec<String> {
+        self.validators
+            .iter()
+            .flat_map(|validator| validator.topics.clone())
+            .collect()
+    }
+
     fn on_publish(&mut self, _: &Client, message: &Message) -> Verdict {
         let matches = |filter: &String| topic::matches(filter, &message.topic);
         let mut validators = self

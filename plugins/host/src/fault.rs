@@ -28,11 +28,13 @@ pub enum FaultKind {
     /// The request was too large for the plugin, or the plugin failed on a large request. Doesn't
     /// affect the circuit breaker, because clients control the size.
     Oversized,
+    /// A message passed a filter without a call, because a circuit breaker was open.
+    Paused,
 }
 
 impl FaultKind {
     /// All kinds of faults.
-    pub const ALL: [FaultKind; 7] = [
+    pub const ALL: [FaultKind; 8] = [
         Self::Trap,
         Self::Deadline,
         Self::Memory,
@@ -40,6 +42,7 @@ impl FaultKind {
         Self::Configure,
         Self::Busy,
         Self::Oversized,
+        Self::Paused,
     ];
 
     /// Returns the value of the `kind` label in metrics.
@@ -52,6 +55,7 @@ impl FaultKind {
             Self::Configure => "configure",
             Self::Busy => "busy",
             Self::Oversized => "oversized",
+            Self::Paused => "paused",
         }
     }
 }

@@ -3,6 +3,7 @@
 pub(crate) mod batch_metadata;
 pub(crate) mod call;
 pub(crate) mod context;
+mod cpu_timer;
 pub(crate) mod effects;
 pub(crate) mod engine;
 pub(crate) mod hashing;
@@ -146,7 +147,8 @@ impl<W: World> InstanceFactory<W> {
         store.limiter(|state| &mut state.memory);
         store.set_hostcall_fuel(limits.answer_bytes);
         store.epoch_deadline_callback(|mut store| Ok(store.data_mut().call.on_epoch_end()));
-        start_deadline(&mut store, Instant::now() + limits.setup_timeout());
+        let now = Instant::now();
+        start_deadline(&mut store, now, now + limits.setup_timeout());
         let running = ticker.track_guest();
         let started = self.linked.instantiate(&mut store).and_then(|instance| {
             let wrong =
@@ -231,7 +233,8 @@ impl<W: World> Instance<W> {
         limits: &Limits,
         call: impl FnOnce(&plugin::Guest, &mut Store<InstanceState>) -> wasmtime::Result<T>,
     ) -> Result<T, Fault> {
-        self.set_deadline(Instant::now() + limits.setup_timeout());
+        let now = Instant::now();
+        self.set_deadline(now, now + limits.setup_timeout());
         let running = ticker.track_guest();
         let answer = call(&self.plugin, &mut self.store);
         drop(running);
@@ -240,9 +243,9 @@ impl<W: World> Instance<W> {
 
     /// Sets the deadline of the next plugin call and resets the state of the previous call. The
     /// first call after the configuration gets extra time.
-    pub(crate) fn set_deadline(&mut self, deadline: Instant) {
+    pub(crate) fn set_deadline(&mut self, now: Instant, deadline: Instant) {
         let deadline = deadline + std::mem::take(&mut self.warm_up);
-        start_deadline(&mut self.store, deadline);
+        start_deadline(&mut self.store, now, deadline);
     }
 
     /// Creates a fault from the error that ended a call to this instance.
@@ -256,9 +259,9 @@ impl<W: World> Instance<W> {
     }
 }
 
-fn start_deadline(store: &mut Store<InstanceState>, deadline: Instant) {
+fn start_deadline(store: &mut Store<InstanceState>, now: Instant, deadline: Instant) {
     let state = store.data_mut();
     state.memory.has_refused_growth = false;
-    let ticks = state.call.start(deadline);
+    let ticks = state.call.start(now, deadline);
     store.set_epoch_deadline(ticks);
 }

@@ -24,7 +24,7 @@
 //!
 //! Guests can only use the imports of their world, and some imports need a grant. Every call ends:
 //! the host interrupts guests after their deadline and limits their memory and answers. A fault is
-//! never mistaken for an answer: the caller receives an error, unless the configuration lets
+//! never mistaken for an answer: the caller receives an error, unless [`OnFailure`] lets
 //! messages pass a filter that fails.
 //!
 //! Each module uses only those below it:

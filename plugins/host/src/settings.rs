@@ -74,11 +74,13 @@ pub struct Grants {
 }
 
 /// Action for messages for which a filter plugin fails. Messages that are too large for the plugin
-/// are always rejected.
+/// only pass if they are on its [observed topics](crate::Manifest::observed_topics).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OnFailure {
-    /// Reject the message.
+    /// Accept the message if the plugin only observes its topic, and reject it otherwise.
     #[default]
+    Auto,
+    /// Reject the message.
     Refuse,
     /// Accept the message without filtering it.
     Pass,
@@ -104,12 +106,11 @@ pub struct Limits {
     /// 16 MiB for other plugins.
     pub memory_bytes: usize,
     /// Time limit for a plugin call: 1 ms to 60 s. The host then interrupts the plugin, usually
-    /// within 2 ms, or 100 ms for connectors. Plugins that run inline get up to 1 s longer if the
-    /// system suspends their thread.
+    /// within 2 ms, or 100 ms for connectors. For plugins that run inline, only CPU time counts.
     ///
     /// The default is 60 s for connectors, 5 s for auth plugins, 50 ms for bridge plugins, and 1 ms
     /// for ACL and filter plugins. Large messages get a multiple of it: one deadline per 256 KiB
-    /// for bridge plugins, and one per 8 KiB for filter plugins.
+    /// for bridge plugins, and one per 8 KiB for filter plugins, or more if they derive messages.
     pub deadline: Duration,
     /// Maximum number of instances, from 1 to 128. They are created on demand.
     ///

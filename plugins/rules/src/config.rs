@@ -41,12 +41,8 @@ impl RuleConfig {
         if !topic::is_filter(&self.filter) {
             return Err(format!("filter: {:?} is not a topic filter", self.filter));
         }
-        for (key, text) in [("filter", &self.filter), ("topic", &self.topic)] {
-            if text.starts_with('$') && self.direction.is_none() {
-                return Err(format!(
-                    "{key}: only rules for a `map`, with a `direction`, can use topics that start with $"
-                ));
-            }
+        if self.direction.is_none() {
+            crate::events::check_reserved_topics(&self.filter, &self.topic)?;
         }
         let whole = Scope::default().with_filter(&self.filter);
         let (scope, unchanged) = match self.split {

@@ -10,6 +10,7 @@ use dunlin_sdk::{
 use serde::Deserialize;
 
 mod config;
+mod events;
 mod filter;
 mod map;
 mod rule;
@@ -28,9 +29,10 @@ pub struct Rules {
 
 impl Plugin for Rules {
     fn describe() -> Manifest {
-        // The topics depend on the configuration, so the plugin must see all messages.
         Manifest::new("rules", env!("CARGO_PKG_VERSION"))
             .topics(["#"])
+            .configures_topics()
+            .observed_topics(["#", "$SYS/#"])
             .needs([Import::Broker])
             .uses_client_topics()
             .derives_messages()
@@ -49,6 +51,11 @@ impl Plugin for Rules {
 }
 
 impl Filter for Rules {
+    fn configured_topics(&self) -> Vec<String> {
+        let local = self.rules.iter().filter(|rule| rule.direction.is_none());
+        local.map(|rule| rule.filter.clone()).collect()
+    }
+
     fn on_publish(&mut self, client: &Client, message: &Message) -> Verdict {
         filter::derive(&self.rules, client, message, &mut self.failures);
         Verdict::Pass

@@ -24,6 +24,7 @@ impl Plugin for Sparkplug {
                 "spBv1.0/+/DBIRTH/+/+",
                 "$sparkplug/certificates/+/#",
             ])
+            .observed_topics(["spBv1.0/#"])
             .needs([Import::Broker])
             .uses_client_topics()
             .derives_messages()

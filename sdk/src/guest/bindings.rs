@@ -1880,6 +1880,12 @@ pub mod exports {
                     ///   point. May be omitted. Requires Dunlin 0.3.0.
                     /// - `derives_messages`: `true` if the messages that a filter publishes belong to the filtered
                     ///   message, see `broker.publish`. May be omitted. Requires Dunlin 0.3.0.
+                    /// - `configures_topics`: `true` if the `topics` of a filter depend on its configuration. The
+                    ///   broker then calls this function again after `configure`, and uses the `topics` of that
+                    ///   answer, which may be empty. May be omitted. Requires Dunlin 0.4.0.
+                    /// - `observed_topics`: topic filters for the messages that a filter neither changes nor drops.
+                    ///   By default, they pass if the filter fails. With `$SYS/#`, its `topics` can select client
+                    ///   events. May be omitted. Requires Dunlin 0.4.0.
                     /// - `schema`: JSON Schema of the configuration. Without a schema, only `{}` is accepted.
                     ///
                     /// Unknown keys are rejected. The broker calls this function once in a separate instance, before

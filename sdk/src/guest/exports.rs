@@ -46,9 +46,15 @@ impl<H: Holder> plugin::Guest for Auth<H> {
     }
 }
 
-impl<H: Holder> plugin::Guest for Filter<H> {
+impl<H: Holder<Plugin: crate::Filter>> plugin::Guest for Filter<H> {
     fn describe() -> String {
-        describe::<H>()
+        log_panics();
+        let mut manifest = H::Plugin::describe();
+        let configured = H::with(|plugin| plugin.as_ref().map(crate::Filter::configured_topics));
+        if let Some(topics) = configured {
+            manifest.topics = topics;
+        }
+        manifest.to_json()
     }
 
     fn configure(config: String) -> Result<(), String> {

@@ -37,8 +37,10 @@ section! {
         /// connectors are named `"bridge/NAME"`. Plugins that transform bridge messages serve the
         /// bridges that refer to them.
         pub listeners: Vec<String> = Vec::new(),
-        /// What to do with a message if a filter plugin fails.
-        pub on_failure: OnFailure = OnFailure::Refuse,
+        /// What to do with a message if a filter plugin fails. `"auto"` refuses it, unless the
+        /// plugin only derives other messages from it, as `rules` does. A message that is too large
+        /// for a plugin that checks it is always refused.
+        pub on_failure: OnFailure = OnFailure::Auto,
         /// File with test cases, as for `dunlin plugin test`. The broker only loads versions of the
         /// plugin that pass them.
         pub cases: Option<PathBuf> = None,
@@ -97,6 +99,7 @@ section! {
         pub memory: ByteSize = ByteSize(16 << 20); 65_536..=268_435_456,
         /// Maximum duration of a call to the plugin. `"inherit"` is 1 ms for ACLs and filters, 50
         /// ms for bridges and 5 s for authentication. Calls with large messages get more time.
+        /// Except for authentication, only CPU time counts.
         pub deadline: Override<Duration> = Override(None); 1..=60_000,
         /// Maximum number of plugin instances. Each handles one call at a time. `"inherit"` depends
         /// on the plugin's class. ACLs and filters get one per CPU core, but at least 4. Bridges get 1.
@@ -108,6 +111,8 @@ section! {
 choices! {
     /// Handling of a message if a filter plugin fails.
     pub enum OnFailure {
+        /// Forward the message if the plugin only observes it, and refuse it otherwise.
+        Auto = "auto",
         /// Refuse the message.
         Refuse = "refuse",
         /// Forward the message unchanged.

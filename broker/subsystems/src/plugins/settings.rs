@@ -40,6 +40,7 @@ pub fn plugin_settings(
             ..LimitSettings::default()
         },
         on_failure: match wanted.on_failure {
+            dunlin_config::OnFailure::Auto => OnFailure::Auto,
             dunlin_config::OnFailure::Refuse => OnFailure::Refuse,
             dunlin_config::OnFailure::Pass => OnFailure::Pass,
         },

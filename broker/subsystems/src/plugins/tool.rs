@@ -62,7 +62,9 @@ pub fn check(file: &Path) -> Result<(), PluginError> {
         "grants   {}",
         list(found.required_grants.iter().map(granted).collect())
     );
-    if !manifest.topics.is_empty() {
+    if manifest.configures_topics {
+        println!("topics   depend on the configuration");
+    } else if !manifest.topics.is_empty() {
         println!("topics   {}", manifest.topics.join(", "));
     }
     println!("size     {} KiB", found.bytes.div_ceil(1024));

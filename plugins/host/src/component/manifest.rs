@@ -1,6 +1,6 @@
 //! Plugin manifest, which the plugin's function `describe` returns.
 
-use dunlin_topic::{TopicFilter, TopicName};
+use dunlin_topic::{TopicFilterBuf, TopicName};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -27,6 +27,12 @@ pub struct Manifest {
     /// plugins.
     #[serde(default)]
     pub topics: Vec<String>,
+    /// Whether a filter plugin describes itself again when it is configured, with other `topics`.
+    #[serde(default)]
+    pub configures_topics: bool,
+    /// Topic filters for the messages that a filter plugin neither changes nor drops.
+    #[serde(default)]
+    pub observed_topics: Vec<String>,
     /// Whether a filter plugin drops messages because of their payloads.
     #[serde(default)]
     pub checks_payloads: bool,
@@ -99,10 +105,14 @@ impl Manifest {
     /// # Errors
     /// If the manifest is invalid. The message tells the plugin's author what to fix.
     pub(crate) fn parse(class: PluginClass, text: &str) -> Result<Self, String> {
-        let manifest: Self =
-            serde_json::from_str(text).map_err(|error| format!("invalid manifest: {error}"))?;
+        let manifest = Self::from_json(text)?;
         manifest.check(class)?;
         Ok(manifest)
+    }
+
+    /// Parses a manifest without checking its values.
+    pub(crate) fn from_json(text: &str) -> Result<Self, String> {
+        serde_json::from_str(text).map_err(|error| format!("invalid manifest: {error}"))
     }
 
     fn check(&self, class: PluginClass) -> Result<(), String> {
@@ -142,23 +152,38 @@ impl Manifest {
             }
             _ => {}
         }
-        match self
-            .topics
+        TopicSet::parse(&self.topics)?;
+        TopicSet::parse(&self.observed_topics)?;
+        Ok(())
+    }
+}
+
+/// Parsed topic filters of a manifest.
+pub(crate) struct TopicSet(Vec<TopicFilterBuf>);
+
+impl TopicSet {
+    pub(crate) fn parse(filters: &[String]) -> Result<Self, String> {
+        let parse = |filter: &String| {
+            TopicFilterBuf::new(filter.as_str().into())
+                .map_err(|_| format!("invalid manifest: {filter:?} is not a valid topic filter"))
+        };
+        filters
             .iter()
-            .find(|topic| TopicFilter::new(topic).is_err())
-        {
-            Some(topic) => Err(format!(
-                "invalid manifest: {topic:?} is not a valid topic filter"
-            )),
-            None => Ok(()),
-        }
+            .map(parse)
+            .collect::<Result<_, _>>()
+            .map(TopicSet)
     }
 
-    /// Returns whether a filter plugin wants to see messages with this topic.
-    pub(crate) fn matches_topic(&self, topic: TopicName<'_>) -> bool {
-        let matches =
-            |filter: &String| TopicFilter::new(filter).is_ok_and(|filter| filter.matches(topic));
-        self.topics.iter().any(matches)
+    pub(crate) fn matches(&self, topic: TopicName<'_>) -> bool {
+        self.0
+            .iter()
+            .any(|filter| filter.as_filter().matches(topic))
+    }
+
+    pub(crate) fn has_sys_topics(&self) -> bool {
+        self.0
+            .iter()
+            .any(|filter| filter.as_filter().as_str().starts_with("$SYS/"))
     }
 }
 
@@ -180,7 +205,8 @@ mod tests {
             "topics":["a/+","b/#"],"schema":{"type":"object"}}"#;
         let full = Manifest::parse(PluginClass::Filter, full).expect("valid");
         assert_eq!(full.grants.len(), 4);
-        let concerns = |topic| full.matches_topic(TopicName::new(topic).expect("valid"));
+        let topics = TopicSet::parse(&full.topics).expect("valid");
+        let concerns = |topic| topics.matches(TopicName::new(topic).expect("valid"));
         assert!(concerns("a/x") && concerns("b") && concerns("b/c/d"));
         assert!(!concerns("a") && !concerns("a/x/y") && !concerns("$SYS/b"));
     }

@@ -77,11 +77,9 @@ pub(crate) fn load(
         PluginClass::Filter => {
             let uses_births = linked.imports.iter().any(|name| name == "sparkplug");
             let core = build::<FilterWorld>(runtime, name, settings, linked)?;
-            Plugin::Filter(Arc::new(FilterPlugin::new(
-                core,
-                settings.on_failure,
-                uses_births,
-            )))
+            let filter = FilterPlugin::new(core, settings.on_failure, uses_births)
+                .map_err(|error| format!("{path}: {error}"))?;
+            Plugin::Filter(Arc::new(filter))
         }
         PluginClass::Bridge => {
             let core = build::<BridgeWorld>(runtime, name, settings, linked)?;
@@ -258,6 +256,8 @@ mod tests {
             version: "1".into(),
             grants: grants.into(),
             topics: Vec::new(),
+            configures_topics: false,
+            observed_topics: Vec::new(),
             checks_payloads: false,
             explains_drops: false,
             uses_client_topics: false,

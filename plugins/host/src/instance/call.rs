@@ -3,19 +3,17 @@
 use std::time::{Duration, Instant};
 
 use dunlin_plugin_services::Cancellation;
-use rustix::time::{ClockId, clock_gettime};
 use wasmtime::UpdateDeadline;
 
-use crate::{PluginClass, fault::HostTrap, instance::ticker::TICK};
+use crate::{
+    PluginClass,
+    fault::HostTrap,
+    instance::{cpu_timer::CpuTimer, ticker::TICK},
+};
 
 /// CPU time that the calling thread may use after the deadline of an inline plugin call before the
 /// plugin is interrupted.
 const MAX_CPU_OVERRUN: Duration = Duration::from_micros(500);
-
-/// Maximum time that an inline plugin call may exceed its deadline, regardless of its CPU time.
-/// With four times as many busy threads as CPUs, the system can suspend a thread for 50 ms during a
-/// call.
-const MAX_OVERRUN: Duration = Duration::from_secs(1);
 
 /// Time before the deadline of a call that is reserved for processing the result of a network
 /// operation, but at most a tenth of the remaining time.
@@ -40,26 +38,39 @@ pub(crate) struct PluginCall {
     /// Signal with which the owner of a connector instance interrupts it.
     pub(crate) cancellation: Option<Cancellation>,
     deadline: Instant,
-    /// CPU time of the thread when the host first noticed that the deadline had passed.
+    /// CPU time that an inline call may use. It applies instead of `deadline`.
+    cpu_limit: Duration,
+    cpu_timer: CpuTimer,
+    /// CPU time of the call when the host first noticed that it exceeds `cpu_limit`.
     cpu_at_deadline: Option<Duration>,
 }
 
 impl PluginCall {
     pub(crate) fn new(phase: Phase, class: PluginClass) -> Self {
+        let now = Instant::now();
         PluginCall {
             phase,
             class,
             cancellation: None,
-            deadline: Instant::now(),
+            deadline: now,
+            cpu_limit: Duration::ZERO,
+            cpu_timer: CpuTimer::start(now),
             cpu_at_deadline: None,
         }
     }
 
     /// Starts a call that has to end at `deadline`. Returns the number of ticks until then.
-    pub(crate) fn start(&mut self, deadline: Instant) -> u64 {
+    pub(crate) fn start(&mut self, now: Instant, deadline: Instant) -> u64 {
         self.deadline = deadline;
+        self.cpu_limit = deadline.saturating_duration_since(now);
+        self.cpu_timer = CpuTimer::start(now);
         self.cpu_at_deadline = None;
-        self.remaining_ticks()
+        self.ticks(self.cpu_limit)
+    }
+
+    /// Returns the CPU time that the call has used.
+    pub(crate) fn cpu_time(&self, now: Instant) -> Duration {
+        self.cpu_timer.read(now)
     }
 
     pub(crate) fn deadline(&self) -> Instant {
@@ -73,11 +84,6 @@ impl PluginCall {
 
     pub(crate) fn is_connector(&self) -> bool {
         self.class == PluginClass::Connector
-    }
-
-    /// Returns the time until the deadline.
-    fn remaining_time(&self) -> Duration {
-        self.deadline.saturating_duration_since(Instant::now())
     }
 
     /// Returns the time at which a network operation with this timeout has to end, so that the
@@ -101,14 +107,14 @@ impl PluginCall {
             .is_some_and(Cancellation::is_cancelled)
     }
 
-    fn remaining_ticks(&self) -> u64 {
+    fn ticks(&self, time: Duration) -> u64 {
         // The ticks of connectors vary in length, and each of them checks for cancellation.
         if self.is_connector() {
             return 1;
         }
         // The number of ticks fits in `u64`, because even the largest messages get deadlines of
         // only some days.
-        let ticks = self.remaining_time().as_nanos().div_ceil(TICK.as_nanos());
+        let ticks = time.as_nanos().div_ceil(TICK.as_nanos());
         ticks.max(1) as u64
     }
 
@@ -128,17 +134,11 @@ impl PluginCall {
     /// Checks the deadline after a host function that can take long.
     ///
     /// # Errors
-    /// If the call is cancelled or the deadline has passed. Inline plugins may exceed it by
-    /// [`MAX_OVERRUN`].
+    /// If the call is cancelled or the deadline has passed.
     pub(crate) fn check_deadline(&self) -> Result<(), HostTrap> {
-        // Host functions for inline plugins take microseconds. A longer delay means that the system
-        // suspended the thread, as in `on_epoch_end`.
-        let overrun = if self.is_inline() {
-            MAX_OVERRUN
-        } else {
-            Duration::ZERO
-        };
-        if Instant::now() < self.deadline + overrun && !self.is_cancelled() {
+        // Host functions for inline plugins never wait, so `on_epoch_end` covers their time.
+        let has_time = self.is_inline() || Instant::now() < self.deadline;
+        if has_time && !self.is_cancelled() {
             Ok(())
         } else {
             Err(HostTrap::Deadline)
@@ -149,20 +149,22 @@ impl PluginCall {
     /// and then at each tick of its timer (epoch).
     ///
     /// The system may suspend a thread for milliseconds during a call that takes a microsecond,
-    /// which is not the plugin's fault. Inline calls are therefore interrupted only when their
-    /// thread has used 500 µs of CPU time since the deadline, or when 1 s has passed.
+    /// which is not the plugin's fault. Only the CPU time of inline calls therefore counts.
     pub(crate) fn on_epoch_end(&mut self) -> UpdateDeadline {
         if self.is_cancelled() {
             return UpdateDeadline::Interrupt;
         }
         let now = Instant::now();
         if now < self.deadline {
-            return UpdateDeadline::Continue(self.remaining_ticks());
+            return UpdateDeadline::Continue(self.ticks(self.deadline - now));
         }
-        if !self.is_inline() || now >= self.deadline + MAX_OVERRUN {
+        if !self.is_inline() {
             return UpdateDeadline::Interrupt;
         }
-        let cpu = thread_cpu_time();
+        let cpu = self.cpu_time(now);
+        if cpu < self.cpu_limit {
+            return UpdateDeadline::Continue(self.ticks(self.cpu_limit - cpu));
+        }
         match self.cpu_at_deadline {
             Some(before) if cpu.saturating_sub(before) >= MAX_CPU_OVERRUN => {
                 UpdateDeadline::Interrupt
@@ -176,8 +178,25 @@ impl PluginCall {
     }
 }
 
-fn thread_cpu_time() -> Duration {
-    let time = clock_gettime(ClockId::ThreadCPUTime);
-    // The thread's CPU clock starts at zero, so seconds and nanoseconds are never negative.
-    Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_cpu_time_counts_for_an_inline_call() {
+        const LIMIT: Duration = Duration::from_millis(50);
+        let mut call = PluginCall::new(Phase::Serving, PluginClass::Filter);
+        // The call appears to have been suspended for two seconds.
+        let start = Instant::now() - Duration::from_secs(2);
+        call.start(start, start + LIMIT);
+        assert!(call.check_deadline().is_ok());
+        while matches!(call.on_epoch_end(), UpdateDeadline::Continue(_)) {
+            assert!(
+                start.elapsed() < Duration::from_secs(60),
+                "it is interrupted"
+            );
+        }
+        let used = call.cpu_time(Instant::now());
+        assert!((LIMIT..Duration::from_secs(2)).contains(&used), "{used:?}");
+    }
 }

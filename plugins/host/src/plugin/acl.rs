@@ -59,7 +59,7 @@ impl AclPlugin {
             },
         );
         if question.action != ContractAction::Receive {
-            principal.add_plugin_time(result.elapsed);
+            principal.add_plugin_time(result.cpu_time);
         }
         // Ignores the error, because `PluginCore::call` has already recorded the fault, if any.
         result.answer.ok()

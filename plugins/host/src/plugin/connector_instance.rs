@@ -164,7 +164,7 @@ impl ConnectorInstance {
         let (instance, _) = self.running.as_mut().map_err(|error| error.clone())?;
         let core = &self.plugin.core;
         let start = Instant::now();
-        instance.set_deadline(start + time_limit);
+        instance.set_deadline(start, start + time_limit);
         let tracked = core.ticker.track_connector();
         let answer = ask(&mut instance.store, &instance.guest);
         drop(tracked);

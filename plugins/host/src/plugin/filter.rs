@@ -1,16 +1,15 @@
 //! Filter plugins, which pass, change or drop published messages.
 
-use std::time::Duration;
-
 use dunlin_auth::{FilterOutcome, Principal, PublishFilter, PublishedMessage, Replacement};
 use dunlin_topic::TopicName;
 use wasmtime::Store;
 
 use crate::{
-    OnFailure,
+    Manifest, OnFailure,
     bindings::exports::dunlin::plugin::filter::{
         self, Replacement as ContractReplacement, Verdict,
     },
+    component::manifest::TopicSet,
     fault::{Fault, FaultKind, shorten},
     instance::{sparkplug_payloads::SparkplugPayloads, state::InstanceState, world},
     plugin::client::{ClientView, MAX_USER_PROPERTIES, user_properties},
@@ -20,11 +19,14 @@ use crate::{
 
 /// Plugin that passes, changes or drops published messages (WIT world `filter-plugin`).
 ///
-/// Runs inline on the calling worker thread. The publishing client is charged for the time, at most
-/// 5 ms per message.
+/// Runs inline on the calling worker thread. The publishing client is charged for the CPU time.
 pub struct FilterPlugin {
     pub(crate) core: PluginCore<FilterWorld>,
     on_failure: OnFailure,
+    /// Topics for which the plugin is called.
+    topics: TopicSet,
+    /// Topics whose messages the plugin neither changes nor drops.
+    observed_topics: TopicSet,
     /// Whether the plugin imports `sparkplug`.
     uses_births: bool,
 }
@@ -36,12 +38,24 @@ impl FilterPlugin {
         core: PluginCore<FilterWorld>,
         on_failure: OnFailure,
         uses_births: bool,
-    ) -> Self {
-        FilterPlugin {
+    ) -> Result<Self, String> {
+        let manifest = &core.component.manifest;
+        let topics = if manifest.configures_topics {
+            let text = core
+                .describe_configured()
+                .map_err(|fault| format!("`describe` failed after `configure`: {fault}"))?;
+            TopicSet::parse(&Manifest::from_json(&text)?.topics)?
+        } else {
+            TopicSet::parse(&manifest.topics)?
+        };
+        let observed_topics = TopicSet::parse(&manifest.observed_topics)?;
+        Ok(FilterPlugin {
             core,
             on_failure,
+            topics,
+            observed_topics,
             uses_births,
-        }
+        })
     }
 
     /// Passes a message to an instance. The outcome includes the messages that it has derived.
@@ -67,10 +81,36 @@ impl FilterPlugin {
         Ok(FilterOutcome::Replace(Replacement { derived, ..changes }))
     }
 
-    fn failure_outcome(&self) -> FilterOutcome {
-        match self.on_failure {
-            OnFailure::Refuse => FilterOutcome::Unavailable,
-            OnFailure::Pass => FilterOutcome::Pass,
+    /// Decides about a message for which the plugin has no answer.
+    fn failure_outcome(&self, topic: TopicName<'_>, error: &PluginError) -> FilterOutcome {
+        let is_observed = self.observed_topics.matches(topic);
+        let is_oversized =
+            matches!(error, PluginError::Fault(fault) if fault.kind == FaultKind::Oversized);
+        let passes = match self.on_failure {
+            OnFailure::Auto => is_observed,
+            OnFailure::Refuse => false,
+            // Clients must not be able to bypass a check with large messages.
+            OnFailure::Pass => is_observed || !is_oversized,
+        };
+        if !passes {
+            return FilterOutcome::Unavailable;
+        }
+        if let PluginError::BreakerOpen = error {
+            self.core.count_skipped_call();
+        }
+        FilterOutcome::Pass
+    }
+
+    fn time_limit(&self, payload: &[u8]) -> TimeLimit {
+        let mut deadlines = 1 + payload.len() / DEADLINE_PAYLOAD_BYTES;
+        if self.derives_messages() {
+            deadlines += (payload.len() / DERIVING_PAYLOAD_BYTES).min(MAX_DERIVING_DEADLINES);
+        }
+        // A packet has at most 2^28 bytes, so the number of deadlines fits into 32 bits.
+        if payload.len() < DEADLINE_PAYLOAD_BYTES {
+            TimeLimit::Deadlines(deadlines as u32)
+        } else {
+            TimeLimit::LargeRequest(deadlines as u32)
         }
     }
 }
@@ -81,7 +121,7 @@ impl PublishFilter for FilterPlugin {
     }
 
     fn applies_to(&self, topic: TopicName<'_>) -> bool {
-        self.core.component.manifest.matches_topic(topic)
+        self.topics.matches(topic)
     }
 
     fn checks_payloads(&self) -> bool {
@@ -100,6 +140,10 @@ impl PublishFilter for FilterPlugin {
         self.core.component.manifest.derives_messages
     }
 
+    fn observes_client_events(&self) -> bool {
+        self.observed_topics.has_sys_topics() && self.topics.has_sys_topics()
+    }
+
     fn on_publish(&self, principal: &Principal, message: &PublishedMessage<'_>) -> FilterOutcome {
         let wit_message = filter::Message {
             topic: message.topic.as_str(),
@@ -111,14 +155,14 @@ impl PublishFilter for FilterPlugin {
         };
         if let Some(fault) = oversized(&wit_message, self.core.limits.memory_bytes) {
             self.core.record_fault(&fault, Some(principal.client_id()));
-            return FilterOutcome::Unavailable;
+            return self.failure_outcome(message.topic, &PluginError::Fault(fault));
         }
         let client = ClientView::new(principal);
         let birth = self
             .uses_births
             .then(|| self.core.context.broker.birth(message.mounted_topic))
             .flatten();
-        let time = TimeLimit::Deadlines(deadlines_for(message.payload));
+        let time = self.time_limit(message.payload);
         let result = self
             .core
             .call(Some(principal.client_id()), time, |store, guest| {
@@ -128,32 +172,25 @@ impl PublishFilter for FilterPlugin {
                 store.data_mut().sparkplug = SparkplugPayloads::default();
                 outcome
             });
-        principal.add_plugin_time(result.elapsed.min(MAX_CHARGED_TIME));
+        principal.add_plugin_time(result.cpu_time);
         // Doesn't report the error, because `PluginCore::call` has already recorded the fault, if
         // any.
-        result.answer.unwrap_or_else(|unanswered| match unanswered {
-            // Refuses a message that is too large even if `on_failure` is `Pass`. Otherwise,
-            // clients could bypass the filter with large messages.
-            PluginError::Fault(fault) if fault.kind == FaultKind::Oversized => {
-                FilterOutcome::Unavailable
-            }
-            _ => self.failure_outcome(),
-        })
+        result
+            .answer
+            .unwrap_or_else(|error| self.failure_outcome(message.topic, &error))
     }
 }
-
-/// Maximum time charged to a client for one message. Large messages slow their client down, but
-/// don't disconnect it.
-const MAX_CHARGED_TIME: Duration = Duration::from_millis(5);
 
 /// Payload size that a plugin can process within one deadline. Larger payloads get a multiple of
 /// the deadline. Parsing 8 KiB of JSON takes half a millisecond.
 const DEADLINE_PAYLOAD_BYTES: usize = 8 << 10;
 
-fn deadlines_for(payload: &[u8]) -> u32 {
-    // A packet has at most 2^28 bytes, so the number of deadlines fits into 32 bits.
-    1 + (payload.len() / DEADLINE_PAYLOAD_BYTES) as u32
-}
+/// Payload size for which a plugin that derives messages gets one more deadline. Two bytes can be
+/// an element of an array, which becomes a message.
+const DERIVING_PAYLOAD_BYTES: usize = 512;
+
+/// Maximum number of additional deadlines for derived messages, whose number is limited, too.
+const MAX_DERIVING_DEADLINES: usize = 32;
 
 /// Returns a fault if a message is too large for the plugin.
 ///

@@ -110,8 +110,10 @@ impl From<wasmtime::Error> for GuestError {
 /// Time limit of a plugin call.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum TimeLimit {
-    /// Number of deadlines that the call may take. More than one for large requests.
+    /// Number of deadlines that the call may take.
     Deadlines(u32),
+    /// Number of deadlines for a request that is so large that it may cause a failure.
+    LargeRequest(u32),
     /// Time at which the call must end, set by the caller.
     Until(Instant),
 }
@@ -119,7 +121,9 @@ pub(crate) enum TimeLimit {
 impl TimeLimit {
     fn end(self, call_start: Instant, deadline: Duration) -> Instant {
         match self {
-            TimeLimit::Deadlines(times) => call_start + deadline * times,
+            TimeLimit::Deadlines(times) | TimeLimit::LargeRequest(times) => {
+                call_start + deadline * times
+            }
             TimeLimit::Until(end) => end,
         }
     }
@@ -130,7 +134,7 @@ impl TimeLimit {
     /// Clients choose the size of a request. If a plugin fails although it got extra time, the size
     /// is probably the cause, so the fault must not open the circuit breaker.
     fn reclassify(self, fault: Fault) -> Fault {
-        let is_large = matches!(self, TimeLimit::Deadlines(2..));
+        let is_large = matches!(self, TimeLimit::LargeRequest(_));
         match fault.kind {
             FaultKind::Deadline | FaultKind::Memory | FaultKind::InvalidAnswer if is_large => {
                 Fault::new(FaultKind::Oversized, fault.message)
@@ -140,10 +144,10 @@ impl TimeLimit {
     }
 }
 
-/// Answer of a plugin, and the duration of the call, limited to its deadline.
+/// Answer of a plugin, and the CPU time of the call.
 pub(crate) struct TimedAnswer<T> {
     pub(crate) answer: Result<T, PluginError>,
-    pub(crate) elapsed: Duration,
+    pub(crate) cpu_time: Duration,
 }
 
 impl<W: World> PluginCore<W> {
@@ -183,10 +187,10 @@ impl<W: World> PluginCore<W> {
         let Some(admissions) = self.admit(client_id, called_at) else {
             return TimedAnswer {
                 answer: Err(PluginError::BreakerOpen),
-                elapsed: Duration::ZERO,
+                cpu_time: Duration::ZERO,
             };
         };
-        let (answer, elapsed) = self.call_instance(client_id, called_at, time, ask);
+        let (answer, cpu_time) = self.call_instance(client_id, called_at, time, ask);
         let answer = answer.map_err(|fault| time.reclassify(fault));
         match &answer {
             Ok(_) => {
@@ -202,7 +206,7 @@ impl<W: World> PluginCore<W> {
         }
         TimedAnswer {
             answer: answer.map_err(PluginError::Fault),
-            elapsed,
+            cpu_time,
         }
     }
 
@@ -293,11 +297,12 @@ impl<W: World> PluginCore<W> {
             called_at
         };
         let end = time.end(call_start, self.limits.deadline);
-        instance.set_deadline(end);
+        instance.set_deadline(call_start, end);
         let running = self.ticker.track_guest();
         let answer = ask(&mut instance.store, &instance.guest);
         drop(running);
         let ended = Instant::now();
+        let cpu_time = instance.store.data().call.cpu_time(ended);
         let mut effects = std::mem::take(&mut instance.store.data_mut().effects);
         let answer = answer.map_err(|error| match error {
             GuestError::Wasmtime(error) => instance.fault(&error).naming_limit(&self.limits),
@@ -311,7 +316,7 @@ impl<W: World> PluginCore<W> {
         if answer.is_ok() {
             effects.execute(&self.context.name, client_id, &*self.context.broker);
         }
-        (answer, ended.min(end) - call_start)
+        (answer, cpu_time)
     }
 
     /// Drops the instance that was created when the plugin was loaded, if it is idle.
@@ -319,6 +324,16 @@ impl<W: World> PluginCore<W> {
         if let Some(mut checkout) = self.pool.acquire(Instant::now) {
             checkout.instance = None;
         }
+    }
+
+    /// Returns the manifest of a configured instance as JSON text.
+    pub(crate) fn describe_configured(&self) -> Result<String, Fault> {
+        let mut instance = self.new_instance()?;
+        // The manifest may repeat parts of the configuration.
+        instance
+            .store
+            .set_hostcall_fuel(self.limits.answer_bytes + self.config.len());
+        instance.describe(&self.ticker, &self.limits)
     }
 
     /// Creates and configures a new instance of the plugin.
@@ -361,7 +376,7 @@ impl<W: World> PluginCore<W> {
         };
         instance.store.data_mut().recorded_responses = Some(http.into());
         let call_start = Instant::now();
-        instance.set_deadline(call_start + self.limits.deadline);
+        instance.set_deadline(call_start, call_start + self.limits.deadline);
         let running = self.ticker.track_guest();
         let answer = ask(&mut instance.store, &instance.guest);
         drop(running);
@@ -388,6 +403,11 @@ impl<W: World> PluginCore<W> {
                 "plugin call failed"
             );
         }
+    }
+
+    /// Counts a message that has passed a paused plugin. The pause itself is already logged.
+    pub(crate) fn count_skipped_call(&self) {
+        self.faults.add(FaultKind::Paused);
     }
 
     /// Records that a plugin call failed because no instance or thread was available.

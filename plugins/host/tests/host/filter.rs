@@ -2,10 +2,10 @@
 
 use dunlin_auth::{FilterOutcome, PublishFilter, PublishedMessage, Replacement};
 use dunlin_codec::{Properties, Qos};
-use dunlin_plugins::{OnFailure, Plugin};
+use dunlin_plugins::{FaultKind, OnFailure, Plugin};
 use dunlin_topic::TopicName;
 
-use crate::common::{Guest, TestHost, bob};
+use crate::common::{Guest, TestHost, bob, fault_count};
 
 fn message(payload: &[u8]) -> PublishedMessage<'_> {
     PublishedMessage {
@@ -87,6 +87,7 @@ fn on_failure_determines_the_outcome_of_faults() {
     let test_host = TestHost::new();
     let faulty = Guest::filter("unreachable").component();
     for (on_failure, expected) in [
+        (OnFailure::Auto, FilterOutcome::Unavailable),
         (OnFailure::Refuse, FilterOutcome::Unavailable),
         (OnFailure::Pass, FilterOutcome::Pass),
     ] {
@@ -98,6 +99,37 @@ fn on_failure_determines_the_outcome_of_faults() {
         // After five failed calls the circuit breaker opens, but the outcome must stay the same.
         for _ in 0..7 {
             assert_eq!(filter.on_publish(&bob(), &message(b"x")), expected);
+        }
+    }
+}
+
+#[test]
+fn observed_messages_pass_after_any_failure_unless_the_operator_refuses_them() {
+    let test_host = TestHost::new();
+    let grow = "(loop $on (br_if $on (i32.ne (memory.grow (i32.const 1)) (i32.const -1))))";
+    for failure in ["", "(loop $on (br $on))", grow] {
+        for (observed, on_failure, expected) in [
+            ("a/+", OnFailure::Auto, FilterOutcome::Pass),
+            ("a/+", OnFailure::Pass, FilterOutcome::Pass),
+            ("a/+", OnFailure::Refuse, FilterOutcome::Unavailable),
+            ("a/c", OnFailure::Auto, FilterOutcome::Unavailable),
+        ] {
+            let manifest = format!(r#","topics":["a/+"],"observed_topics":["{observed}"]"#);
+            let guest = Guest::filter(&format!("{failure} unreachable")).with_manifest(&manifest);
+            let mut settings = test_host.settings(&guest.component());
+            settings.on_failure = on_failure;
+            let plugin = test_host.host.load("fixture", &settings).expect("it loads");
+            let Plugin::Filter(filter) = &plugin else {
+                panic!("a filter");
+            };
+            for bytes in [5 << 20, 10_000].into_iter().chain([1; 10]) {
+                assert_eq!(
+                    filter.on_publish(&bob(), &message(&vec![0; bytes])),
+                    expected
+                );
+            }
+            let skipped = fault_count(&plugin, FaultKind::Paused);
+            assert_eq!(skipped > 0, expected == FilterOutcome::Pass);
         }
     }
 }

@@ -1,0 +1,55 @@
+//! CPU time of plugin calls.
+//!
+//! Reading a thread's CPU clock is a system call, which takes longer than many plugin calls. Each thread therefore reuses
+//! its last reading for a short time, and assumes that it has been running since then.
+
+use std::{
+    cell::Cell,
+    time::{Duration, Instant},
+};
+
+use rustix::time::{ClockId, clock_gettime};
+
+/// Time for which a reading is reused, and so the maximum error of a measurement.
+const RESOLUTION: Duration = Duration::from_micros(100);
+
+thread_local! {
+    static LAST_READING: Cell<Option<(Instant, Duration)>> = const { Cell::new(None) };
+}
+
+/// Measures the CPU time of the thread that has started it.
+pub(crate) struct CpuTimer {
+    started_at: Instant,
+    cpu_at_start: Duration,
+}
+
+impl CpuTimer {
+    pub(crate) fn start(now: Instant) -> Self {
+        CpuTimer {
+            started_at: now,
+            cpu_at_start: thread_cpu_time(now),
+        }
+    }
+
+    /// Returns the CPU time since the start.
+    pub(crate) fn read(&self, now: Instant) -> Duration {
+        let elapsed = now - self.started_at;
+        if elapsed < RESOLUTION {
+            return elapsed;
+        }
+        thread_cpu_time(now).saturating_sub(self.cpu_at_start)
+    }
+}
+
+fn thread_cpu_time(now: Instant) -> Duration {
+    if let Some((read_at, cpu)) = LAST_READING.get()
+        && now - read_at < RESOLUTION
+    {
+        return cpu + (now - read_at);
+    }
+    let time = clock_gettime(ClockId::ThreadCPUTime);
+    // The thread's CPU clock starts at zero, so seconds and nanoseconds are never negative.
+    let cpu = Duration::new(time.tv_sec as u64, time.tv_nsec as u32);
+    LAST_READING.set(Some((now, cpu)));
+    cpu
+}

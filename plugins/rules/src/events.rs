@@ -1,0 +1,60 @@
+//! Client events, the only messages with a leading `$` that rules get outside a `map`.
+
+use dunlin_sdk::topic;
+
+const EVENTS: [&str; 3] = [
+    "$SYS/brokers/+/clients/+/connected",
+    "$SYS/brokers/+/clients/+/disconnected",
+    "$SYS/clients/+/state",
+];
+
+/// Checks the `filter` and `topic` of a rule without a direction. An error starts with the key of the invalid value.
+pub fn check_reserved_topics(filter: &str, topic: &str) -> Result<(), String> {
+    const RESERVED: &str =
+        "only rules for a `map`, with a `direction`, can use topics that start with $";
+    if filter.starts_with('$') && !EVENTS.iter().any(|event| selects(filter, event)) {
+        return Err(format!(
+            "filter: {RESERVED}, except for client events: {}",
+            EVENTS.join(", ")
+        ));
+    }
+    if topic.starts_with('$') {
+        return Err(format!("topic: {RESERVED}"));
+    }
+    Ok(())
+}
+
+/// Returns whether a filter matches an event of some client, and none of the statistics below `$SYS/broker/`.
+fn selects(filter: &str, event: &str) -> bool {
+    let mut levels = filter.split('/');
+    let example = event.split('/').map(|level| match levels.next() {
+        Some(name) if level == "+" => name,
+        _ => level,
+    });
+    let example: Vec<&str> = example.collect();
+    filter.starts_with(&example[..2].join("/")) && topic::matches(filter, &example.join("/"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_filters_for_events_may_start_with_a_dollar() {
+        for filter in [
+            "$SYS/brokers/#",
+            "$SYS/brokers/a/clients/b/+",
+            "$SYS/clients/+/state",
+        ] {
+            assert_eq!(check_reserved_topics(filter, "a"), Ok(()));
+        }
+        for filter in [
+            "$SYS/#",
+            "$SYS/broker/uptime",
+            "$SYS/brokers/+/clients/+/subscribed",
+            "$a",
+        ] {
+            assert!(check_reserved_topics(filter, "a").is_err(), "{filter}");
+        }
+    }
+}
