@@ -90,6 +90,7 @@ pub use memory::{MemoryBudget, MemoryPressure};
 pub use paging::Paging;
 pub use ports::recipients::Recipients;
 pub use presence::record::PresenceRecord;
+pub use presence::rules::EventRules;
 pub use publication::{Origin, Publication, Published, Sender};
 pub use publish::burst::PublishedBurst;
 pub use publish::delay::{Delayed, Obstacle};

@@ -2,6 +2,7 @@
 
 pub(crate) mod ended;
 pub(crate) mod record;
+pub(crate) mod rules;
 pub(crate) mod topics;
 
 use std::collections::HashMap;
@@ -12,6 +13,7 @@ use dunlin_session::Message;
 use parking_lot::Mutex;
 
 use crate::presence::ended::EndedConnections;
+use crate::presence::rules::EventRules;
 
 #[derive(Default)]
 pub(crate) struct PresenceState {
@@ -24,4 +26,5 @@ pub(crate) struct PresenceState {
     pub is_used: AtomicBool,
     /// Seconds for which the state of an offline client is retained.
     pub lifetime_seconds: AtomicU32,
+    pub rules: Mutex<Option<Arc<dyn EventRules>>>,
 }

@@ -7,8 +7,9 @@
 //! ```
 //!
 //! The state says "online" from before the first event until after the second. A crash between two messages can therefore
-//! repeat a disconnect, but not lose it.
+//! repeat a disconnect, but not lose it. The messages that rules derive are published within that time, too.
 
+use std::iter::once;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -20,6 +21,7 @@ use dunlin_topic::{Cursor, TopicFilter, TopicName};
 use crate::lifecycle::repeated_events::RepeatFilter;
 use crate::ports::{Commit, PendingAcks};
 use crate::presence::record::{NODE_DOWN, PresenceRecord};
+use crate::presence::rules::EventRules;
 use crate::presence::topics;
 use crate::publication::Origin;
 use crate::publish::dispatch::Dispatch;
@@ -37,6 +39,11 @@ impl Presence<'_> {
             .presence
             .lifetime_seconds
             .store(seconds, Ordering::Relaxed);
+    }
+
+    /// Sets the rules that derive messages from events and states.
+    pub fn set_rules(&self, rules: Arc<dyn EventRules>) {
+        *self.0.presence.rules.lock() = Some(rules);
     }
 
     /// Gives the record of a new connection its time and number, and leaves it with another node. Returns the confirmations
@@ -103,8 +110,8 @@ impl Dispatch {
     /// Reports a client as online. Returns the position in the store's log that CONNACK must wait for.
     pub fn report_connect(&mut self, session: &Session, record: &PresenceRecord) -> Commit {
         let [event, state] = self.presence_messages(record, session.id);
-        let commit =
-            self.publish_in_order([(&state, Origin::Untracked), (&event, Origin::Untracked)]);
+        let derived = self.derive_messages(record, [&event, &state]);
+        let commit = self.publish_in_order(&state, Origin::Untracked, once(&event).chain(&derived));
         Presence(self.router()).set_online(session, state);
         commit
     }
@@ -149,6 +156,8 @@ impl Dispatch {
         if record.connected {
             record = record.ended(NODE_DOWN, self.router().system_ms());
         }
+        let [event, state] = self.presence_messages(&record, publisher);
+        let derived = self.derive_messages(&record, [&event, &state]);
         let router = self.router().clone();
         let mut repeats = RepeatFilter::new(&router);
         let origin = if router.cluster().is_some() && repeats.is_redundant_event(&record) {
@@ -156,8 +165,7 @@ impl Dispatch {
         } else {
             Origin::Untracked
         };
-        let [event, state] = self.presence_messages(&record, publisher);
-        self.publish_in_order([(&event, origin), (&state, Origin::Untracked)])
+        self.publish_in_order(&event, origin, derived.iter().chain([&state]))
     }
 
     fn end_presence(
@@ -212,12 +220,31 @@ impl Dispatch {
         })
     }
 
-    fn publish_in_order(&mut self, messages: [(&Message, Origin); 2]) -> Commit {
+    /// Returns the messages that rules derive from the event and the state for a record.
+    fn derive_messages(&mut self, record: &PresenceRecord, sources: [&Message; 2]) -> Vec<Message> {
+        let Some(rules) = self.router().presence.rules.lock().clone() else {
+            return Vec::new();
+        };
+        let (_, counters) = self.plugin_time();
+        let derived = sources.map(|source| rules.derive(record, source, counters));
+        let user_name = record.username.as_deref().unwrap_or_default();
+        let accept =
+            |message: &Message| self.accept(message.parts(), &record.client_id(), user_name);
+        derived.iter().flatten().map(accept).collect()
+    }
+
+    fn publish_in_order<'m>(
+        &mut self,
+        first: &'m Message,
+        origin: Origin,
+        rest: impl Iterator<Item = &'m Message>,
+    ) -> Commit {
         // The client's previous event, from another node, may still be in a mailbox.
         let router = self.router();
         router.queues.deliver_from(router.settings().workers);
         let mut commit = Commit::default();
-        for (message, origin) in messages {
+        let rest = rest.map(|message| (message, Origin::Untracked));
+        for (message, origin) in once((first, origin)).chain(rest) {
             let mut published = self.publish_message(message, origin);
             self.complete_now(&mut published);
             commit = commit.max(published.commit);

@@ -48,7 +48,7 @@ impl PresenceRecord {
     }
 
     /// Returns the client ID under which the broker knows the client.
-    pub(crate) fn client_id(&self) -> String {
+    pub fn client_id(&self) -> String {
         match &self.tenant {
             Some(name) => tenant::client_id(name, &self.clientid),
             None => self.clientid.clone(),
