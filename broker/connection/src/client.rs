@@ -15,14 +15,12 @@ pub(crate) mod spans;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use dunlin_auth::PrincipalDetails;
-use dunlin_codec::{Publish, Qos, ReasonCode};
-use dunlin_metrics::Counter;
+use dunlin_codec::{Publish, Qos};
 use dunlin_net::Protocol;
 use dunlin_router::{CheckScope, Session};
-use dunlin_session::{Failure, Server};
+use dunlin_session::Server;
 use dunlin_time::Monotonic;
 use dunlin_topic::TopicName;
 
@@ -207,34 +205,24 @@ impl Client {
         }
     }
 
-    /// Counts the time that plugins have just spent on this client towards the client's limit.
-    ///
-    /// # Errors
-    /// Plugins needed more than twice the permitted time for this client.
+    /// Charges the time that plugins have just spent on this client. Returns whether there was any.
     #[inline]
-    pub fn check_plugin_time(&mut self, turn: &Turn<'_, '_>) -> Result<(), Failure> {
-        match self.permissions.principal.take_plugin_time() {
-            Duration::ZERO => Ok(()),
-            time => self.charge_plugin_time(turn, time),
+    pub fn charge_plugin_time(&mut self, turn: &mut Turn<'_, '_>) -> bool {
+        let time = self.permissions.principal.take_plugin_time();
+        if time.is_zero() {
+            return false;
         }
-    }
-
-    fn charge_plugin_time(&mut self, turn: &Turn<'_, '_>, time: Duration) -> Result<(), Failure> {
+        turn.plugin_time += time;
+        turn.worker
+            .plugins
+            .spend(time, self.rates.exceeds_plugin_time());
         // A bridge transmits messages of many clients, so its plugin time isn't limited.
-        if self.kind != ClientKind::Ordinary
-            || !self.rates.charge_plugin_time(time, turn.now.monotonic)
-        {
-            return Ok(());
+        if self.kind == ClientKind::Ordinary {
+            let per_second = self.listener.limits.load().plugin_time;
+            self.rates
+                .charge_plugin_time(time, per_second, turn.now.monotonic);
         }
-        let counters = &turn.worker.counters;
-        counters.add(Counter::PluginTimeExceeded, 1);
-        Err(Failure::new(
-            ReasonCode::QuotaExceeded,
-            format!(
-                "{} ran for more than the fixed limit of 20 ms per second for this client",
-                self.permissions.access.inline_plugins()
-            ),
-        ))
+        true
     }
 }
 

@@ -20,6 +20,7 @@
 //!  connect                      accept, authenticate, attach to a session, or relay to another node
 //!  connection                   one turn: read, handle packets, deliver, write; close
 //!  publisher · subscriber       messages from the client · messages to the client
+//!  event_filters                messages that filter plugins derive from client events
 //!  reauthentication             expiry and renewal of a client's authentication
 //!  client · output              identity, permissions, protocol state · bytes that wait for the store or the socket
 //!  read_access                  read permissions of a session, which the router checks before it queues a message
@@ -43,6 +44,7 @@ mod close_reason;
 mod connect;
 mod connection;
 mod control_topic;
+mod event_filters;
 mod listener;
 mod output;
 mod publisher;
@@ -60,12 +62,13 @@ mod worker;
 
 pub use admission::bans::{Ban, BanList, BanRules, BanTarget, MAX_BANS, TooManyBans};
 pub use admission::{Admission, AdmissionError, AdmissionLimits, Admissions, ListenerAdmissions};
-pub use client::incidents::TAKEOVER_EVENT;
+pub use client::incidents::{TAKEOVER_EVENT, THROTTLED_EVENT};
 pub use client::publish_check::{PermittedPublish, RefusedPublish, check_publish};
 pub use client::publish_refusal::PublishRefusal;
 pub use connect::{NewConnection, serve};
 pub use control_topic::{CONTROL_TOPIC_REFUSAL, is_control_topic};
 pub use dunlin_feeds::Feeds;
+pub use event_filters::EventFilters;
 pub use listener::{
     BRIDGE_CLIENT_ID_PREFIX, ConnectionLimits, ListenerContext, PresenceSource,
     is_reserved_client_id,

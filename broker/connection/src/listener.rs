@@ -52,6 +52,8 @@ pub struct ConnectionLimits {
     pub authentication_timeout: Duration,
     /// Maximum time that a client may stop reading while the broker has data to send.
     pub slow_consumer_timeout: Duration,
+    /// CPU time per second that plugins may use for the client while other clients wait.
+    pub plugin_time: Duration,
     /// Maximum rate of PUBLISH packets from the client.
     pub messages: Option<RateLimit>,
     /// Maximum rate of bytes from the client.
@@ -127,6 +129,7 @@ impl Default for ConnectionLimits {
             connect_timeout: Duration::from_secs(10),
             authentication_timeout: Duration::from_secs(300),
             slow_consumer_timeout: Duration::from_secs(30),
+            plugin_time: Duration::from_millis(100),
             messages: None,
             bytes: None,
             rate_rules: Vec::new(),

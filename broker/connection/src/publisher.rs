@@ -9,6 +9,7 @@ mod derived_publish;
 mod diagnostics;
 mod large_fan_out;
 mod obstacle_wait;
+mod plugin_time;
 mod refusal;
 mod repeated;
 mod will;
@@ -158,7 +159,6 @@ impl Publisher {
         if let Err(refusal) = dispatched {
             return refuse(client, turn, refusal, received());
         }
-        client.check_plugin_time(turn)?;
         Ok(is_cacheable)
     }
 
@@ -199,13 +199,10 @@ impl Publisher {
                 let topic = name.unwrap_or(topic);
                 Ok(self.dispatch(client, turn, topic, &publish, extras, acknowledgement)?)
             });
-        let is_accepted = match dispatched {
-            Ok(()) => true,
-            Err(refused) => refuse(client, turn, refused, received)?,
-        };
-        client.check_plugin_time(turn)?;
-        self.back_pressure.wait_for_plugin_time(client);
-        Ok(is_accepted)
+        match dispatched {
+            Ok(()) => Ok(true),
+            Err(refused) => refuse(client, turn, refused, received),
+        }
     }
 
     /// Publishes a message from another node's queue with the provenance in its properties.

@@ -90,11 +90,6 @@ impl TokenBucket {
         self.tokens < 0
     }
 
-    /// Returns whether more tokens are missing than the bucket gets in one second.
-    pub fn is_overdrawn(&self) -> bool {
-        self.tokens < -capacity(self.limit)
-    }
-
     /// Returns the time at which the debt is repaid or, without one, at which the last refused request can succeed.
     pub fn blocked_until(&self) -> Option<Monotonic> {
         self.time_of(if self.is_in_debt() { 0 } else { self.wanted })

@@ -3,6 +3,7 @@
 pub(crate) mod budget;
 pub(crate) mod commit_waiters;
 pub(crate) mod large_payloads;
+mod plugin_scheduler;
 pub(crate) mod release_conditions;
 pub(crate) mod samples;
 pub(crate) mod timer;
@@ -31,6 +32,7 @@ use crate::session_locator::SessionLocator;
 use crate::spans::SpanBuffer;
 use crate::worker::budget::WorkBudget;
 use crate::worker::commit_waiters::CommitWaiters;
+use crate::worker::plugin_scheduler::PluginScheduler;
 use crate::worker::samples::{SampleBatch, TopicSamples};
 use crate::worker::timer::Timers;
 use crate::worker::trace::Traces;
@@ -77,6 +79,7 @@ pub struct Worker {
     pub(crate) close_budget: WorkBudget,
     /// Budget of each tenant that has had a client on this worker.
     tenant_budgets: RefCell<HashMap<Box<str>, Rc<WorkBudget>>>,
+    pub(crate) plugins: PluginScheduler,
     pub(crate) write_batch: WriteBatch,
     pub(crate) commits: CommitWaiters,
     /// Buffer for reading from sockets.
@@ -122,6 +125,7 @@ impl Worker {
             budget: WorkBudget::default(),
             close_budget: WorkBudget::default(),
             tenant_budgets: RefCell::default(),
+            plugins: PluginScheduler::default(),
             write_batch: WriteBatch::default(),
             commits: CommitWaiters::default(),
             input: RefCell::new(vec![0; READ_BUFFER_BYTES].into()),
@@ -141,6 +145,10 @@ impl Worker {
         tokio::task::spawn_local(async move { worker.budget.run().await });
         let worker = self.clone();
         tokio::task::spawn_local(async move { worker.close_budget.run().await });
+        let worker = self.clone();
+        tokio::task::spawn_local(async move { worker.plugins.run_regular().await });
+        let worker = self.clone();
+        tokio::task::spawn_local(async move { worker.plugins.run_spare().await });
         let worker = self.clone();
         tokio::task::spawn_local(async move { worker.write_batch.run().await });
         let worker = self.clone();

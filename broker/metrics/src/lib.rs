@@ -92,7 +92,7 @@ counters! {
     PublishesDenied "publishes_denied_total" "PUBLISH packets refused by access rules."
     PublishesUndecided "publishes_undecided_total" "PUBLISH packets refused because a plugin failed."
     PublishesFiltered "publishes_filtered_total" "PUBLISH packets dropped by a plugin."
-    PluginTimeExceeded "plugin_time_exceeded_total" "Connections closed because plugins exceeded their time limit."
+    PluginTimeExceeded "plugin_time_exceeded_total" "Pauses of clients that exceeded limits.plugin_time while other clients were waiting."
     SubscribesDenied "subscribes_denied_total" "Topic filters refused by access rules."
     DeliveriesDenied "deliveries_denied_total" "Messages not delivered because the subscriber may not read the topic."
     SharedMoved "shared_messages_moved_total" "Messages that moved from an offline or stalled member of a shared subscription to another."

@@ -53,6 +53,7 @@ pub async fn current(admin: &Admin, sessions: &[Arc<Session>]) -> Vec<Problem> {
     let incidents = admin.router.metrics().incidents().recent(0);
     let is_partial = admin.cluster.has_live_peers();
     problems.extend(refusals::find(&incidents, SystemTime::now(), is_partial));
+    problems.extend(refusals::throttled_clients(&incidents, SystemTime::now()));
     problems.extend(flood::find(admin, sessions));
     problems.extend(queues(sessions, &admin.router));
     problems
@@ -207,7 +208,8 @@ fn plugins(admin: &Admin) -> Vec<Problem> {
     let plugins = admin.listeners.borrow().plugins().stats();
     let plugins = plugins.into_iter().filter_map(|plugin| {
         let text = "The plugin failed repeatedly and is paused. Requests that it decides are refused \
-                    until then. See the log for the errors. A changed file is loaded immediately.";
+                    until then, and it derives no messages. See the log for the errors. \
+                    A changed file is loaded immediately.";
         let fails = plugin.breaker != "closed";
         let title = format!("Plugin \"{}\" is failing", plugin.name);
         fails.then(|| Problem::new("plugin_failing", &plugin.name, title, text, &["bridges"]))

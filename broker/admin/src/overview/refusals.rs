@@ -1,11 +1,11 @@
-//! Problems that show in the history of incidents: shared client IDs and repeated login failures.
+//! Problems that show in the history of incidents: shared client IDs, repeated login failures and throttled clients.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
 use dunlin_api::overview::Problem;
-use dunlin_connection::TAKEOVER_EVENT;
+use dunlin_connection::{TAKEOVER_EVENT, THROTTLED_EVENT};
 use dunlin_metrics::{Incident, IncidentRecord, MAX_STREAK_GAP};
 use dunlin_text::display::{capitalize, format_thousands};
 
@@ -62,6 +62,21 @@ pub fn find(records: &[IncidentRecord], now: SystemTime, is_partial: bool) -> Ve
         ));
     }
     problems
+}
+
+/// Finds the clients that wait most often because of `limits.plugin_time`.
+pub fn throttled_clients(records: &[IncidentRecord], now: SystemTime) -> Vec<Problem> {
+    let throttled = streaks(records, now, |incident| {
+        (incident.event == THROTTLED_EVENT).then(|| incident.client_id.clone())?
+    });
+    let problem = |streak: &Streak<'_>| {
+        let id = &streak.subject;
+        let cause = capitalize(&streak.incidents[0].cause);
+        let text = format!("{cause}. Raise the limit, simplify the rules, or add CPUs.");
+        let title = format!("Client {id} is throttled");
+        Problem::new("client_throttled", id, title, text, &["refused", id])
+    };
+    throttled.iter().take(MAX_NAMED).map(problem).collect()
 }
 
 /// Groups the ongoing incidents that have a `subject`. Returns the groups that are long enough, longest first.

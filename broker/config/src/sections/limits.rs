@@ -153,6 +153,10 @@ section! {
         /// Time after which a client is disconnected if it accepts none of the data sent to it.
         /// Raise it for unreliable networks.
         pub slow_consumer_timeout: Duration = Duration::from_secs(30); 1_000..=3_600_000,
+        /// CPU time per second that ACL and filter plugins may use for one client while other
+        /// clients wait for its worker thread. Time that no other client needs is not limited.
+        /// Raise it for gateways on a busy broker.
+        pub plugin_time: Duration = Duration::from_millis(100); 1..=1_000,
     }
 }
 

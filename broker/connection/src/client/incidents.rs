@@ -4,7 +4,7 @@ use std::mem::discriminant;
 
 use dunlin_auth::{Action, Decision, Principal, RequestedSubscription};
 use dunlin_feeds::FeedId;
-use dunlin_metrics::{DisconnectReason, Incident, WorkerCounters};
+use dunlin_metrics::{Counter, DisconnectReason, Incident, WorkerCounters};
 use dunlin_topic::TopicName;
 
 use crate::client::Client;
@@ -16,6 +16,9 @@ use crate::worker::turn::Turn;
 
 /// Event of the incident that is recorded when a new connection replaces one with the same client ID.
 pub const TAKEOVER_EVENT: &str = "connection taken over";
+
+/// Event of the incident that is recorded when a client waits for others because of `limits.plugin_time`.
+pub const THROTTLED_EVENT: &str = "client throttled";
 
 impl Client {
     /// Counts and logs a message that the client published and the broker refused.
@@ -100,6 +103,20 @@ impl Client {
     pub fn report_too_large(&self, counters: &WorkerCounters) {
         self.report(counters, "message dropped", "too large", "", || {
             "the packet exceeds the Maximum Packet Size in the client's CONNECT".into()
+        });
+    }
+
+    /// Counts and logs that the client waits for other clients, because it has used up its plugin time.
+    #[cold]
+    pub fn report_throttled(&self, counters: &WorkerCounters) {
+        counters.add(Counter::PluginTimeExceeded, 1);
+        self.report(counters, THROTTLED_EVENT, "", "", || {
+            format!(
+                "{} needed more than {} ms per second for this client (limits.plugin_time), so its \
+                 messages wait for those of other clients",
+                self.permissions.access.inline_plugins(),
+                self.listener.limits.load().plugin_time.as_millis()
+            )
         });
     }
 

@@ -13,12 +13,6 @@ use crate::rate::rules::{RateScope, Unit, first_match};
 use crate::rate::shared::{Share, SharedRates, Sharers};
 use crate::rate::{RateLimit, TokenBucket};
 
-/// Microseconds per second that plugins may run for a client before it is throttled. Above twice that time, the
-/// connection is closed.
-const PLUGIN_TIME_LIMIT: RateLimit = RateLimit {
-    per_second: NonZeroU32::new(10_000).expect("it is not zero"),
-};
-
 /// Rate limits of one client, and its part in the quotas of a tenant. Boxed, because most clients have none.
 #[derive(Default)]
 pub(crate) struct RateLimits(Option<Box<Buckets>>);
@@ -181,13 +175,29 @@ impl RateLimits {
         }
     }
 
-    /// Counts time that plugins have spent on this client. Returns whether they needed more than twice the permitted
-    /// time.
-    pub fn charge_plugin_time(&mut self, time: Duration, now: Monotonic) -> bool {
+    /// Counts CPU time that plugins have spent on this client, which may use `per_second`.
+    pub fn charge_plugin_time(&mut self, time: Duration, per_second: Duration, now: Monotonic) {
+        let micros = |time: Duration| u32::try_from(time.as_micros()).unwrap_or(u32::MAX);
+        let limit = RateLimit {
+            per_second: NonZeroU32::new(micros(per_second)).unwrap_or(NonZeroU32::MIN),
+        };
         let bucket = &mut self.0.get_or_insert_default().plugin_time;
-        let bucket = bucket.get_or_insert_with(|| TokenBucket::new(PLUGIN_TIME_LIMIT, now));
-        bucket.take(u64::try_from(time.as_micros()).unwrap_or(u64::MAX), now);
-        bucket.is_overdrawn()
+        bucket.take_if(|bucket| bucket.limit() != limit);
+        let bucket = bucket.get_or_insert_with(|| TokenBucket::new(limit, now));
+        // A client in debt has used spare time, which is free. No debt takes more than a second to repay.
+        if !bucket.is_in_debt() {
+            bucket.take(micros(time.min(per_second)).into(), now);
+        }
+    }
+
+    /// Returns whether the client has used up its plugin time.
+    #[inline]
+    pub fn exceeds_plugin_time(&self) -> bool {
+        let bucket = self
+            .0
+            .as_ref()
+            .and_then(|buckets| buckets.plugin_time.as_ref());
+        bucket.is_some_and(TokenBucket::is_in_debt)
     }
 
     /// Returns whether tokens are still missing for the packet that [`RateLimits::allow`] has refused.
@@ -197,10 +207,14 @@ impl RateLimits {
     }
 
     /// Returns whether the client must not be read, because it has exceeded a limit with work that can't wait, such as
-    /// acknowledgements or plugin calls.
+    /// acknowledgements.
     #[inline]
     pub fn is_in_debt(&self) -> bool {
-        self.buckets().any(TokenBucket::is_in_debt)
+        let input = self
+            .0
+            .iter()
+            .flat_map(|buckets| [&buckets.messages, &buckets.bytes]);
+        input.flatten().any(TokenBucket::is_in_debt)
     }
 
     /// Returns the next time at which a limit stops blocking the client.
@@ -305,9 +319,26 @@ mod tests {
         assert!(rates.is_waiting() && !rates.is_in_debt());
         rates.refill(Monotonic(1000));
         assert!(!rates.is_waiting());
+    }
 
-        assert!(!rates.charge_plugin_time(Duration::from_millis(20), Monotonic(1000)));
-        assert!(rates.is_in_debt());
-        assert!(rates.charge_plugin_time(Duration::from_millis(1), Monotonic(1000)));
+    #[test]
+    fn spare_plugin_time_adds_no_debt() {
+        let mut rates = RateLimits::default();
+        for _ in 0..100 {
+            rates.charge_plugin_time(
+                Duration::from_millis(6),
+                Duration::from_millis(10),
+                Monotonic(0),
+            );
+        }
+        assert!(rates.exceeds_plugin_time() && !rates.is_in_debt());
+        assert_eq!(rates.blocked_until(), Some(Monotonic(200)));
+        // A reload has raised the limit.
+        rates.charge_plugin_time(
+            Duration::from_millis(6),
+            Duration::from_millis(20),
+            Monotonic(0),
+        );
+        assert!(!rates.exceeds_plugin_time());
     }
 }

@@ -330,13 +330,14 @@ impl Connection {
         let Connection {
             client, publisher, ..
         } = self;
-        match client
+        let incoming = client
             .mqtt
-            .receive_publish(turn.now, publish, *known_topic, turn.out)?
-        {
-            Some(incoming) => publisher.publish(client, turn, incoming, known_topic),
-            None => Ok(()),
+            .receive_publish(turn.now, publish, *known_topic, turn.out)?;
+        if let Some(incoming) = incoming {
+            publisher.publish(client, turn, incoming, known_topic)?;
+            publisher.back_pressure.charge_plugin_time(client, turn);
         }
+        Ok(())
     }
 
     /// Handles an acknowledgement in its 4-byte form. Called even while other packets wait because of back-pressure.
@@ -432,6 +433,7 @@ impl Connection {
                 return Err(CloseReason::Disconnected(disconnect));
             }
         }
+        publisher.back_pressure.charge_plugin_time(client, turn);
         Ok(())
     }
 }

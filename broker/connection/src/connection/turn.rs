@@ -43,7 +43,9 @@ impl Connection {
             return self.run_turn(context, writer);
         };
         let (budget, waker) = (tenant.budget.clone(), context.waker());
-        if !self.worker.budget.is_granted(waker) && !budget.admit(waker) {
+        let is_granted =
+            self.worker.budget.is_granted(waker) || self.worker.plugins.is_granted(waker);
+        if !is_granted && !budget.admit(waker) {
             return Poll::Pending;
         }
         let outcome = self.run_turn(context, writer);
@@ -58,6 +60,9 @@ impl Connection {
         writer: Option<Weak<dyn BatchWriter>>,
     ) -> Poll<CloseReason> {
         let worker = self.worker.clone();
+        if !self.client.rates.exceeds_plugin_time() {
+            worker.plugins.note_turn();
+        }
         let mut out = worker.output.borrow_mut();
         out.clear();
         let turn = &mut Turn::new(&worker, context, &mut out);
@@ -133,7 +138,7 @@ impl Connection {
         self.publisher
             .back_pressure
             .suppress_delivery_wakeups(&self.client.session, turn.context);
-        self.client.check_plugin_time(turn)?;
+        self.client.charge_plugin_time(turn);
         Ok(read)
     }
 

@@ -16,6 +16,7 @@ use crate::publisher::blocked_input::{BlockedInput, READY, WaitReason};
 use crate::publisher::delayed::{DelayedPublish, Remainder};
 use crate::publisher::derived_publish::DerivedPublish;
 use crate::publisher::large_fan_out::UnfinishedPublish;
+use crate::publisher::plugin_time;
 use crate::worker::Worker;
 use crate::worker::turn::Turn;
 
@@ -198,17 +199,19 @@ impl BackPressure {
         }
     }
 
-    /// Delays the client's next packets while plugins have no time left for it. Otherwise, the messages of a single read
-    /// could exceed the limit so far that the connection is closed.
-    pub fn wait_for_plugin_time(&mut self, client: &Client) {
-        if !self.is_blocked() && self.lacks_plugin_time(client) {
+    /// Charges the plugin time of a packet, and delays the client's next packets if its slice is used up.
+    #[inline]
+    pub fn charge_plugin_time(&mut self, client: &mut Client, turn: &mut Turn<'_, '_>) {
+        if !client.charge_plugin_time(turn) {
+            return;
+        }
+        if let Some(blocked) = &mut self.blocked {
+            // QoS 0 messages would evade the limit by passing the packets that wait for the store.
+            blocked.has_qos_0 |= client.rates.exceeds_plugin_time();
+        } else if plugin_time::must_pause(client, turn, self.is_disabled) {
+            plugin_time::report_pause(client, turn);
             self.block(WaitReason::PluginTime, false);
         }
-    }
-
-    fn lacks_plugin_time(&self, client: &Client) -> bool {
-        let has_filters = !client.permissions.access.filters().is_empty();
-        has_filters && !self.is_disabled && client.rates.is_in_debt()
     }
 
     /// Waits until the last message of a closed connection is in all its queues.
@@ -343,8 +346,12 @@ impl BackPressure {
             WaitReason::RateLimit => !client.rates.is_waiting(),
             WaitReason::PluginTime => true,
         };
-        let must_pause = is_ready && self.lacks_plugin_time(client);
-        if must_pause {
+        // A connection that has just got the worker's budget would lose it by waiting.
+        let must_pause = is_ready
+            && !matches!(blocked.reason, WaitReason::Budget)
+            && plugin_time::must_pause(client, turn, self.is_disabled);
+        if must_pause && !matches!(blocked.reason, WaitReason::PluginTime) {
+            plugin_time::report_pause(client, turn);
             blocked.reason = WaitReason::PluginTime;
         }
         if !is_ready || must_pause {

@@ -47,7 +47,7 @@ pub(super) enum WaitReason {
     Filters(Box<FilterChanges>),
     /// The next packet exceeds a rate limit of the client.
     RateLimit,
-    /// Filter plugins have used up their time for this client.
+    /// The client waits for its next slice of time for plugins.
     PluginTime,
 }
 

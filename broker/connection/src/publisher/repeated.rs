@@ -46,8 +46,6 @@ pub(super) fn answer(
             .mqtt
             .acknowledge(pubrec, ReasonCode::Success, turn.out),
     }
-    client.check_plugin_time(turn)?;
-    back_pressure.wait_for_plugin_time(client);
     Ok(())
 }
 

@@ -66,7 +66,7 @@ pub(super) fn add_filter(
                     counters.add(Counter::SubscribesDenied, 1);
                     subscribe.first_limit.get_or_insert(cause);
                     client.report_subscription_refused(turn, &subscribe.texts[filter.text], cause);
-                    return client.check_plugin_time(turn).map(|()| reason);
+                    return Ok(reason);
                 }
             }
         }
@@ -75,7 +75,6 @@ pub(super) fn add_filter(
             ReasonCode::TopicFilterInvalid
         }
     };
-    client.check_plugin_time(turn)?;
     let cause = match reason {
         ReasonCode::TopicFilterInvalid => {
             "the filter exceeds limits.topic_levels or limits.topic_length"

@@ -79,6 +79,11 @@ impl WorkBudget {
         self.waiting.borrow().contains(&task_id(waker))
     }
 
+    /// Returns the number of tasks in the queue for the budget.
+    pub fn waiting_tasks(&self) -> usize {
+        self.queue.borrow().len()
+    }
+
     /// Returns whether a task has just left the queue, and loses its place unless it runs now.
     pub fn is_granted(&self, waker: &Waker) -> bool {
         self.granted.get() == Some(task_id(waker))
@@ -94,12 +99,20 @@ impl WorkBudget {
 
     /// Renews a spent budget after a poll of the sockets, and passes it to the waiting tasks. Never returns.
     pub async fn run(&self) {
+        self.run_unless(|| false).await;
+    }
+
+    /// Works like [`WorkBudget::run`], but postpones the renewal to the next poll while `is_busy` returns `true`.
+    pub async fn run_unless(&self, is_busy: impl Fn() -> bool) {
         loop {
             while !self.is_spent() && self.queue.borrow().is_empty() {
                 self.exhausted.notified().await;
             }
             // The runtime polls the sockets before it continues a task that yields.
             yield_now().await;
+            while is_busy() {
+                yield_now().await;
+            }
             self.spent.set(0);
             while !self.is_spent() && self.grant_next() {
                 run_ready_tasks().await;

@@ -3,6 +3,7 @@
 use std::future::Future;
 use std::pin::pin;
 use std::task::Context;
+use std::time::Duration;
 
 use bytes::Bytes;
 use dunlin_journal::Change;
@@ -46,6 +47,8 @@ pub(crate) struct Turn<'t, 'c> {
     pub messages: MessageCounts,
     /// Reasons for refusals in this turn, collected only while the client is traced.
     pub trace_notes: TraceNotes,
+    /// CPU time that plugins have spent on the client in this turn.
+    pub plugin_time: Duration,
     /// Changes from [`Turn::collect`] that the store doesn't have yet.
     collected: Vec<Change<'static>>,
     /// Units of expensive work done in this turn.
@@ -75,6 +78,7 @@ impl<'t, 'c> Turn<'t, 'c> {
             conditions: ReleaseConditions::default(),
             messages: MessageCounts::default(),
             trace_notes: TraceNotes::default(),
+            plugin_time: Duration::ZERO,
             collected: Vec::new(),
             work: 0,
         }

@@ -369,45 +369,53 @@ async fn a_will_goes_through_rules_and_filters() {
 }
 
 #[tokio::test]
-async fn a_client_that_exceeds_its_plugin_time_is_closed() {
+async fn a_client_above_its_plugin_time_continues_beside_idle_and_light_clients() {
     run(async {
-        let rules = Rules::new(Validity::Once, Duration::from_millis(3));
-        let access = AccessPolicy::allow_all()
-            .with_authorizer(rules)
-            .with_details();
-        let broker = Broker::with_access(access);
-        let mut patient = client(&broker, 5, b'p').await;
-        assert_eq!(outcome(&mut patient, "t", b"").await, 0x10);
-        let mut greedy = client(&broker, 5, b'g').await;
-        let many = publish(5, 0, "t", b"").repeat(7);
-        greedy.write_all(&many).await.unwrap();
-        let disconnect = packet(&mut greedy).await;
-        assert_eq!((disconnect[0], disconnect[2]), (0xE0, 0x97));
-        assert!(is_closed(&mut greedy).await);
-        assert_eq!(broker.metrics.total(Counter::PluginTimeExceeded), 1);
-        assert_eq!(outcome(&mut patient, "t", b"").await, 0x10);
+        let broker = with_slow_plugin();
+        let mut subscriber = subscribed(&broker, "t").await;
+        let _idle = client(&broker, 5, b'i').await;
+        let mut gateway = client(&broker, 5, b'g').await;
+        for _ in 0..50 {
+            gateway.write_all(&publish(5, 0, "t", b"")).await.unwrap();
+            assert_eq!(outcome(&mut gateway, "u", b"").await, 0x10);
+            assert_eq!(packet(&mut subscriber).await[0], 0x30);
+        }
     })
     .await;
 }
 
+/// Starts a broker whose clock stands still, so that clients never regain plugin time.
+fn with_slow_plugin() -> Broker {
+    let rules = Rules::new(Validity::Once, Duration::from_millis(60));
+    let access = AccessPolicy::allow_all().with_authorizer(rules);
+    Broker::with_access_and_clock(access.with_details()).0
+}
+
 #[tokio::test]
-async fn bridges_have_no_plugin_time_limit() {
-    run(async {
-        let rules = Rules::new(Validity::Once, Duration::from_millis(3));
-        let access = AccessPolicy::allow_all()
-            .with_authorizer(rules)
-            .with_details();
-        let broker = Broker::with_access(access);
-        broker.context.limits.store(Arc::new(ConnectionLimits {
-            is_bridge: true,
-            ..ConnectionLimits::default()
-        }));
-        let mut bridge = client(&broker, 5, b'b').await;
-        let many = publish(5, 0, "t", b"").repeat(7);
-        bridge.write_all(&many).await.unwrap();
-        assert_eq!(outcome(&mut bridge, "t", b"").await, 0x10);
-    })
-    .await;
+async fn competing_clients_are_throttled_unless_they_are_bridges() {
+    for is_bridge in [false, true] {
+        run(async {
+            let broker = with_slow_plugin();
+            broker.context.limits.store(Arc::new(ConnectionLimits {
+                is_bridge,
+                ..ConnectionLimits::default()
+            }));
+            let mut clients = [
+                client(&broker, 5, b'a').await,
+                client(&broker, 5, b'b').await,
+            ];
+            let many = publish(5, 0, "t", b"").repeat(100);
+            for client in &mut clients {
+                client.write_all(&many).await.unwrap();
+            }
+            for client in &mut clients {
+                assert_eq!(outcome(client, "t", b"").await, 0x10);
+            }
+            let pauses = broker.metrics.total(Counter::PluginTimeExceeded);
+            assert_eq!(pauses == 0, is_bridge);
+        })
+        .await;
+    }
 }
 
 #[tokio::test]
@@ -429,19 +437,13 @@ async fn filters_above_the_subscription_limit_are_not_authorized() {
 }
 
 #[tokio::test]
-async fn a_subscribe_that_exceeds_the_plugin_time_is_aborted() {
+async fn a_subscribe_that_exceeds_the_plugin_time_is_completed() {
     run(async {
-        let rules = Rules::new(Validity::Once, Duration::from_millis(15));
-        let access = AccessPolicy::allow_all()
-            .with_authorizer(Arc::<Rules>::clone(&rules))
-            .with_details();
-        let broker = Broker::with_access(access);
+        let broker = with_slow_plugin();
         let mut client = client(&broker, 5, b'a').await;
         let subscribe = b"\x82\x0f\0\x01\0\0\x01a\x01\0\x01b\x01\0\x01c\x01";
         client.write_all(subscribe).await.unwrap();
-        let disconnect = packet(&mut client).await;
-        assert_eq!((disconnect[0], disconnect[2]), (0xE0, 0x97));
-        assert_eq!(rules.requests.load(Ordering::Relaxed), 2);
+        assert_eq!(packet(&mut client).await, [0x90, 6, 0, 1, 0, 1, 1, 1]);
     })
     .await;
 }

@@ -3,6 +3,7 @@
 mod database_hosts;
 mod database_servers;
 mod database_users;
+mod gateways;
 mod hostile;
 mod presence;
 mod refusals;

@@ -1,9 +1,10 @@
-//! Remote systems forward the events of clients.
+//! Remote systems forward the events of clients, and rules derive messages from them.
 
 use dunlin_codec::Qos;
-use dunlin_testkit::fleet::{EVENTS, expect_events};
+use dunlin_testkit::fleet::{Device, EVENTS, expect_events};
 use dunlin_testkit::{Daemon, LISTENER};
 
+use crate::rules::rules;
 use crate::web_sink::WebSink;
 
 #[test]
@@ -26,4 +27,48 @@ fn bridges_webhooks_and_connectors_forward_events() {
     near.client("pump").disconnect();
     expect_events(&mut watcher, &["connected", "normal"]);
     sink.expect(&[r#"["pump",true]"#, r#"["pump",false]"#, "up=t", "up=f"]);
+}
+
+/// Rule for a status topic, and one that would match its results.
+const STATUS: &str = "{ filter = '$SYS/brokers/+/clients/pump/+', topic = 'status/{client_id}', \
+                      payload = '{payload.connected}', retain = true }, \
+                      { filter = '#', topic = 'status/loop' }";
+
+#[test]
+fn rules_keep_a_status_topic_for_each_tenant_also_after_a_crash() {
+    let mut daemon = Daemon::start(&format!(
+        "presence.enabled = true\ntenants = [{{ name = 't' }}]{LISTENER}{}",
+        rules(STATUS)
+    ));
+    let watch = |daemon: &Daemon, user| {
+        let mut watcher = Device::new("watcher", user).connect(daemon);
+        watcher.subscribe("status/#", Qos::AtMostOnce);
+        watcher
+    };
+    let mut watchers = ["", "ada@t"].map(|user| (user, watch(&daemon, user)));
+    for (user, watcher) in &mut watchers {
+        Device::new("pump", user).connect(&daemon).disconnect();
+        watcher.expect_message("status/pump", b"true");
+        watcher.expect_message("status/pump", b"false");
+    }
+    for (_, watcher) in &mut watchers {
+        // A further message would arrive before the PINGRESP.
+        watcher.ping();
+    }
+
+    let _pump = Device::new("pump", "ada@t").connect(&daemon);
+    daemon.crash();
+    daemon.start_again();
+    let mut watcher = watch(&daemon, "ada@t");
+    if watcher.receive().publish().payload != b"false" {
+        watcher.expect_message("status/pump", b"false");
+    }
+}
+
+#[test]
+fn rules_for_events_without_presence_cause_a_warning() {
+    let mut daemon = Daemon::with("");
+    daemon.configure(&format!("{LISTENER}{}", rules(STATUS)));
+    daemon.signal(rustix::process::Signal::HUP);
+    daemon.expect_log("set `presence.enabled = true`");
 }

@@ -9,7 +9,9 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use dunlin_auth::AccessPolicy;
 use dunlin_config::{Config, ListenerConfig};
-use dunlin_connection::{ConnectionLimits, ListenerContext, PresenceSource, WillRules};
+use dunlin_connection::{
+    ConnectionLimits, EventFilters, ListenerContext, PresenceSource, WillRules,
+};
 use dunlin_net::{ListenAddress, ListenerSettings};
 use dunlin_router::Presence;
 use tokio::task::JoinHandle;
@@ -76,6 +78,13 @@ impl Listeners {
         };
         if self.generation == 0 {
             Presence(&self.shared.router).set_lifetime(config.presence.lifetime);
+            let event_filters = EventFilters::new(&self.shared.router, &contexts);
+            if !event_filters.is_empty() && !config.presence.enabled {
+                tracing::warn!(
+                    "rules for client events have no effect: set `presence.enabled = true`"
+                );
+            }
+            Presence(&self.shared.router).set_rules(Arc::new(event_filters));
             self.review.request(SessionTerms {
                 listeners: Some(staged.contexts()),
                 ..SessionTerms::default()

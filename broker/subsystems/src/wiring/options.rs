@@ -74,6 +74,7 @@ pub fn connection_limits(config: &Config, listener: &ListenerConfig) -> Connecti
         connect_timeout: limits.connect_timeout,
         authentication_timeout: limits.authentication_timeout,
         slow_consumer_timeout: limits.slow_consumer_timeout,
+        plugin_time: limits.plugin_time,
         messages: message_rate(limits.messages_per_second),
         bytes: byte_rate(limits.bytes_per_second),
         rate_rules: rate_rules(config, listener),

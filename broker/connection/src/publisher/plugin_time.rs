@@ -1,0 +1,21 @@
+//! Decision whether a client's next packets wait for the time that plugins need.
+
+use crate::client::Client;
+use crate::worker::turn::Turn;
+
+/// Returns whether the client must pause. If so, it is polled again when it may continue.
+pub(super) fn must_pause(client: &Client, turn: &Turn<'_, '_>, is_closing: bool) -> bool {
+    // The will and the client's next connection wait for a closing connection.
+    let is_over_limit = client.rates.exceeds_plugin_time() && !is_closing;
+    !turn
+        .worker
+        .plugins
+        .admit(turn.context.waker(), turn.plugin_time, is_over_limit)
+}
+
+/// Reports the start of a pause if `limits.plugin_time` slows the client down.
+pub(super) fn report_pause(client: &Client, turn: &Turn<'_, '_>) {
+    if client.rates.exceeds_plugin_time() && turn.worker.plugins.is_contended() {
+        client.report_throttled(&turn.worker.counters);
+    }
+}

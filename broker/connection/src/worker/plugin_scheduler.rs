@@ -1,0 +1,123 @@
+//! Shares the time of a worker between the clients for which it calls plugins.
+//!
+//! Clients within `limits.plugin_time` take turns, in short slices with a poll of the sockets between them. A client above
+//! the limit only gets a slice after a poll that has brought no work for the others. The limit therefore never leaves the
+//! worker idle, and other clients delay a gateway only by the time that they need themselves.
+
+use std::cell::Cell;
+use std::task::Waker;
+use std::time::Duration;
+
+use crate::worker::budget::WorkBudget;
+
+/// Plugin time per turn for which a client within its limit doesn't queue behind others.
+const FREE_TIME: Duration = Duration::from_micros(250);
+
+/// Number of busy polls in a row from which the worker counts as having no spare time.
+const MIN_BUSY_POLLS: u32 = 32;
+
+#[derive(Default)]
+pub(crate) struct PluginScheduler {
+    /// Budget of the clients within their limit.
+    regular: WorkBudget,
+    /// Budget of the clients above their limit.
+    spare: WorkBudget,
+    /// Whether a client within its limit has had a turn since the last attempt to renew `spare`.
+    is_busy: Cell<bool>,
+    /// Number of polls for which the renewal of `spare` has been postponed.
+    busy_polls: Cell<u32>,
+}
+
+impl PluginScheduler {
+    /// Records the turn of a client within its limit.
+    #[inline]
+    pub fn note_turn(&self) {
+        self.is_busy.set(true);
+    }
+
+    /// Returns whether a connection that has `used` plugin time in its turn may continue. Otherwise, it is woken later.
+    pub fn admit(&self, waker: &Waker, used: Duration, is_over_limit: bool) -> bool {
+        if is_over_limit {
+            return self.spare.admit(waker);
+        }
+        let is_free = used < FREE_TIME && !self.regular.is_waiting(waker);
+        is_free || self.regular.admit(waker)
+    }
+
+    pub fn spend(&self, time: Duration, is_over_limit: bool) {
+        let budget = if is_over_limit {
+            &self.spare
+        } else {
+            &self.regular
+        };
+        budget.spend(time.as_micros() as usize);
+    }
+
+    /// Returns whether a task loses its slice unless it runs now.
+    pub fn is_granted(&self, waker: &Waker) -> bool {
+        self.regular.is_granted(waker) || self.spare.is_granted(waker)
+    }
+
+    /// Returns whether clients above their limit lose much time to others, or to each other.
+    pub fn is_contended(&self) -> bool {
+        self.busy_polls.get() >= MIN_BUSY_POLLS || self.spare.waiting_tasks() > 1
+    }
+
+    /// Gives slices to the clients within their limit. Never returns.
+    pub async fn run_regular(&self) {
+        self.regular.run().await;
+    }
+
+    /// Gives slices to the clients above their limit. Never returns.
+    pub async fn run_spare(&self) {
+        let is_busy = || {
+            let is_busy = self.is_busy.take() || self.regular.waiting_tasks() > 0;
+            let polls = self.busy_polls.take();
+            if is_busy {
+                self.busy_polls.set(polls.saturating_add(1));
+            }
+            is_busy
+        };
+        self.spare.run_unless(is_busy).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+    use std::rc::Rc;
+    use std::task::Poll;
+
+    use tokio::task::{LocalSet, spawn_local, yield_now};
+    use tokio::time::timeout;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_client_above_its_limit_waits_exactly_while_others_have_work() {
+        let run = async {
+            let scheduler = Rc::new(PluginScheduler::default());
+            let shared = scheduler.clone();
+            spawn_local(async move { shared.run_spare().await });
+            scheduler.spend(Duration::from_millis(1), true);
+            let shared = scheduler.clone();
+            let gateway = spawn_local(poll_fn(move |context| {
+                if shared.admit(context.waker(), Duration::ZERO, true) {
+                    Poll::Ready(())
+                } else {
+                    Poll::Pending
+                }
+            }));
+            while !scheduler.is_contended() {
+                scheduler.note_turn();
+                yield_now().await;
+                assert!(!gateway.is_finished());
+            }
+            gateway.await.unwrap();
+            assert!(!scheduler.is_contended());
+        };
+        timeout(Duration::from_secs(30), LocalSet::new().run_until(run))
+            .await
+            .unwrap();
+    }
+}
