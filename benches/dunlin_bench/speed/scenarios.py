@@ -54,8 +54,6 @@ DURABLE_ROWS = {
     for size, payload in (("64 B", 64), ("4 KiB", 4096))
 }
 
-# With a fixed rate, because the broker throttles clients that use more than 10 ms of plugin
-# time per second.
 ASKED_ROWS = {
     f"pairs, 10, QoS 0, {rate}/s": traffic(f"--pattern=pairs --publishers=10 --rate={rate}") for rate in (5000, 20000)
 }
