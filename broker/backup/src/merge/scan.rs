@@ -171,9 +171,8 @@ impl Scan {
                     session, loaded, ..
                 } => self.late_pages.push((*session, *loaded)),
                 Change::SessionEnded { session } => {
-                    if let Some(mut record) = self.state.sessions.get(session).cloned() {
-                        // A session that has moved had no backlog, and no other ended session is needed.
-                        record.backlog = None;
+                    if let Some(record) = self.state.sessions.get(session).cloned() {
+                        // The backup has the files of its backlog, because they were pinned at the begin.
                         self.ended.insert(*session, record);
                     }
                 }
