@@ -23,6 +23,7 @@ mod passwd;
 mod plugin;
 mod progress;
 mod reference;
+mod response_body;
 mod restore;
 mod screen;
 mod store;

@@ -61,14 +61,14 @@ pub fn from_task<E: 'static>(write: impl AsyncFnOnce(Sender<E>) + 'static) -> St
 pub fn download<W: Future<Output = ()> + 'static>(
     write: impl FnOnce(mpsc::Sender<Bytes>) -> W,
 ) -> Download {
-    Download(file(DOWNLOAD_MEDIA_TYPE, write))
+    Download(file(DOWNLOAD_MEDIA_TYPE, EventSource::File, write))
 }
 
 /// Builds a response with the JSON Lines that `write` sends. `write` runs in a separate task.
 pub fn lines<W: Future<Output = ()> + 'static>(
     write: impl FnOnce(mpsc::Sender<Bytes>) -> W,
 ) -> Reply {
-    file(LINES_MEDIA_TYPE, write)
+    file(LINES_MEDIA_TYPE, EventSource::Lines, write)
 }
 
 /// Builds a response that passes on the event stream of another node.
@@ -83,10 +83,11 @@ fn from(source: EventSource) -> Reply {
 
 fn file<W: Future<Output = ()> + 'static>(
     media_type: &'static str,
+    source: fn(mpsc::Receiver<Bytes>) -> EventSource,
     write: impl FnOnce(mpsc::Sender<Bytes>) -> W,
 ) -> Reply {
     let (sender, pieces) = mpsc::channel(MAX_BUFFERED_PIECES);
     tokio::task::spawn_local(write(sender));
-    let body = Body::Stream(Box::new(EventStream::new(EventSource::File(pieces))));
+    let body = Body::Stream(Box::new(EventStream::new(source(pieces))));
     reply::with_body(StatusCode::OK, media_type, body)
 }

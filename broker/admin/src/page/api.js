@@ -77,6 +77,8 @@ export async function* stream(path, signal) {
     text = events.pop();
     for (const event of events) {
       const fields = Object.fromEntries(event.split("\n").map((line) => line.split(/: ?(.*)/s, 2)));
+      // The token was revoked. The next request fails, and asks for a new one.
+      if (fields.event === "error") return;
       if (fields.data) yield [fields.event, JSON.parse(fields.data)];
     }
   }

@@ -117,7 +117,11 @@ impl<R: Read, W: Write> Reader<R, W> {
         self.buffer.clear();
         let mut input = self.input.by_ref().take(bytes as u64);
         let read = input.read_to_end(&mut self.buffer);
-        self.offset += read.map_err(FileError::Read)? as u64;
+        self.offset += self.buffer.len() as u64;
+        read.map_err(|error| match error.kind() {
+            std::io::ErrorKind::UnexpectedEof => FileError::Truncated(self.offset),
+            _ => FileError::Read(error),
+        })?;
         let written = self.copy.write_all(&self.buffer);
         written.map_err(FileError::Write)?;
         Ok(self.buffer.len())

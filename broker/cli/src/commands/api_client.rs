@@ -14,6 +14,7 @@ use crate::commands::api_connection::ApiConnection;
 use crate::commands::api_endpoint::ApiEndpoint;
 use crate::commands::api_lookup::{Lookup, find_broker};
 use crate::commands::credentials::Credentials;
+use crate::commands::response_body::ResponseBody;
 
 /// Time limit for probes during an event stream, which should outlast a reload that compiles a plugin.
 const STREAM_PROBE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -21,6 +22,9 @@ const STREAM_PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 const RESPONSE_BYTES_MAX: u64 = 256 * 1024 * 1024;
 /// Maximum number of entries that the API returns for one request.
 const PAGE_MAX: usize = 1000;
+
+/// Reader for the body of a response.
+type BodyReader = BufReader<ResponseBody<BufReader<ApiConnection>>>;
 
 /// Client for the HTTP API of a broker, with its address and credentials.
 pub struct ApiClient {
@@ -208,7 +212,7 @@ impl ApiClient {
     ///
     /// # Errors
     /// The broker cannot be reached or returned an error.
-    pub fn stream(&self, method: &str, path: &str) -> Result<BufReader<ApiConnection>, String> {
+    pub fn stream(&self, method: &str, path: &str) -> Result<BodyReader, String> {
         let (status, answer) = self.send(method, path, None)?;
         if !status.contains(" 200") {
             let mut text = String::new();
@@ -231,10 +235,13 @@ impl ApiClient {
     ) -> Result<impl Iterator<Item = Result<Value, String>>, String> {
         let mut answer = self.stream("GET", path)?;
         let mut name = String::new();
-        answer
-            .get_mut()
-            .set_probe_timeout(Some(STREAM_PROBE_TIMEOUT));
-        Ok(answer.lines().filter_map(move |line| {
+        let connection = answer.get_mut().input.get_mut();
+        connection.set_probe_timeout(Some(STREAM_PROBE_TIMEOUT));
+        // The events of a broker that exits end without a last chunk.
+        let lines = answer.lines().take_while(
+            |line| !matches!(line, Err(error) if error.kind() == io::ErrorKind::UnexpectedEof),
+        );
+        Ok(lines.filter_map(move |line| {
             let line = match line {
                 Ok(line) => line,
                 Err(error) => return Some(Err(self.endpoint.describe(&error))),
@@ -244,6 +251,9 @@ impl ApiClient {
             }
             let data: Value = serde_json::from_str(line.strip_prefix("data: ")?).ok()?;
             let name = std::mem::take(&mut name);
+            if name == "error" {
+                return error_of(&data).map(Err);
+            }
             Some(Ok(json!({ "event": name, "data": data })))
         }))
     }
@@ -255,7 +265,7 @@ impl ApiClient {
         method: &str,
         path: &str,
         body: Option<&Value>,
-    ) -> Result<(String, BufReader<ApiConnection>), String> {
+    ) -> Result<(String, BodyReader), String> {
         let path = format!("/api/v1/{path}");
         loop {
             let (status, answer) = self.send_once(method, &path, body)?;
@@ -267,13 +277,13 @@ impl ApiClient {
     }
 
     /// Sends a request for an absolute path, without retries. Returns the status line and a reader
-    /// for the body, which ends when the connection is closed, as in HTTP 1.0.
+    /// for the body.
     fn send_once(
         &self,
         method: &str,
         path: &str,
         body: Option<&Value>,
-    ) -> Result<(String, BufReader<ApiConnection>), String> {
+    ) -> Result<(String, BodyReader), String> {
         let mut stream = self.endpoint.connect()?;
         let failed = |error| self.endpoint.describe(&error);
         if method != "GET" {
@@ -288,7 +298,7 @@ impl ApiClient {
         let token = token.map(|token| format!("Authorization: Bearer {token}\r\n"));
         let body = body.map_or(String::new(), Value::to_string);
         let request = format!(
-            "{method} {path} HTTP/1.0\r\nHost: {}\r\nContent-Type: application/json\r\n\
+            "{method} {path} HTTP/1.1\r\nHost: {}\r\nConnection: close\r\nContent-Type: application/json\r\n\
              Content-Length: {}\r\n{}\r\n{body}",
             self.endpoint.address,
             body.len(),
@@ -298,13 +308,9 @@ impl ApiClient {
         let mut answer = BufReader::new(stream);
         let mut status = String::new();
         answer.read_line(&mut status).map_err(failed)?;
-        let mut header = status.clone();
-        while !header.trim_end().is_empty() {
-            header.clear();
-            answer.read_line(&mut header).map_err(failed)?;
-        }
+        let body = ResponseBody::after_headers(answer).map_err(failed)?;
         self.has_answered.set(true);
-        Ok((status, answer))
+        Ok((status, BufReader::new(body)))
     }
 
     fn read_body(&self, answer: impl Read) -> Result<String, String> {

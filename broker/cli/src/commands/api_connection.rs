@@ -100,7 +100,7 @@ impl Read for ApiConnection {
             return self.socket.read(buffer);
         };
         match rustls::Stream::new(tls, &mut self.socket).read(buffer) {
-            // A broker that exits sends no close_notify. JSON and backups show by themselves whether they are complete.
+            // A broker that exits sends no close_notify. JSON and chunked bodies show by themselves whether they are complete.
             Err(error) if error.kind() == ErrorKind::UnexpectedEof => Ok(0),
             result => result,
         }
