@@ -71,6 +71,11 @@ impl Address {
             .is_ok_and(|shared| taken.any(|filter| filter.overlaps(shared)))
     }
 
+    /// Returns whether two addresses read the same topics of the same stream, from any start.
+    pub fn reads_same(&self, other: &Address) -> bool {
+        self.id.kind() == FeedKind::Stream && self.id == other.id && self.filter == other.filter
+    }
+
     /// Returns whether a subscription can be an address behind some mount point.
     pub fn may_be(subscription: &SubscriptionBuf) -> bool {
         let text = subscription.as_str();

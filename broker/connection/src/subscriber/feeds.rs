@@ -63,6 +63,7 @@ pub(super) fn check(
         }
     }
     let others = client.consumers.iter().flat_map(|it| &it.list);
+    let others = others.filter(|other| !other.address.reads_same(&address));
     if others.filter(|it| it.subscription != *subscription).count() >= MAX_CONSUMERS {
         return Err((
             ReasonCode::QuotaExceeded,
@@ -92,6 +93,12 @@ pub(super) fn start(
     subscription: SubscriptionBuf,
     Consumption { address, start }: Consumption,
 ) {
+    let inherited = replace_readers(client, turn.worker, &subscription, &address);
+    let inherited = inherited.filter(|position| {
+        start
+            .as_ref()
+            .is_none_or(|(text, _)| *text == position.start)
+    });
     let (worker, consumers) = (turn.worker, client.consumers.get_or_insert_default());
     consumers.retire(|it| {
         let has_other_start = |(text, _): &(Box<str>, _)| matches!(&it.role, Role::Reader(reader) if reader.position.start != *text);
@@ -111,10 +118,11 @@ pub(super) fn start(
         } else {
             start.cursor(now_ms)
         };
-        let position = StreamPosition {
+        first_cursor = inherited.is_none().then(|| start.cursor(now_ms));
+        let position = inherited.unwrap_or(StreamPosition {
             start: text,
             cursor,
-        };
+        });
         if client.session.is_stored() {
             let change = ProgressChange::Positioned {
                 filter: subscription.as_str().into(),
@@ -128,10 +136,7 @@ pub(super) fn start(
                 Urgency::Now,
             );
         }
-        (role, first_cursor) = (
-            Role::reader(position, Some(turn.now.monotonic + OPEN_TIMEOUT)),
-            Some(start.cursor(now_ms)),
-        );
+        role = Role::reader(position, Some(turn.now.monotonic + OPEN_TIMEOUT));
     }
     open(client, worker, (subscription, address), role, first_cursor);
 }
@@ -214,6 +219,29 @@ pub(crate) fn review(client: &mut Client, worker: &Worker, default_start: Start)
             .iter()
             .for_each(|it| it.answer(Answer::Permitted));
     }
+}
+
+/// Removes the subscriptions to a stream that differ from a new one only in their start. Returns the position of one of them.
+fn replace_readers(
+    client: &mut Client,
+    worker: &Worker,
+    subscription: &SubscriptionBuf,
+    address: &Address,
+) -> Option<StreamPosition> {
+    let is_replaced =
+        |old: &Consumer| old.subscription != *subscription && old.address.reads_same(address);
+    let consumers = client.consumers.as_mut()?;
+    let mut position = None;
+    for old in consumers.list.iter().filter(|old| is_replaced(old)) {
+        worker
+            .router
+            .unsubscribe(&client.session, &old.subscription, &worker.counters);
+        if let Role::Reader(reader) = &old.role {
+            position = Some(reader.position.clone());
+        }
+    }
+    consumers.retire(is_replaced);
+    position
 }
 
 /// Returns `None` for an ordinary subscription, and logs if it looks like the address of a missing feed.
