@@ -3,6 +3,8 @@
 use clap::Args;
 use dunlin_codec::Properties;
 use dunlin_topic::{TopicFilter, TopicName};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 
 /// User Property with the offset of a message in its stream.
 const OFFSET_PROPERTY: &str = "offset";
@@ -11,8 +13,8 @@ const OFFSET_PROPERTY: &str = "offset";
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 pub(crate) struct ReplayOptions {
     /// Begin with the stored messages of a stream: a time ago such as 1h, `earliest`, `last` for the last one of each
-    /// topic, offset:N, or microseconds since 1970
-    #[arg(long, value_name = "START", value_parser = level, allow_hyphen_values = true, help_heading = "Replay")]
+    /// topic, offset:N, a date, an RFC 3339 time, or microseconds since 1970
+    #[arg(long, value_name = "START", value_parser = start, allow_hyphen_values = true, help_heading = "Replay")]
     since: Option<String>,
     /// Read from this stream; without --since, only new messages [default with --since: a stream that covers the topic]
     #[arg(long, value_name = "NAME", value_parser = level, help_heading = "Replay")]
@@ -124,6 +126,16 @@ impl Reading {
     }
 }
 
+/// Checks a start. Converts a time to microseconds since 1970, because a topic filter can't contain the `+` of its zone.
+fn start(text: &str) -> Result<String, &'static str> {
+    match OffsetDateTime::parse(text, &Rfc3339) {
+        Ok(time) if text.contains('+') => {
+            Ok((time.unix_timestamp_nanos().max(0) / 1000).to_string())
+        }
+        _ => level(text),
+    }
+}
+
 /// Checks a text that becomes part of one level of a topic filter.
 fn level(text: &str) -> Result<String, &'static str> {
     if text.is_empty() || text.contains(['/', '+', '#', '@']) {
@@ -137,6 +149,14 @@ mod tests {
     use dunlin_codec::{PropertiesBuf, Property};
 
     use super::*;
+
+    #[test]
+    fn a_time_east_of_greenwich_fits_into_a_topic_filter() {
+        assert_eq!(
+            start("2026-01-01T01:00:00+01:00").unwrap(),
+            "1767225600000000"
+        );
+    }
 
     #[test]
     fn a_new_connection_continues_after_the_last_message_of_each_filter() {

@@ -1,12 +1,18 @@
 //! Place in a stream at which a new subscription begins.
 
+use std::ops::Range;
 use std::str::FromStr;
 use std::time::Duration;
 
 use dunlin_journal::Cursor;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 
 /// User Property of SUBSCRIBE that contains the start, as in EMQX.
 pub const START_PROPERTY: &str = "stream-offset";
+
+/// Numbers that count as microseconds since 1970: from 1973 on. Others are offsets, or times in another unit.
+const TIMES_US: Range<u64> = 10_u64.pow(14)..10_u64.pow(17);
 
 /// Start that a client asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,7 +25,7 @@ pub enum Start {
     LastValues,
     /// `offset:42`
     Offset(u64),
-    /// Microseconds since 1970, as in the property `ts`.
+    /// Microseconds since 1970, as in the property `ts`. Also written as `2026-01-01` or `2026-01-01T12:00:00Z`.
     Time(u64),
     /// `90s`, `15m`, `1h30m` or `7d`, with or without a minus sign.
     Ago(Duration),
@@ -32,7 +38,8 @@ pub struct InvalidStart;
 
 impl InvalidStart {
     pub const MESSAGE: &str = "the start in a stream must be `earliest`, `latest`, `last`, a time ago such as `1h`, \
-                               `offset:N`, or microseconds since 1970";
+                               `offset:N`, a date or time such as `2026-01-01` or `2026-01-01T12:00:00Z`, or microseconds \
+                               since 1970 (append 000 to milliseconds, and 000000 to seconds)";
 }
 
 impl Start {
@@ -65,11 +72,22 @@ impl FromStr for Start {
             ("latest", _) => Some(Start::Latest),
             ("last", _) => Some(Start::LastValues),
             (_, Some(offset)) => offset.parse().ok().map(Start::Offset),
-            _ => (text.parse().ok().map(Start::Time))
+            _ => parse_time(text)
+                .map(Start::Time)
                 .or_else(|| parse_duration(text.strip_prefix('-').unwrap_or(text)).map(Start::Ago)),
         };
         start.ok_or(InvalidStart)
     }
+}
+
+/// Returns microseconds since 1970. A date stands for its beginning in UTC.
+fn parse_time(text: &str) -> Option<u64> {
+    if let Ok(number) = text.parse() {
+        return (number == 0 || TIMES_US.contains(&number)).then_some(number);
+    }
+    let parse = |text: &str| OffsetDateTime::parse(text, &Rfc3339).ok();
+    let time = parse(text).or_else(|| parse(&format!("{text}T00:00:00Z")))?;
+    u64::try_from(time.unix_timestamp_nanos().max(0) / 1000).ok()
 }
 
 fn parse_duration(mut text: &str) -> Option<Duration> {
@@ -106,6 +124,14 @@ mod tests {
             ("last", Start::LastValues),
             ("offset:42", Start::Offset(42)),
             ("1767225600000000", Start::Time(1_767_225_600_000_000)),
+            ("0", Start::Time(0)),
+            ("1969-07-20", Start::Time(0)),
+            ("2026-01-01", Start::Time(1_767_225_600_000_000)),
+            ("2026-01-01T00:00:01Z", Start::Time(1_767_225_601_000_000)),
+            (
+                "2026-01-01T01:00:00.25+01:00",
+                Start::Time(1_767_225_600_250_000),
+            ),
             ("1h30m", ago(5400)),
             ("-2d", ago(172_800)),
             ("2000ms", ago(2)),
@@ -117,6 +143,12 @@ mod tests {
             "",
             "-",
             "-5",
+            "5",
+            "1767225600",
+            "1767225600000",
+            "1767225600000000000",
+            "2026-02-30",
+            "2026-01-01T00:00:00",
             "h",
             "1h3",
             "1 h",

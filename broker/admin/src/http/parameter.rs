@@ -93,7 +93,8 @@ impl ParameterType {
             ParameterType::StreamPosition(allows_last) => {
                 let last = if allows_last { "last, " } else { "" };
                 format!(
-                    "earliest, latest, {last}a time ago such as 1h, offset:N, or microseconds since 1970"
+                    "earliest, latest, {last}a time ago such as 1h, offset:N, a date or time such as 2026-01-01 or \
+                     2026-01-01T12:00:00Z, or microseconds since 1970 (append 000 to milliseconds such as `at`, and 000000 to seconds)"
                 )
             }
         }

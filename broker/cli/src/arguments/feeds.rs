@@ -66,11 +66,11 @@ pub enum StreamsCommand {
         /// Only topics that match this filter
         #[arg(short, long, value_name = "FILTER")]
         topic: Option<String>,
-        /// First message: a time ago such as 1h, `last` for the last one of each topic, offset:N, or microseconds since
-        /// 1970 [default: earliest]
+        /// First message: a time ago such as 1h, `last` for the last one of each topic, offset:N, a date, an RFC 3339
+        /// time, or microseconds since 1970 [default: earliest]
         #[arg(long, value_name = "START")]
         since: Option<String>,
-        /// Only messages before a time ago, offset:N, or microseconds since 1970
+        /// Only messages before a time ago, offset:N, a date, an RFC 3339 time, or microseconds since 1970
         #[arg(long, value_name = "END")]
         until: Option<String>,
     },
