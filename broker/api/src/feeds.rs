@@ -145,7 +145,7 @@ responses! {
         pub definition: Option<StreamDefinition>,
         /// Offset of the oldest message.
         pub first_offset: u64,
-        /// Offset that the next message will get.
+        /// Offset that follows the newest message. The next message gets it, or a higher one after a restore.
         pub next_offset: u64,
         /// Number of messages that were deleted or damaged before a reader got to them.
         pub skipped: u64,

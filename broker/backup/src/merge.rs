@@ -51,6 +51,8 @@ pub struct Merge<'a> {
     pub part: Part,
     /// Whether to keep the records of deleted retained messages, because nodes with older data may still join.
     pub keeps_tombstones: bool,
+    /// Time in milliseconds since 1970, which determines the next offsets of streams.
+    pub now_ms: u64,
 }
 
 /// Content of a merged store.
@@ -146,10 +148,15 @@ impl Merge<'_> {
             for entry in record.queue.iter_mut().chain(tail) {
                 entry.message = entry.message.and_then(|id| new_id(session.source, id));
             }
-            if let Some(backlog) = &mut record.backlog {
-                let copy = |page| new_pages[session.source].get(page).copied();
-                backlog.pages = backlog.pages.iter().filter_map(copy).collect();
+            // Even a source that counts as current may have missed messages, if its node was cut off from the others.
+            if let Some(progress) = &mut record.progress
+                && let Some(stored) = progress.offsets
+            {
+                progress
+                    .gaps
+                    .skip_lost(stored.first..stored.end, self.now_ms);
             }
+            new_pages[session.source].replace_pages(&mut record);
             if let Some(progress) = &mut record.progress {
                 let failures = std::mem::take(&mut progress.failures).into_iter();
                 let renumber = |(id, count)| Some((new_id(session.source, id)?, count));

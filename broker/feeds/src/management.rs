@@ -84,7 +84,7 @@ pub struct FeedStatus {
     pub dead_letters: u64,
     /// Offset of the oldest message of a stream.
     pub first_offset: u64,
-    /// Offset of the next message of a stream.
+    /// Offset that follows the newest message of a stream.
     pub next_offset: u64,
     pub consumers: Vec<ConsumerStatus>,
     pub totals: Totals,

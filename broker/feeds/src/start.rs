@@ -48,7 +48,7 @@ impl Start {
         let at = |offset| Cursor::Offset { epoch: 0, offset };
         match self {
             Start::Earliest => at(0),
-            Start::Latest => at(u64::MAX),
+            Start::Latest => Cursor::LATEST,
             Start::Offset(offset) => at(offset),
             Start::LastValues => Cursor::LastValues {
                 epoch: 0,

@@ -2,6 +2,11 @@
 //!
 //! Stored and new messages take the same way, so there is no switch that could skip or repeat one. Readers only get committed
 //! messages, whose offsets stay the same through a crash.
+//!
+//! The host counts with the successive numbers of the store, and applies the [`Gaps`] to all that enters or leaves it.
+
+#[cfg(test)]
+mod tests;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -9,7 +14,7 @@ use std::convert::Infallible;
 use std::io;
 use std::ops::Range;
 
-use dunlin_journal::{Cursor, Offsets};
+use dunlin_journal::{Cursor, Gaps, Offsets};
 use dunlin_router::{FeedSession, QueueLimits, Retention, WhenFull};
 use dunlin_session::Message;
 use foldhash::fast::RandomState;
@@ -32,18 +37,20 @@ const MAX_LAST_VALUES: usize = 500_000;
 
 pub(crate) struct Stream {
     reader: Reader,
+    /// Gaps only arise while no host runs.
+    gaps: Gaps,
     retention: Cell<Option<Retention>>,
-    /// Offset up to which the messages are committed. Only kept current while there are readers.
+    /// Number up to which the messages are committed. Only kept current while there are readers.
     committed: Cell<u64>,
     /// A `watch` channel would wake the readers in a random order, which a simulation can't repeat.
     has_grown: Notify,
     reader_added: Notify,
-    /// Each reader with its next offset, by a number that is unique in the process.
+    /// Each reader with the number of its next message, by a key that is unique in the process.
     readers: RefCell<BTreeMap<u64, (Consumer, u64)>>,
     totals: RefCell<Totals>,
 }
 
-/// Offsets of the last message of each topic.
+/// Numbers of the last message of each topic.
 #[derive(Default)]
 struct LastValues {
     sorted: VecDeque<u64>,
@@ -53,8 +60,10 @@ struct LastValues {
 
 impl Stream {
     pub fn new(reader: Reader) -> Self {
+        let session = &reader.session;
         Stream {
-            committed: Cell::new(reader.session.offsets().first),
+            gaps: session.router().progress(session.session()).gaps,
+            committed: Cell::new(session.offsets().first),
             has_grown: Notify::new(),
             reader,
             retention: Cell::new(None),
@@ -108,7 +117,8 @@ impl Stream {
 
     pub fn describe(&self, status: &mut FeedStatus) {
         let offsets = self.session().offsets();
-        (status.first_offset, status.next_offset) = (offsets.first, offsets.end);
+        status.next_offset = self.gaps.end_offset(offsets.end);
+        status.first_offset = self.gaps.offset_of(offsets.first).min(status.next_offset);
         let describe = |(consumer, next): &(Consumer, u64)| ConsumerStatus {
             client_id: consumer.client_id.clone(),
             filter: consumer.filter.clone(),
@@ -148,7 +158,11 @@ impl Stream {
     ) -> io::Result<()> {
         self.reader_added.notify_one();
         let opened = self.open(cursor).await?;
-        peer.offer(Offer::Opened(opened));
+        peer.offer(Offer::Opened(Opened {
+            from: self.gaps.offset_of(opened.from),
+            end: self.gaps.offset_of(opened.end),
+            ..opened
+        }));
         let mut last_values = LastValues::default();
         if opened.has_last_values {
             last_values = self
@@ -179,31 +193,30 @@ impl Stream {
             next = range.start;
             let has_caught_up = reported < opened.end && next >= opened.end;
             if !items.is_empty() || has_caught_up || next - reported >= MAX_UNREPORTED {
-                self.totals.borrow_mut().delivered += items.len() as u64;
-                peer.offer(Offer::Messages { items, next });
+                self.deliver(peer, items, next);
                 (reported, credit) = (next, credit - 1);
             }
         }
     }
 
+    fn deliver(&self, peer: &Peer, mut items: Vec<Item>, next: u64) {
+        self.totals.borrow_mut().delivered += items.len() as u64;
+        for item in &mut items {
+            item.number = self.gaps.offset_of(item.number);
+        }
+        let next = self.gaps.offset_of(next);
+        peer.offer(Offer::Messages { items, next });
+    }
+
     async fn open(&self, cursor: Cursor) -> io::Result<Opened> {
-        let Offsets { epoch, first, end } = self.commit().await;
+        let stored = self.commit().await;
+        let Offsets { epoch, first, end } = stored;
         let from = match cursor {
+            Cursor::LATEST => end,
             Cursor::Time(time_ms) => self.find_time(time_ms, end).await?,
-            Cursor::Offset { epoch: 0, offset } | Cursor::LastValues { epoch: 0, offset } => offset,
-            Cursor::Offset {
-                epoch: known,
-                offset,
+            Cursor::Offset { epoch, offset } | Cursor::LastValues { epoch, offset } => {
+                self.find_offset(epoch, offset, stored)
             }
-            | Cursor::LastValues {
-                epoch: known,
-                offset,
-            } if known == epoch => {
-                self.totals.borrow_mut().skipped += first.saturating_sub(offset);
-                offset
-            }
-            // The stream was deleted and declared again, so all its messages are new to the reader.
-            Cursor::Offset { .. } | Cursor::LastValues { .. } => first,
         };
         Ok(Opened {
             epoch,
@@ -213,7 +226,21 @@ impl Stream {
         })
     }
 
-    /// Returns the offset of the first message that was accepted at a time or later.
+    /// Returns the number of the first message that a reader at an offset needs.
+    fn find_offset(&self, epoch: u64, offset: u64, stored: Offsets) -> u64 {
+        let number = self.gaps.number_at(offset);
+        let is_same_epoch = epoch == 0 || epoch == stored.epoch;
+        if !is_same_epoch || number > stored.end {
+            // The offset is from another stream with this name, so all messages may be new to the reader.
+            return stored.first;
+        }
+        if epoch != 0 {
+            self.totals.borrow_mut().skipped += stored.first.saturating_sub(number);
+        }
+        number
+    }
+
+    /// Returns the number of the first message that was accepted at a time or later.
     async fn find_time(&self, time_ms: u64, end: u64) -> io::Result<u64> {
         let mut range = self.session().offset_before(time_ms)..end;
         while !range.is_empty() {

@@ -4,11 +4,15 @@ use std::collections::BTreeMap;
 
 use dunlin_session::MessageId;
 
+use crate::gaps::Gaps;
+
 /// State that only the sessions of declared queues, streams and their readers have.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
     /// Offsets of the session's messages, if they are read by offset.
     pub offsets: Option<Offsets>,
+    /// Differences between `offsets` and those that the readers of a stream see.
+    pub gaps: Gaps,
     /// Position of each subscription to a stream, by topic filter.
     pub positions: BTreeMap<Box<str>, StreamPosition>,
     /// Number of failed deliveries of queued messages. Most messages have no entry.
@@ -16,6 +20,7 @@ pub struct Progress {
 }
 
 /// Numbers of a session's messages. They have no gaps, and a message keeps its number while older ones are removed.
+/// [`Gaps`] converts them for the readers of a stream.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Offsets {
     /// Time at which the numbering began, in milliseconds since 1970. It tells a stream from a deleted one of the same name.
@@ -45,11 +50,22 @@ pub enum Cursor {
     LastValues { epoch: u64, offset: u64 },
 }
 
+impl Cursor {
+    /// The next new message.
+    pub const LATEST: Cursor = Cursor::Offset {
+        epoch: 0,
+        offset: u64::MAX,
+    };
+}
+
 /// Change to the [`Progress`] of a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ProgressChange {
     /// The session's messages have offsets from `first` on.
     Numbered { epoch: u64, first: u64 },
+    /// The offsets have these gaps. An empty list is recorded too: it tells the node that opens an outdated replica that the
+    /// cluster can read gaps. Older formats leave this change out.
+    GapsSet(Gaps),
     /// A subscription has a new position. It is deleted with the subscription.
     Positioned {
         filter: Box<str>,
@@ -69,13 +85,16 @@ impl Progress {
     pub fn changes(&self) -> impl Iterator<Item = ProgressChange> {
         let numbered = (self.offsets.iter())
             .map(|&Offsets { epoch, first, .. }| ProgressChange::Numbered { epoch, first });
+        let gaps = self
+            .offsets
+            .map(|_| ProgressChange::GapsSet(self.gaps.clone()));
         let positioned = (self.positions.iter()).map(|(filter, position)| {
             let (filter, position) = (filter.clone(), position.clone());
             ProgressChange::Positioned { filter, position }
         });
         let failed = (self.failures.iter())
             .map(|(&message, &failures)| ProgressChange::Failed { message, failures });
-        numbered.chain(positioned).chain(failed)
+        numbered.chain(gaps).chain(positioned).chain(failed)
     }
 
     /// Returns the state for a copy of the session in another store, where its messages get other IDs.
@@ -86,6 +105,7 @@ impl Progress {
                 end: it.first,
                 ..it
             }),
+            gaps: self.gaps.clone(),
             positions: self.positions.clone(),
             failures: BTreeMap::new(),
         }
@@ -95,6 +115,7 @@ impl Progress {
     pub(crate) fn bytes(&self) -> u64 {
         let positions = self.positions.iter();
         let texts: usize = positions.map(|(it, at)| it.len() + at.start.len()).sum();
-        (texts + (1 + self.positions.len() + self.failures.len()) * CHANGE_BYTES) as u64
+        let changes = 1 + self.gaps.0.len() + self.positions.len() + self.failures.len();
+        (texts + changes * CHANGE_BYTES) as u64
     }
 }

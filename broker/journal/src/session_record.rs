@@ -228,6 +228,7 @@ impl SessionRecord {
                 let end = first.saturating_add(self.queued_messages() as u64);
                 self.change_progress(|it| it.offsets = Some(Offsets { epoch, first, end }));
             }
+            ProgressChange::GapsSet(gaps) => self.change_progress(|progress| progress.gaps = gaps),
             ProgressChange::Positioned { filter, position } => {
                 if self.find_filter(&filter).is_ok() {
                     self.change_progress(|it| it.positions.insert(filter, position));

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::task::{Poll, Waker};
 
 use dunlin_codec::{Qos, RetainHandling, SubscriptionOptions};
-use dunlin_journal::{Change, Excerpt, Offsets, ProgressChange, RetainedChange};
+use dunlin_journal::{Change, Excerpt, Gaps, Offsets, ProgressChange, RetainedChange};
 use dunlin_metrics::WorkerCounters;
 use dunlin_session::{Delivery, Identifiers, Message, MessageId};
 use dunlin_topic::SubscriptionBuf;
@@ -178,7 +178,13 @@ impl FeedSession {
         let recorded = || self.router.progress(&self.session).offsets;
         recorded().unwrap_or_else(|| {
             let (epoch, first) = (self.router.system_ms(), 0);
-            self.record(ProgressChange::Numbered { epoch, first }, Urgency::Now);
+            let session = self.session.id;
+            let changes = [
+                ProgressChange::Numbered { epoch, first },
+                ProgressChange::GapsSet(Gaps::default()),
+            ];
+            let changes = changes.map(|change| Change::Progressed { session, change });
+            self.router.record(&changes, Urgency::Now);
             recorded().unwrap_or_default()
         })
     }

@@ -56,39 +56,8 @@ const MAX_CLOCK_DRIFT_MS: i64 = 1000;
 const MAX_SCRATCH_BYTES: usize = 1024 * 1024;
 
 impl DiskStore {
-    /// Opens a store, or creates one in an empty directory. Reports the progress of reading to `progress`.
-    ///
-    /// # Errors
-    /// The log cannot be opened, contains a record that this version doesn't know, or doesn't contain a message that is
-    /// in a queue.
-    pub fn open(
-        storage: Arc<dyn Disk>,
-        options: Options,
-        progress: &mut dyn FnMut(RecoveryProgress),
-    ) -> Result<Self, OpenError> {
-        Self::open_after(storage, options, Preload::default(), progress)
-    }
-
-    /// Like [`DiskStore::open`], but only reads the changes that are not in `preload`. Reads the whole store if the log
-    /// doesn't continue where `preload` ends.
-    ///
-    /// # Errors
-    /// Fails like [`DiskStore::open`].
-    pub fn open_preloaded(
-        storage: Arc<dyn Disk>,
-        options: Options,
-        preload: Preload,
-        progress: &mut dyn FnMut(RecoveryProgress),
-    ) -> Result<Self, OpenError> {
-        if !preload.cursor.is_at_start()
-            && let Ok(store) = Self::open_after(storage.clone(), options.clone(), preload, progress)
-        {
-            return Ok(store);
-        }
-        Self::open(storage, options, progress)
-    }
-
-    fn open_after(
+    /// Reads the changes that follow a preloaded part of the log.
+    pub(crate) fn open_after(
         storage: Arc<dyn Disk>,
         options: Options,
         Preload { mut state, cursor }: Preload,
@@ -109,7 +78,7 @@ impl DiskStore {
         for file in log.attachments() {
             state.files.add_file(file);
         }
-        let store = DiskStore {
+        Ok(DiskStore {
             log: Arc::new(log),
             pins: Mutex::default(),
             pager: PagerSignal::new(),
@@ -117,9 +86,7 @@ impl DiskStore {
             backlog_limit: u64::MAX.into(),
             damaged_at_start,
             journal: SharedJournal::new(state),
-        };
-        store.continue_if_outdated(&*storage)?;
-        Ok(store)
+        })
     }
 
     /// Commits recorded changes until [`DiskStore::close`] is called. Run it on its own thread.
@@ -452,9 +419,17 @@ impl Store for DiskStore {
     }
 
     fn allow_format(&self, format: FormatVersion) {
-        let state = &mut self.journal.lock().state;
-        state.format = state.format.max(format);
-        (self.has_backlogs).store(state.format.has_backlogs(), Ordering::Relaxed);
+        let mut journal = self.journal.lock();
+        let before = journal.state.format;
+        if format <= before {
+            return;
+        }
+        journal.state.format = format;
+        self.has_backlogs
+            .store(format.has_backlogs(), Ordering::Relaxed);
+        if format.has_gaps() && !before.has_gaps() {
+            self.announce_gaps(&mut journal);
+        }
     }
 
     fn last_recorded(&self) -> Commit {

@@ -23,7 +23,7 @@ mod disk;
 mod history;
 mod inspect;
 mod journal;
-mod outdated;
+mod open;
 mod page_reader;
 mod pager;
 mod pager_signal;

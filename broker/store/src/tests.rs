@@ -30,7 +30,14 @@ fn open_preloaded(files: &MemoryDisk, preload: Preload) -> DiskStore {
         low_space_bytes: 0,
         ..Options::default()
     };
-    DiskStore::open_preloaded(Arc::new(files.clone()), options, preload, &mut |_| ()).unwrap()
+    DiskStore::open_preloaded(
+        Arc::new(files.clone()),
+        options,
+        preload,
+        dunlin_time::Clock::start(),
+        &mut |_| (),
+    )
+    .unwrap()
 }
 
 fn commit(disk: &DiskStore) {

@@ -89,7 +89,9 @@ impl Storage {
             ..Options::default()
         };
         let mut logged_at = Instant::now();
-        let disk = DiskStore::open_preloaded(Arc::new(directory), options, preload, &mut |read| {
+        let directory = Arc::new(directory);
+        let clock = Clock::start();
+        let disk = DiskStore::open_preloaded(directory, options, preload, clock, &mut |read| {
             let percent = read.bytes * 100 / read.total_bytes.max(1);
             progress.set(percent);
             if logged_at.elapsed() >= PROGRESS_INTERVAL {

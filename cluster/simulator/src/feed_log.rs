@@ -34,8 +34,8 @@ pub struct FeedLog {
     offsets: BTreeMap<u64, u64>,
     /// Offset that must follow on the reader's current connection. `None` before its first message.
     next_offset: Option<u64>,
-    /// Whether an outdated replica was promoted, so that offsets may have been assigned twice.
-    is_rolled_back: bool,
+    /// Whether a store has continued from a replica that may be outdated, so that the offsets may have gaps.
+    may_have_gaps: bool,
 }
 
 struct Job {
@@ -83,6 +83,7 @@ impl FeedLog {
     /// Records that a store continues from a replica that may be outdated, and so forgets the packet IDs of publishers, and
     /// of nodes that deliver the jobs which they have queued for it from `since` on.
     pub fn forget_packet_ids(&mut self, since: SimTime) {
+        self.may_have_gaps = true;
         for job in &mut self.jobs {
             job.may_be_repeated |= !job.is_acknowledged || job.active_at >= since;
         }
@@ -90,7 +91,6 @@ impl FeedLog {
 
     /// Records that a store may have lost all its changes from `since` on.
     pub fn roll_back(&mut self, since: SimTime) {
-        self.is_rolled_back = true;
         for job in &mut self.jobs {
             job.is_rolled_back |= !job.is_acknowledged || job.active_at >= since;
         }

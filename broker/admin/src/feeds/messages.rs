@@ -15,7 +15,7 @@ use super::request::{AFTER, failure, named, page_start};
 use super::stored;
 use crate::call::Call;
 use crate::http::parameter::{FILTER, LIMIT, Parameter, ParameterType};
-use crate::http::reply::Answer;
+use crate::http::reply::{self, Answer};
 use crate::http::stream;
 use crate::messages::sparkplug::Decoder;
 use crate::route::Route;
@@ -30,12 +30,12 @@ const PARAMETERS: &[Parameter] = &[
     Parameter::new(
         "start",
         ParameterType::StreamPosition(true),
-        "First message: `earliest` (default), `last` for the last one of each topic, a time ago such as `1h`, `offset:N`, or microseconds since 1970",
+        "First message: `earliest` (default), `last` for the last one of each topic, a time ago such as `1h`, `offset:N`, a date, an RFC 3339 time, or microseconds since 1970",
     ),
     Parameter::new(
         "end",
         ParameterType::StreamPosition(false),
-        "Only messages before a time ago such as `30m`, `offset:N`, or microseconds since 1970",
+        "Only messages before a time ago such as `30m`, `offset:N`, a date, an RFC 3339 time, or microseconds since 1970",
     ),
     Parameter {
         about: "Maximum number of messages; default 100 for a page, and all for JSON Lines",
@@ -145,8 +145,17 @@ impl Excerpt {
             tenant: None,
         };
         let reader = call.admin.feeds.feeds.history(&id, consumer, start).await;
+        let reader = reader.map_err(|error| failure(&id, error))?;
+        if let Cursor::Offset { offset, .. } | Cursor::LastValues { offset, .. } = start
+            && start != Cursor::LATEST
+            && reader.position() < offset
+        {
+            return Err(reply::bad_request(&format!(
+                "offset {offset} is beyond the end of the {id}; if the stream was declared again, start at `earliest`"
+            )));
+        }
         Ok(Excerpt {
-            reader: reader.map_err(|error| failure(&id, error))?,
+            reader,
             id,
             end,
             has_ended: false,

@@ -3,7 +3,9 @@
 use std::borrow::Cow;
 use std::collections::HashMap;
 
-use dunlin_journal::{Change, LoadedPage, Page, PageEntry, PageFileWriter, StoreState};
+use dunlin_journal::{
+    Change, LoadedPage, Page, PageEntry, PageFileWriter, SessionRecord, StoreState,
+};
 use dunlin_log::OpenError;
 use dunlin_session::Message;
 use dunlin_store::PageReader;
@@ -18,6 +20,38 @@ pub(super) struct PageFiles<'a> {
     reader: PageReader,
     /// Number of messages that are left out because they are damaged.
     pub damaged: usize,
+}
+
+/// Result of copying the pages of one source.
+#[derive(Default)]
+pub(super) struct CopiedPages {
+    /// The copy of each page that has intact messages.
+    copies: HashMap<Page, Page>,
+    /// Positions of the damaged messages in each page that has any, in ascending order.
+    damaged: HashMap<Page, Vec<u64>>,
+}
+
+impl CopiedPages {
+    /// Replaces the pages of a session by their copies. Damaged messages leave gaps in a stream.
+    pub fn replace_pages(&self, record: &mut SessionRecord) {
+        let Some(backlog) = &mut record.backlog else {
+            return;
+        };
+        if let Some(progress) = &mut record.progress
+            && let Some(stored) = progress.offsets
+        {
+            let mut page_start = stored.end - backlog.tail.len() as u64;
+            // A removal changes the numbers of later messages, so the newest go first.
+            for page in backlog.pages.iter().rev() {
+                page_start -= u64::from(page.messages);
+                for position in self.damaged.get(page).into_iter().flatten().rev() {
+                    progress.gaps.remove_message(page_start + position);
+                }
+            }
+        }
+        let copy = |page| self.copies.get(page).copied();
+        backlog.pages = backlog.pages.iter().filter_map(copy).collect();
+    }
 }
 
 impl<'a> PageFiles<'a> {
@@ -62,21 +96,27 @@ impl<'a> PageFiles<'a> {
         Ok(())
     }
 
-    /// Writes pages to the new store, and returns the copy of each page that has intact messages. Each page comes with the
-    /// position of its session, which `convert` gets together with each message.
+    /// Writes pages to the new store. Each page comes with the position of its session, which `convert` gets together
+    /// with each message.
     pub fn copy(
         &mut self,
         mut pages: Vec<(usize, Page)>,
         output: &Output,
         mut convert: impl FnMut(usize, &PageEntry) -> Message,
-    ) -> Result<HashMap<Page, Page>, MergeError> {
+    ) -> Result<CopiedPages, MergeError> {
         // The pages of a file stay together, so that they still share their messages.
         pages.sort_unstable_by_key(|(_, page)| (page.file, page.offset));
-        let mut copies = HashMap::new();
+        let mut copied = CopiedPages::default();
         for pages in pages.chunk_by(|(_, one), (_, other)| one.file == other.file) {
             let (mut writer, mut originals) = (PageFileWriter::default(), Vec::new());
             for &(position, page) in pages {
-                let mut intact: Vec<_> = self.read(&page)?.into_iter().flatten().collect();
+                let mut intact = Vec::new();
+                for (index, entry) in (0..).zip(self.read(&page)?) {
+                    match entry {
+                        Some(entry) => intact.push(entry),
+                        None => copied.damaged.entry(page).or_default().push(index),
+                    }
+                }
                 self.damaged += page.messages as usize - intact.len();
                 for entry in &mut intact {
                     entry.message = convert(position, entry);
@@ -86,9 +126,10 @@ impl<'a> PageFiles<'a> {
                     originals.push(page);
                 }
             }
-            copies.extend(originals.into_iter().zip(output.add_file(writer)?));
+            let copies = output.add_file(writer)?;
+            copied.copies.extend(originals.into_iter().zip(copies));
         }
-        Ok(copies)
+        Ok(copied)
     }
 
     /// Returns the messages of a page, with `None` for each damaged one.

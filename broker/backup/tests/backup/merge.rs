@@ -4,14 +4,14 @@ use std::borrow::Cow;
 use std::num::{NonZeroU16, NonZeroU32};
 
 use dunlin_backup::{Locations, Part};
-use dunlin_journal::{Change, RetainedChange};
+use dunlin_journal::{Change, ProgressChange, RetainedChange};
 use dunlin_router::group_identifier;
 use dunlin_session::{Identifiers, Message, MessageParts, SessionId};
 use dunlin_time::{ClockReading, WallTime};
 use proptest::prelude::*;
 use sha2::{Digest, Sha256};
 
-use crate::stores::{Store, message, queue_of, restore, restore_part};
+use crate::stores::{NOW_MS, Store, message, queue_of, restore, restore_part};
 
 #[test]
 fn sessions_and_messages_with_the_same_ids_stay_separate() {
@@ -194,6 +194,48 @@ fn the_metadata_log_decides_between_two_copies_of_a_session() {
         let (state, _) = restore_part(&stores.each_ref(), &locations, Part::WHOLE);
         assert_eq!(queue_of(&state, "client"), [u64::from(store)]);
     }
+}
+
+#[test]
+fn a_backlog_that_moves_during_the_backup_is_restored() {
+    for client_id in ["$stream.log", "$queue.jobs", "client"] {
+        let mut from = Store::new(1);
+        let mut to = Store::new(2);
+        let session = from.session(client_id, &[]);
+        from.queue(session, 1);
+        from.add_page(session, 0, [2, 3]);
+        from.begin();
+        to.begin();
+        from.add_page(session, 1, [4, 5]);
+        // The log of the target ends before its copy is complete.
+        to.session(client_id, &[]);
+        from.record(Change::SessionEnded { session });
+        let key = [7; 16];
+        let hash = Sha256::digest([&key[..], client_id.as_bytes()].concat());
+        let stores = [(*hash.first_chunk().expect("32 bytes"), 1)].into();
+        let (state, _) = restore_part(&[&from, &to], &Locations { key, stores }, Part::WHOLE);
+        let restored = state.sessions.values().next().expect("a session");
+        assert_eq!(restored.queued_messages(), 5, "{client_id}");
+    }
+}
+
+#[test]
+fn a_stream_has_gaps_for_damaged_messages_and_before_those_between_nodes() {
+    let mut from = Store::new(1);
+    let mut to = Store::new(2);
+    let session = to.session("$stream.log", &["t"]);
+    let change = ProgressChange::Numbered { epoch: 1, first: 0 };
+    to.record(Change::Progressed { session, change });
+    to.add_page(session, 0, [1, 2]);
+    to.add_page(session, 1, [0x0bad_0bad, 3]);
+    to.damaged = Some(0x0bad_0bad);
+    let queue = from.session("$node.2", &[]);
+    from.queue(queue, 4);
+    let state = restore(&[&from, &to]);
+    let stream = state.sessions.values().next().expect("a session");
+    let gaps = &stream.progress.as_ref().expect("offsets").gaps;
+    let offsets = (0..stream.queued_messages() as u64).map(|number| gaps.offset_of(number));
+    assert_eq!(Vec::from_iter(offsets), [0, 1, 3, NOW_MS * 1000]);
 }
 
 #[test]

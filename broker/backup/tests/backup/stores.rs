@@ -19,12 +19,17 @@ use dunlin_router::ports::{Store as _, Urgency};
 use dunlin_session::{Identifiers, Message, MessageParts, Provenance, SessionId};
 use dunlin_store::{DiskStore, inspect};
 
+/// Time of all restores.
+pub const NOW_MS: u64 = 1_767_225_600_000;
+
 /// The store of a node, with segments so small that most tests have several.
 pub struct Store {
     saved: SavedStore,
     files: MemoryDisk,
     disk: DiskStore,
     sessions: u64,
+    /// Number of a message whose payload is damaged in the backup.
+    pub damaged: Option<u64>,
 }
 
 impl Store {
@@ -44,6 +49,7 @@ impl Store {
             files,
             disk,
             sessions: 0,
+            damaged: None,
         }
     }
 
@@ -204,7 +210,12 @@ pub fn restore_part(
 ) -> (StoreState, MergeSummary) {
     let (mut entries, mut contents) = (Vec::new(), Vec::new());
     for store in stores {
-        for (name, bytes) in store.files.files() {
+        for (name, mut bytes) in store.files.files() {
+            if let Some(payload) = store.damaged.map(u64::to_be_bytes)
+                && let Some(at) = bytes.windows(8).position(|bytes| bytes == payload)
+            {
+                bytes[at] ^= 1;
+            }
             entries.push(store.saved.file(&name, bytes.len() as u64));
             contents.push(bytes);
         }
@@ -221,6 +232,7 @@ pub fn restore_part(
         locations,
         part,
         keeps_tombstones: false,
+        now_ms: NOW_MS,
     };
     let target = MemoryDisk::default();
     let summary = merge.run(Some(Arc::new(target.clone())), &mut |_| ());

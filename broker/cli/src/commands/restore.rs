@@ -6,13 +6,14 @@ use std::io;
 use std::os::fd::AsFd;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use dunlin_backup::{ACCESS_ENTRY, Archive, BANS_ENTRY, Merge, PART_FILE, Part, Staging};
 use dunlin_config::StoreKind;
 use dunlin_log::{Directory, Disk, replace_file};
 use dunlin_subsystems::managed_access::file as access_file;
 use dunlin_text::printable::printable;
-use dunlin_text::timestamps::format_utc;
+use dunlin_text::timestamps::{format_utc, unix_millis};
 
 use super::backup::Draft;
 use super::cluster::config_of_stopped_broker;
@@ -127,6 +128,7 @@ fn unpack(
         locations: &archive.locations().map_err(at(path))?,
         part,
         keeps_tombstones: false,
+        now_ms: unix_millis(SystemTime::now()),
     };
     let mut bar = ProgressBar::new("Reading stores");
     let (mut done, total) = (0, 2 * archive.manifest.bytes());

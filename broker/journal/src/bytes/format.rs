@@ -56,6 +56,12 @@ impl FormatVersion {
         self.supports(kind::DEFERRED)
     }
 
+    /// Returns whether this format version can record [`Gaps`](crate::Gaps) in the offsets of a stream.
+    #[must_use]
+    pub fn has_gaps(self) -> bool {
+        self.supports(kind::GAPS_SET)
+    }
+
     /// Returns whether this format version has a kind of change for the identity of a client.
     pub(crate) fn has_identities(self) -> bool {
         self.supports(kind::IDENTIFIED)

@@ -55,6 +55,9 @@ kinds! {
         FAILED = 30
         CONSUMED = 31
     }
+    since 5 {
+        GAPS_SET = 32
+    }
 }
 
 #[cfg(test)]

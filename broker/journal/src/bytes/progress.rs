@@ -3,16 +3,25 @@
 use dunlin_session::SessionId;
 
 use super::backlog::{put_ids, read_ids};
+use super::format::FormatVersion;
 use super::kind;
 use super::number::{RecordError, RecordReader, put_bytes, put_number};
 use super::parts::read_message_id;
+use crate::gaps::{Gap, Gaps};
 use crate::{Cursor, ProgressChange, StreamPosition};
 
 impl ProgressChange {
     /// Appends the encoded change. Only sessions in stores with backlogs have such changes.
-    pub(super) fn write(&self, session: SessionId, out: &mut Vec<u8>) {
+    pub(super) fn write(&self, session: SessionId, format: FormatVersion, out: &mut Vec<u8>) {
+        if let ProgressChange::GapsSet(gaps) = self
+            && !format.has_gaps()
+        {
+            debug_assert!(gaps.is_empty(), "{format:?} has no gaps");
+            return;
+        }
         out.push(match self {
             ProgressChange::Numbered { .. } => kind::NUMBERED,
+            ProgressChange::GapsSet(_) => kind::GAPS_SET,
             ProgressChange::Positioned { .. } => kind::POSITIONED,
             ProgressChange::Failed { .. } => kind::FAILED,
             ProgressChange::Consumed(_) => kind::CONSUMED,
@@ -22,6 +31,13 @@ impl ProgressChange {
             ProgressChange::Numbered { epoch, first } => {
                 put_number(out, *epoch);
                 put_number(out, *first);
+            }
+            ProgressChange::GapsSet(Gaps(gaps)) => {
+                put_number(out, gaps.len() as u64);
+                for gap in gaps {
+                    put_number(out, gap.number);
+                    put_number(out, gap.offset);
+                }
             }
             ProgressChange::Positioned { filter, position } => {
                 put_bytes(out, filter.as_bytes());
@@ -50,6 +66,7 @@ impl ProgressChange {
                 epoch: reader.number()?,
                 first: reader.number()?,
             },
+            kind::GAPS_SET => ProgressChange::GapsSet(read_gaps(reader)?),
             kind::POSITIONED => {
                 let (filter, start) = (reader.text()?.into(), reader.text()?.into());
                 let cursor = match (reader.byte()?, reader.number()?, reader.number()?) {
@@ -68,4 +85,17 @@ impl ProgressChange {
             _ => ProgressChange::Consumed(read_ids(reader)?),
         })
     }
+}
+
+fn read_gaps(reader: &mut RecordReader<'_>) -> Result<Gaps, RecordError> {
+    let mut gaps = Vec::new();
+    for _ in 0..reader.number()? {
+        let number = reader.number()?;
+        let offset = reader.number()?;
+        gaps.push(Gap { number, offset });
+    }
+    if !gaps.is_sorted_by(|gap, next| gap.number < next.number && gap.offset < next.offset) {
+        return Err(RecordError("invalid gaps in a stream"));
+    }
+    Ok(Gaps(gaps))
 }

@@ -152,7 +152,7 @@ impl Change<'_> {
                     change.write(format, out);
                 }
                 for change in record.progress.iter().flat_map(|it| it.changes()) {
-                    change.write(*session, out);
+                    change.write(*session, format, out);
                 }
             }
             Change::Progressed { session, change } => {
@@ -160,7 +160,7 @@ impl Change<'_> {
                     format.has_backlogs(),
                     "{format:?} has no queues and streams"
                 );
-                change.write(*session, out);
+                change.write(*session, format, out);
             }
             Change::PageStored { session, .. } => {
                 put_session_change(out, format, kind::PAGE_STORED, *session, None);

@@ -1,10 +1,12 @@
 //! Starts, positions and retention of a stream.
 
+use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
-use dunlin_codec::{Packet, Property, Publish, Qos, ReasonCode, Version};
-use dunlin_testkit::{Client, Daemon, Wait, id};
+use dunlin_codec::{Property, Qos, ReasonCode, Version};
+use dunlin_testkit::managed::get;
+use dunlin_testkit::{Client, Daemon, Program, Wait, binary};
 
 use crate::consumer::{
     Received, consumer, expect_numbers, publish, publish_numbers, stream, subscribe, take,
@@ -24,6 +26,11 @@ fn each_start_works_as_a_property_and_in_the_filter() {
         ("1h", "0 1 2 3 live"),
         ("0", "0 1 2 3 live"),
         ("offset:2", "2 3 live"),
+        ("offset:4", "live"),
+        // An offset beyond the end is from a deleted stream.
+        ("offset:5", "0 1 2 3 live"),
+        ("2020-01-01", "0 1 2 3 live"),
+        ("2020-01-01T12:00:00Z", "0 1 2 3 live"),
         ("last", "1 2 3 live"),
         ("latest", "live"),
     ];
@@ -59,8 +66,11 @@ fn each_start_works_as_a_property_and_in_the_filter() {
 #[test]
 fn an_invalid_start_is_refused() {
     let daemon = Daemon::with(&stream(""));
-    let reason = subscribe(&mut daemon.client("reader"), "$stream/log@yesterday", &[]);
-    assert_eq!(reason, ReasonCode::TopicFilterInvalid);
+    let mut reader = daemon.client("reader");
+    for start in ["yesterday", "5", "1767225600", "1767225600000"] {
+        let reason = subscribe(&mut reader, &format!("$stream/log@{start}"), &[]);
+        assert_eq!(reason, ReasonCode::TopicFilterInvalid, "{start}");
+    }
 }
 
 #[test]
@@ -133,30 +143,81 @@ fn a_persistent_session_continues_at_its_first_unacknowledged_message() {
 }
 
 #[test]
-fn a_message_that_is_written_together_with_a_position_arrives_without_a_further_one() {
+fn another_start_in_the_filter_replaces_the_reader() {
     let daemon = Daemon::with(&stream(""));
-    let (mut reader, mut publisher) = (
-        Client::resuming(&daemon, Version::Mqtt5, "reader").0,
-        daemon.client("publisher"),
-    );
-    reader.subscribe("$stream/log", Qos::AtLeastOnce);
-    for round in 0..300 {
-        publisher.publish("log/a", b"", Qos::AtLeastOnce);
-        let message = Received::by(&mut reader);
-        assert_eq!(message.number("offset"), round);
-        publisher.send(&Packet::Publish(Publish {
-            topic: "other",
-            payload: b"retained",
-            retain: true,
-            qos: Qos::AtLeastOnce,
-            packet_id: Some(id(1)),
-            ..Publish::default()
-        }));
-        // The position is recorded while another change is being synced, and then waits for the batch of the next message.
-        thread::sleep(Duration::from_micros(round % 30 * 20));
-        message.accept(&mut reader);
-        publisher.receive().puback();
+    publish(&daemon, &HISTORY);
+    let resume = || Client::resuming(&daemon, Version::Mqtt5, "reader").0;
+    for offset in 1..4 {
+        let mut reader = resume();
+        reader.subscribe(&format!("$stream/log@offset:{offset}"), Qos::AtLeastOnce);
+        expect_numbers(&mut reader, offset..4);
+        reader.ping();
+        reader.disconnect();
     }
+    let mut reader = resume();
+    publish(&daemon, &[("log/a", "4")]);
+    assert_eq!(Received::by(&mut reader).text, "4");
+    // Without a start, the new subscription continues at the first unacknowledged message.
+    reader.subscribe("$stream/log", Qos::AtLeastOnce);
+    publish(&daemon, &[("log/a", "5"), ("log/a", "6")]);
+    expect_numbers(&mut reader, 4..7);
+    reader.ping();
+}
+
+/// Runs a command in the directory of a broker.
+fn run(daemon: &Daemon, line: &str) {
+    let mut command = Command::new(binary());
+    command.args(line.split(' ')).current_dir(daemon.file(""));
+    Program::start(&mut command).succeed();
+}
+
+fn restore(daemon: &mut Daemon, file: &str) {
+    daemon.crash();
+    run(daemon, &format!("restore --replace {file}"));
+    daemon.start_again();
+}
+
+/// Checks the payload of the first message from an offset on, and returns its offset.
+fn expect_from(daemon: &Daemon, offset: u64, text: &str) -> u64 {
+    let filter = format!("$stream/log@offset:{offset}");
+    let message = Received::by(&mut consumer(daemon, "reader", &filter, 1));
+    assert_eq!(message.text, text, "from {offset}");
+    message.number("offset")
+}
+
+#[test]
+fn an_offset_never_names_two_messages_however_often_a_backup_is_restored() {
+    let mut daemon = Daemon::with(&stream(""));
+    publish(&daemon, &HISTORY);
+    run(&daemon, &format!("backup first --admin {}", daemon.admin()));
+    publish(&daemon, &[("log/a", "lost")]);
+    let mut last = expect_from(&daemon, 4, "lost");
+    for text in ["lost again", "kept"] {
+        restore(&mut daemon, "first");
+        publish(&daemon, &[("log/a", text)]);
+        let offset = expect_from(&daemon, last + 1, text);
+        assert!(last < offset && offset < 1 << 53, "{offset} after {last}");
+        last = offset;
+    }
+
+    run(
+        &daemon,
+        &format!("backup second --admin {}", daemon.admin()),
+    );
+    restore(&mut daemon, "second");
+    assert_eq!(expect_from(&daemon, 3, "3"), 3);
+    assert_eq!(expect_from(&daemon, 4, "kept"), last);
+    let mut reader = consumer(&daemon, "reader", "$stream/log@last", 10);
+    publish(&daemon, &[("log/a", "live")]);
+    assert_eq!(take(&mut reader, 4), ["1", "3", "kept", "live"]);
+    let status = get(&daemon, "streams/log");
+    assert_eq!(status["messages"], 6);
+    assert_eq!(status["skipped"], 0);
+    assert_eq!(status["readers"][0]["lag"], 0);
+    assert_eq!(
+        status["next_offset"],
+        expect_from(&daemon, last + 1, "live") + 1
+    );
 }
 
 #[test]

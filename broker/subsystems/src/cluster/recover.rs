@@ -5,11 +5,13 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use dunlin_backup::{Locations, Merge, MergeSummary, Part, Source, Staging};
 use dunlin_config::{Config, StoreKind};
 use dunlin_log::{Directory, Disk};
 use dunlin_node::StoreId;
+use dunlin_text::timestamps::unix_millis;
 
 use super::bootstrap::instructions;
 use super::error::CommandError;
@@ -157,6 +159,7 @@ fn merge(
         locations,
         part: Part::WHOLE,
         keeps_tombstones: true,
+        now_ms: unix_millis(SystemTime::now()),
     };
     let target = target.map(Directory::open).transpose()?;
     let target = target.map(|directory| Arc::new(directory) as Arc<dyn Disk>);

@@ -1,7 +1,10 @@
-//! Checks of the stream: its reader gets all jobs without a gap, and each offset always has the same job.
+//! Checks of the stream: its reader gets all jobs in order, and each offset always has the same job.
 
 use super::FeedLog;
 use crate::violation::{Violation, ViolationKind};
+
+/// Minimum length of the gap that an outdated replica leaves in the offsets. No run has this many jobs.
+const MIN_GAP: u64 = 100_000;
 
 impl FeedLog {
     /// Records that the reader has a new connection.
@@ -20,10 +23,11 @@ impl FeedLog {
         let expected = self.next_offset.replace(offset + 1).unwrap_or(resumed);
         let known = *self.offsets.entry(offset).or_insert(number);
         let job = self.job_mut(number)?;
-        let (first, may_be_repeated) = (*job.offset.get_or_insert(offset), job.may_be_repeated);
-        let (kind, cause) = if self.is_rolled_back {
-            return Ok(());
-        } else if offset > expected {
+        let first = *job.offset.get_or_insert(offset);
+        let may_be_repeated = job.may_be_repeated || job.is_rolled_back;
+        // If the reader has skipped jobs next to a gap, `check_stream` finds them.
+        let follows_gap = self.may_have_gaps && offset >= expected + MIN_GAP;
+        let (kind, cause) = if offset > expected && !follows_gap {
             (ViolationKind::StreamGap, format!("{expected} is next"))
         } else if offset < expected {
             (ViolationKind::StreamRepeats, format!("{expected} is next"))
@@ -41,12 +45,11 @@ impl FeedLog {
 
     /// Checks the stream after the reader has had time for all jobs.
     pub fn check_stream(&self) -> Result<(), Violation> {
-        // The position of a reader says nothing about a stream that has lost its end.
         match self.promised().find(|(_, job)| job.offset.is_none()) {
-            Some((number, _)) if !self.is_rolled_back => Err(ViolationKind::StreamGap.because(
-                format!("job {number} was acknowledged, but the reader did not get it"),
-            )),
-            _ => Ok(()),
+            Some((number, _)) => Err(ViolationKind::StreamGap.because(format!(
+                "job {number} was acknowledged, but the reader did not get it"
+            ))),
+            None => Ok(()),
         }
     }
 }

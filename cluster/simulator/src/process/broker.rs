@@ -124,8 +124,9 @@ impl Broker {
             ..Options::default()
         };
         let is_copier = matches!(role, Role::Copier(_));
-        let open =
-            || DiskStore::open_preloaded(Arc::new(disks.store), options, preload, &mut |_| ());
+        let open = || {
+            DiskStore::open_preloaded(Arc::new(disks.store), options, preload, clock, &mut |_| ())
+        };
         let store = (!is_copier)
             .then(open)
             .transpose()

@@ -47,6 +47,7 @@ pub(super) fn changes_of_backlogs() -> Vec<(Change<'static>, &'static str)> {
 }
 
 pub(super) fn changes_of_progress() -> Vec<(Change<'static>, &'static str)> {
+    use crate::gaps::{Gap, Gaps};
     use crate::{Cursor, ProgressChange, StreamPosition};
     let id = |id| MessageId::from_u64(id).unwrap();
     let at = |cursor| ProgressChange::Positioned {
@@ -59,6 +60,10 @@ pub(super) fn changes_of_progress() -> Vec<(Change<'static>, &'static str)> {
     let (epoch, offset) = (3, 4);
     let changes = [
         (ProgressChange::Numbered { epoch, first: 4 }, "1cc801 0304"),
+        (
+            ProgressChange::GapsSet(Gaps(vec![Gap { number: 2, offset }])),
+            "20c801 01 0204",
+        ),
         (at(Cursor::Time(5)), "1dc801 0166 023168 000005"),
         (
             at(Cursor::Offset { epoch, offset }),

@@ -45,6 +45,11 @@ fn messages_of_a_stream_are_selected_by_filter_start_and_end() {
         ),
         ("limit=2&start=last".into(), json!([["b1", "a3"], ["c1"]])),
         ("start=latest".into(), json!([[]])),
+        ("end=2020-01-01".into(), json!([[]])),
+        (
+            "filter=s/b&start=2020-01-01T12:00:00%2B01:00".into(),
+            json!([["b1"]]),
+        ),
         ("end=1h".into(), json!([[]])),
         (
             format!("limit=1&end=offset:{offset}"),
@@ -61,6 +66,8 @@ fn messages_of_a_stream_are_selected_by_filter_start_and_end() {
     }
     for (path, error) in [
         ("log/messages?start=soon", (400, "start: ")),
+        ("log/messages?end=1767225600000", (400, "append 000")),
+        ("log/messages?start=offset:6", (400, "beyond the end")),
         ("log/messages?end=last", (400, "end: ")),
         ("log/messages?after=x", (400, "after: ")),
         ("other/messages", (404, "no stream is called other")),

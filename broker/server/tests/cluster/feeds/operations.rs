@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use dunlin_codec::{Ack, Packet, Qos, ReasonCode};
 use dunlin_testkit::backlog::{drain, fill, offer};
-use dunlin_testkit::managed::succeed;
+use dunlin_testkit::managed::{get, request, succeed};
 use dunlin_testkit::{Client, Daemon, Wait, free_port, scaled};
 use rustix::process::Signal;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{declaring, expect_queue, number, property};
 use crate::backup::{backup, output, restore, start_with_secret};
@@ -173,11 +173,44 @@ fn messages_offsets_and_dead_letters_survive_the_removal_of_their_node_and_a_res
     nodes[1..].iter_mut().for_each(Daemon::crash);
     let parts = (1..=3).map(|part| restore(&nodes[1], &["--part", &format!("{part}/3")]));
     let restored = start_with_secret(parts.collect(), FEEDS);
+    assert!(read_history(&restored[1], end) > 0);
     fill(&mut restored[2].client("publisher"), end..end + 1);
-    assert!(read_history(&restored[1], end + 1) > 0);
     work(&restored[0], "$queue/jobs", 20..end + 1);
     let all = json!({ "all": true });
     let retried = succeed(&restored[1], "POST", "queues/jobs/dead-letters/retry", &all);
     assert_eq!(retried["retried"], 1);
     work(&restored[2], "$queue/jobs", 0..1);
+}
+
+#[test]
+fn the_gap_of_a_restored_stream_moves_with_it() {
+    const STREAM: &str = "streams = [{ name = \"history\", topics = [\"t\"] }]\n";
+    let single = Daemon::with(STREAM);
+    fill(&mut single.client("publisher"), 0..2);
+    output(backup(&single, "backup"));
+    let parts = (1..=3).map(|part| restore(&single, &["--part", &format!("{part}/3")]));
+    let nodes = start_with_secret(parts.collect(), STREAM);
+    expect_voters(&nodes[0], 3);
+    expect_replicas(&nodes[0], 3);
+    fill(&mut nodes[0].client("publisher"), 2..4);
+    let status = |node| request(node, "GET", "streams/history", &Value::Null).1;
+    let before = WAIT.matching(|| status(&nodes[0]), |stream| stream["messages"] == 4);
+    assert!(before["next_offset"].as_u64() > Some(1 << 40), "{before}");
+    let messages = get(&nodes[0], "streams/history/messages");
+
+    let owner = before["node"].as_str().expect("a name");
+    let other = &nodes[usize::from(owner.ends_with('0'))];
+    cluster_command(other, &["remove", owner]);
+    WAIT.matching(
+        || status(other),
+        |stream| {
+            let has_moved = stream["node"]
+                .as_str()
+                .is_some_and(|node| !node.contains(owner));
+            has_moved && stream["messages"] == 4
+        },
+    );
+    assert_eq!(get(other, "streams/history/messages"), messages);
+    let mut reader = consumer(other, "reader", "$stream/history@offset:100");
+    assert_eq!(number(&reader.receive()), 2);
 }

@@ -1,0 +1,167 @@
+//! Gaps in the offsets of a stream, which keep an offset from naming two messages.
+//!
+//! The store gives messages successive *numbers*. If it continues from a backup or an outdated replica, it uses the numbers
+//! of the lost messages again. Readers therefore see *offsets*, which jump at that point:
+//!
+//! ```text
+//!  number   0  1  2 ┊ 3                 4
+//!  offset   0  1  2 ┊ 1767225600000000  1767225600000001
+//! ```
+
+use std::ops::Range;
+
+/// Times that a correct clock can show, in microseconds since 1970: the years from 2001 to 2160. The rest up to 2^53,
+/// where JavaScript loses precision, is left for the gaps that wrong clocks cause.
+const PLAUSIBLE_TIMES_US: Range<u64> = 1_000_000_000_000_000..6_000_000_000_000_000;
+
+/// Minimum length of a gap if the clock is wrong. A stream with 100,000 messages per second needs four months for it.
+const MIN_STEP: u64 = 1 << 40;
+
+/// Number of bits by which the lengths of such gaps vary.
+const STEP_BITS: u32 = 43;
+
+/// Number of gaps that are kept in front of the oldest message, to count the messages that a late reader has missed.
+const MAX_PASSED_GAPS: usize = 16;
+
+/// Converts between the numbers of a stream's messages and their offsets. Both are the same up to the first gap.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Gaps(pub(crate) Vec<Gap>);
+
+/// The first message behind a gap. Both fields rise from one gap to the next.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Gap {
+    pub number: u64,
+    pub offset: u64,
+}
+
+impl Gaps {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns the offset of the message with a number.
+    pub fn offset_of(&self, number: u64) -> u64 {
+        let gap = self.last_of(self.count_up_to(number));
+        gap.offset.saturating_add(number - gap.number)
+    }
+
+    /// Returns the offset that follows the messages before `end`. It lies in a gap if one precedes `end`.
+    pub fn end_offset(&self, end: u64) -> u64 {
+        let last = end.checked_sub(1);
+        last.map_or(0, |last| self.offset_of(last).saturating_add(1))
+    }
+
+    /// Returns the number of the first message that has this offset or a higher one.
+    pub fn number_at(&self, offset: u64) -> u64 {
+        let count = self.0.partition_point(|gap| gap.offset <= offset);
+        let gap = self.last_of(count);
+        let number = gap.number.saturating_add(offset - gap.offset);
+        let next = self.0.get(count);
+        next.map_or(number, |next| number.min(next.number))
+    }
+
+    /// Adds a gap behind the `stored` numbers, for later messages that may have been lost. `now_ms` is the system time.
+    pub fn skip_lost(&mut self, stored: Range<u64>, now_ms: u64) {
+        let number = stored.end;
+        let offset = unused_offset(self.offset_of(number), now_ms);
+        self.0.retain(|gap| gap.number < number);
+        self.0.push(Gap { number, offset });
+        let passed = self.count_up_to(stored.start);
+        self.0.drain(..passed.saturating_sub(MAX_PASSED_GAPS));
+    }
+
+    /// Adds a gap in place of a message. All later messages get the next lower number, and keep their offsets.
+    pub fn remove_message(&mut self, number: u64) {
+        let offset = self.offset_of(number + 1);
+        let start = self.0.partition_point(|gap| gap.number < number);
+        let end = self.count_up_to(number + 1);
+        for gap in &mut self.0[end..] {
+            gap.number -= 1;
+        }
+        self.0.splice(start..end, [Gap { number, offset }]);
+    }
+
+    /// Returns how many gaps precede the message with a number.
+    fn count_up_to(&self, number: u64) -> usize {
+        self.0.partition_point(|gap| gap.number <= number)
+    }
+
+    /// Returns the last of the first `count` gaps, or else the beginning of the stream.
+    fn last_of(&self, count: usize) -> Gap {
+        self.0[..count].last().copied().unwrap_or_default()
+    }
+}
+
+/// Returns an offset that no lost continuation of a stream has used. `end` follows the offsets that are known.
+fn unused_offset(end: u64, now_ms: u64) -> u64 {
+    // A stream takes less than one message per microsecond, so its offsets never overtake the time.
+    let now_us = now_ms.saturating_mul(1000);
+    if PLAUSIBLE_TIMES_US.contains(&now_us) && now_us > end {
+        return now_us;
+    }
+    // The clock is wrong, or was at an earlier gap. A fixed step would give two restores of one backup the same offsets.
+    // Fibonacci hashing puts them far apart, however similar their times are.
+    let hash = now_ms.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    end.saturating_add(MIN_STEP + (hash >> (u64::BITS - STEP_BITS)))
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const NOW_MS: u64 = 1_767_225_600_000;
+
+    #[test]
+    fn two_restores_of_one_backup_use_different_offsets_with_any_clock() {
+        for end in [100, NOW_MS * 1000] {
+            for now_ms in [0, NOW_MS - 60_000, NOW_MS + 60_000, 100 * NOW_MS] {
+                let first = unused_offset(end, now_ms);
+                let second = unused_offset(end, now_ms + 1000);
+                assert!(first.min(second) > end + 1_000_000, "{end} at {now_ms}");
+                assert!(first.abs_diff(second) >= 1_000_000, "{end} at {now_ms}");
+                assert!(first.max(second) < 1 << 53, "{end} at {now_ms}");
+            }
+        }
+    }
+
+    #[test]
+    fn gaps_between_deleted_messages_are_forgotten() {
+        let mut gaps = Gaps::default();
+        for number in 0..100 {
+            let offset = gaps.offset_of(number);
+            gaps.skip_lost(number..number + 1, NOW_MS + number);
+            assert_eq!(gaps.offset_of(number), offset);
+        }
+        assert_eq!(gaps.0.len(), MAX_PASSED_GAPS + 1);
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+
+        #[test]
+        fn gaps_agree_with_a_list_of_all_offsets(steps in prop::collection::vec((0..4, 0..8_usize), 0..40)) {
+            let mut gaps = Gaps::default();
+            let mut offsets = Vec::new();
+            let mut next = 0;
+            for (now_ms, (step, index)) in (NOW_MS..).zip(steps) {
+                if step == 0 {
+                    gaps.skip_lost(0..offsets.len() as u64, now_ms);
+                    next = now_ms * 1000;
+                } else if step == 1 && index < offsets.len() {
+                    gaps.remove_message(index as u64);
+                    offsets.remove(index);
+                } else {
+                    offsets.push(next);
+                    next += 1;
+                }
+            }
+            for (number, offset) in (0..).zip(offsets) {
+                prop_assert_eq!(gaps.offset_of(number), offset);
+                prop_assert_eq!(gaps.number_at(offset), number);
+                prop_assert_eq!(gaps.number_at(offset + 1), number + 1);
+            }
+        }
+    }
+}

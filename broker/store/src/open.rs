@@ -1,0 +1,206 @@
+//! Opens a store, also from an outdated copy, which lacks the latest changes to its sessions.
+
+use std::sync::Arc;
+
+use dunlin_journal::{Change, FormatVersion, Gaps, Progress, ProgressChange};
+use dunlin_log::{Disk, OpenError, Options, OutdatedMark, RecoveryProgress};
+use dunlin_router::ports::{Store, Urgency};
+use dunlin_time::Clock;
+
+use crate::DiskStore;
+use crate::journal::Journal;
+use crate::preload::Preload;
+
+impl DiskStore {
+    /// Opens a store, or creates one in an empty directory. Reports the progress of reading to `progress`.
+    ///
+    /// # Errors
+    /// The log cannot be opened, contains a record that this version doesn't know, or doesn't contain a message that is
+    /// in a queue.
+    pub fn open(
+        storage: Arc<dyn Disk>,
+        options: Options,
+        progress: &mut dyn FnMut(RecoveryProgress),
+    ) -> Result<Self, OpenError> {
+        Self::open_preloaded(
+            storage,
+            options,
+            Preload::default(),
+            Clock::start(),
+            progress,
+        )
+    }
+
+    /// Like [`DiskStore::open`], but only reads the changes that are not in `preload`. Reads the whole store if the log
+    /// doesn't continue where `preload` ends. If the store is outdated, `clock` determines the next offsets of its streams.
+    ///
+    /// # Errors
+    /// Fails like [`DiskStore::open`].
+    pub fn open_preloaded(
+        storage: Arc<dyn Disk>,
+        options: Options,
+        preload: Preload,
+        clock: Clock,
+        progress: &mut dyn FnMut(RecoveryProgress),
+    ) -> Result<Self, OpenError> {
+        let store = if !preload.cursor.is_at_start()
+            && let Ok(store) = Self::open_after(storage.clone(), options.clone(), preload, progress)
+        {
+            store
+        } else {
+            Self::open_after(storage.clone(), options, Preload::default(), progress)?
+        };
+        store.continue_if_outdated(&*storage, clock.system_ms())?;
+        Ok(store)
+    }
+
+    /// If the log is marked as outdated, gives up what the store knows about the packet IDs of QoS 2 messages, and
+    /// skips the offsets that streams may have used since. `now_ms` is the system time.
+    ///
+    /// Clients may have released the IDs of their messages since, and use them for new ones. A duplicate is better than
+    /// a loss, so such IDs are freed.
+    fn continue_if_outdated(&self, disk: &dyn Disk, now_ms: u64) -> Result<(), OpenError> {
+        let failed = |error| OpenError::Disk {
+            operation: "continuing from an outdated replica".into(),
+            error,
+        };
+        if !OutdatedMark(disk).exists().map_err(failed)? {
+            return Ok(());
+        }
+        let format = self.format();
+        let mut changes = Vec::new();
+        for (&session, record) in &self.journal.lock().state.sessions {
+            let received = record.received.iter();
+            changes
+                .extend(received.map(|&packet_id| Change::PubrelReceived { session, packet_id }));
+            changes.push(Change::PacketIdsLost { session });
+            if let Some(progress) = &record.progress
+                && let Some(change) = skip_lost_offsets(progress, format, now_ms)
+            {
+                changes.push(Change::Progressed { session, change });
+            }
+        }
+        for changes in changes.chunks(CHANGES_PER_RECORD) {
+            self.record(changes, Urgency::Later);
+        }
+        self.log.commit_all().map_err(failed)?;
+        OutdatedMark(disk).remove().map_err(failed)
+    }
+
+    /// Records that streams can have gaps from now on. A replica is opened before the cluster version is known, so only its
+    /// records can tell.
+    pub(crate) fn announce_gaps(&self, journal: &mut Journal) {
+        let mut changes = Vec::new();
+        for (&session, record) in &journal.state.sessions {
+            if let Some(progress) = &record.progress
+                && progress.offsets.is_some()
+            {
+                let change = ProgressChange::GapsSet(Gaps::default());
+                changes.push(Change::Progressed { session, change });
+            }
+        }
+        for changes in changes.chunks(CHANGES_PER_RECORD) {
+            self.append(journal, changes, None, Urgency::Now);
+        }
+    }
+}
+
+/// Returns the change that gives unused offsets to the new messages of a session, or `None` if it has no offsets.
+fn skip_lost_offsets(
+    progress: &Progress,
+    format: FormatVersion,
+    now_ms: u64,
+) -> Option<ProgressChange> {
+    let stored = progress.offsets?;
+    let mut gaps = progress.gaps.clone();
+    gaps.skip_lost(stored.first..stored.end, now_ms);
+    if format.has_gaps() {
+        return Some(ProgressChange::GapsSet(gaps));
+    }
+    // Older nodes can't read gaps, so the stored messages get new offsets too. Readers get them again, but skip none.
+    Some(ProgressChange::Numbered {
+        epoch: now_ms.max(stored.epoch + 1),
+        first: gaps.offset_of(stored.end),
+    })
+}
+
+/// Maximum number of changes that are written as one record.
+const CHANGES_PER_RECORD: usize = 1024;
+
+#[cfg(test)]
+mod tests {
+    use dunlin_codec::PacketId;
+    use dunlin_journal::SessionRecord;
+    use dunlin_log::{MemoryDisk, trim_replica};
+    use dunlin_session::SessionId;
+
+    use super::*;
+
+    /// Returns the state of a stream of format 4 that was at offset 7, after an outdated replica has taken over.
+    fn outdated_stream(cluster_version: u16) -> (Progress, FormatVersion) {
+        let files = MemoryDisk::default();
+        let open = || DiskStore::open(Arc::new(files.clone()), Options::default(), &mut |_| ());
+        let session = SessionId::new(0, 1);
+        let mut record = SessionRecord::new("$stream.log".into(), u32::MAX, None);
+        record.advance(ProgressChange::Numbered { epoch: 1, first: 7 });
+        let record = std::borrow::Cow::Owned(record);
+        let store = open().unwrap();
+        store.allow_format(FormatVersion::for_cluster_version(4));
+        store.record(&[Change::SessionSnapshot { session, record }], Urgency::Now);
+        store.allow_format(FormatVersion::for_cluster_version(cluster_version));
+        store.commit().unwrap();
+        drop(store);
+
+        assert!(trim_replica(&files).unwrap());
+        let progress = open().unwrap().progress(session);
+        let restarted = open().unwrap();
+        assert_eq!(restarted.progress(session), progress);
+        (progress, restarted.format())
+    }
+
+    #[test]
+    fn an_outdated_stream_continues_after_a_gap() {
+        let (progress, _) = outdated_stream(5);
+        assert_eq!(progress.offsets.unwrap().epoch, 1);
+        assert_eq!(progress.gaps.offset_of(6), 6);
+        assert!(progress.gaps.offset_of(7) > 1 << 40);
+    }
+
+    #[test]
+    fn an_outdated_stream_gets_new_offsets_while_older_nodes_must_read_it() {
+        let (progress, format) = outdated_stream(4);
+        let offsets = progress.offsets.unwrap();
+        assert!(offsets.epoch > 1 && offsets.first > 1 << 40, "{offsets:?}");
+        assert_eq!(format.number(), 4);
+    }
+
+    #[test]
+    fn packet_ids_are_given_up_once_after_a_log_was_marked_as_outdated() {
+        let (files, session) = (MemoryDisk::default(), SessionId::new(0, 1));
+        let open = || DiskStore::open(Arc::new(files.clone()), Options::default(), &mut |_| ());
+        let store = |changes: &[Change<'_>]| {
+            let disk = open().unwrap();
+            disk.allow_format(FormatVersion::NEWEST);
+            disk.record(changes, Urgency::Now);
+            disk.commit().unwrap();
+        };
+        let stored = || {
+            let record = open().unwrap().session(session).unwrap();
+            (record.received.len(), record.has_lost_packet_ids)
+        };
+        let mut record = SessionRecord::new("client".into(), 60, None);
+        record.identity = Some("u1:a".into());
+        let (record, packet_id) = (std::borrow::Cow::Owned(record), PacketId::MIN);
+        let received = Change::PublishReceived { session, packet_id };
+        store(&[
+            Change::SessionSnapshot { session, record },
+            received.clone(),
+        ]);
+        assert_eq!(stored(), (1, false));
+
+        assert!(trim_replica(&files).unwrap());
+        assert_eq!(stored(), (0, true));
+        store(&[received]);
+        assert_eq!(stored(), (1, true));
+    }
+}
