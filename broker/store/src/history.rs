@@ -22,17 +22,15 @@ pub(crate) fn read_page(
     may_repair: bool,
     is_current: impl FnOnce() -> bool,
 ) -> io::Result<Option<Excerpt>> {
-    if page.file >= log.end().segment {
-        log.commit_now();
+    let read = || PageReader::default().read_written(log, &page);
+    let Some(mut entries) = read()? else {
         return Ok(None);
-    }
-    let read = || PageReader::default().read(&**log.disk(), &page);
-    let mut entries = read()?;
+    };
     if entries.iter().any(Option::is_none) {
         if !is_current() || may_repair && log.repairs().request(page.file) == RepairState::Pending {
             return Ok(None);
         }
-        entries = read()?;
+        entries = read()?.unwrap_or(entries);
     }
     let messages = entries.into_iter().map(|it| Some(it?.message)).collect();
     Ok(Some(Excerpt { first, messages }))

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 
 use dunlin_journal::{Page, PageEntry};
-use dunlin_log::{Attachment, Disk};
+use dunlin_log::{Attachment, Disk, Log};
 
 /// Maximum number of files that are kept open.
 const MAX_OPEN_FILES: usize = 32;
@@ -16,7 +16,22 @@ pub struct PageReader {
 }
 
 impl PageReader {
-    /// Returns the messages of a page, with `None` for each one that is damaged or missing.
+    /// Like [`PageReader::read`] for an open log. Returns `None` while the file waits in the log's buffer, which lasts as long
+    /// as the disk is full or stalled.
+    pub(crate) fn read_written(
+        &mut self,
+        log: &Log,
+        page: &Page,
+    ) -> io::Result<Option<Vec<Option<PageEntry>>>> {
+        if !is_written(log, page) {
+            log.commit_now();
+            return Ok(None);
+        }
+        self.read(&**log.disk(), page).map(Some)
+    }
+
+    /// Returns the messages of a page, with `None` for each one that is damaged or missing. The page must be from a record
+    /// that was read from this disk, because only then its file is known to be written.
     ///
     /// # Errors
     /// The disk has failed. The messages may still be there.
@@ -44,6 +59,11 @@ impl PageReader {
         }
         Ok(&self.open[&number])
     }
+}
+
+/// Returns whether the log has written the file of a page.
+pub(crate) fn is_written(log: &Log, page: &Page) -> bool {
+    page.file < log.end().segment
 }
 
 fn is_missing(error: &io::Error) -> bool {

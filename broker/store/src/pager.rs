@@ -177,17 +177,15 @@ impl Pager {
         });
     }
 
-    /// Returns whether the log has written the file of a page.
-    fn is_written(&self, page: &Page) -> bool {
-        page.file < self.store.log.end().segment
-    }
-
-    /// Returns the messages of a page, or `None` if the disk has failed or the file is being repaired.
+    /// Returns the messages of a page, or `None` if the disk has failed or the file is being written or repaired.
     fn read(&mut self, page: &Page) -> Option<Vec<Option<PageEntry>>> {
         if self.repairs.contains_key(&page.file) && self.waits_for_repair(page.file) {
             return None;
         }
-        let read = self.reader.read(&**self.store.log.disk(), page);
+        let read = self
+            .reader
+            .read_written(&self.store.log, page)
+            .transpose()?;
         let is_intact = read.as_ref().is_ok_and(|it| it.iter().all(Option::is_some));
         if !is_intact && !self.repairs.contains_key(&page.file) {
             let log = &self.store.log;

@@ -117,14 +117,11 @@ fn oldest(state: &StoreState, backlog: &Backlog, since_ms: u64) -> Oldest {
 }
 
 fn is_outdated(store: &DiskStore, page: &Page, since_ms: u64) -> bool {
-    let read = || PageReader::default().read(&**store.log.disk(), page);
-    page.file < store.log.end().segment
-        && read().is_ok_and(|entries| {
-            entries
-                .iter()
-                .flatten()
-                .all(|it| accepted_ms(it) < since_ms)
-        })
+    let Ok(Some(entries)) = PageReader::default().read_written(&store.log, page) else {
+        return false;
+    };
+    let mut intact = entries.iter().flatten();
+    intact.all(|entry| accepted_ms(entry) < since_ms)
 }
 
 fn accepted_ms(entry: &PageEntry) -> u64 {

@@ -85,7 +85,7 @@ impl Pager {
             page: None,
         };
         if let Some(page) = page {
-            let Some(content) = self.is_written(&page).then(|| self.read(&page)).flatten() else {
+            let Some(content) = self.read(&page) else {
                 return false;
             };
             entries.extend(content.into_iter().flatten());
@@ -131,10 +131,6 @@ impl Pager {
     }
 
     fn load_page(&mut self, session: &Session, page: Page) -> bool {
-        if !self.is_written(&page) {
-            self.store.log.commit_now();
-            return false;
-        }
         let Some(content) = self.read(&page) else {
             return false;
         };

@@ -32,7 +32,7 @@ impl Pager {
         file.writer.bytes() >= self.options.file_bytes / 2 * 3
     }
 
-    /// Adds one page with the messages of `pages` and `tail`. Returns `false`, and adds nothing, if the disk has failed.
+    /// Adds one page with the messages of `pages` and `tail`. Returns `false`, and adds nothing, if a page can't be read now.
     pub(super) fn add_page(
         &mut self,
         file: &mut NewFile,

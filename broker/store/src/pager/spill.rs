@@ -8,6 +8,7 @@ use dunlin_session::SessionId;
 
 use super::new_file::NewFile;
 use super::{Pager, amount_of, take_bytes};
+use crate::page_reader::is_written;
 
 /// Number of small pages that are worth merging with a tail of about their size. Each message of a slowly growing backlog
 /// is then written again whenever the backlog has become four times as long, up to the size of a page.
@@ -61,7 +62,7 @@ impl Pager {
             let joins = |page: &&Page| {
                 total += page.memory_bytes as usize;
                 let is_small = page.memory_bytes as usize <= similar;
-                is_small && total <= self.options.page_bytes && self.is_written(page)
+                is_small && total <= self.options.page_bytes && is_written(&self.store.log, page)
             };
             let earlier = backlog.pages.iter().rev().skip(count).take_while(joins);
             let sizes: Vec<_> = earlier.map(|page| page.memory_bytes as usize).collect();

@@ -122,6 +122,7 @@ impl Pager {
                 break;
             };
             // If the page has left its backlog since the search, `write_file` ignores the copy.
+            // A page that can't be read now stays where it is.
             self.add_page(&mut file, session, &[page], &[]);
         }
         self.write_file(file);

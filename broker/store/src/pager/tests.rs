@@ -97,6 +97,33 @@ fn a_forgotten_session_pins_no_other_data() {
 }
 
 #[test]
+fn a_file_that_waits_for_the_disk_is_not_taken_for_damage() {
+    let disk = MemoryDisk::default();
+    let names = ["first", "second", "rare"];
+    let options = PagerOptions {
+        memory_bytes: 0,
+        ..OPTIONS
+    };
+    let broker = Broker::with_sessions(disk.clone(), options, &names.map(|name| (name, name)));
+    for number in 0..400 {
+        let busy = if number < 200 { "first" } else { "second" };
+        broker.publish(if number % 50 == 0 { "rare" } else { busy }, number);
+    }
+    // The first sweep moves the rare messages into a small file, which the second one wants to move again.
+    for name in ["first", "second"] {
+        broker.end(name);
+        broker.stall();
+    }
+    let newest_file = broker.store.journal.lock().state.files.used().last();
+    assert!(newest_file.unwrap().0 > broker.store.log.end().segment);
+    broker.settle();
+    assert_eq!(broker.total(Counter::DroppedDamaged), 0);
+    let broker = Broker::start(disk, options).unwrap();
+    let expected = Vec::from_iter((0..400).step_by(50));
+    assert_eq!(broker.receive("rare", usize::MAX), expected);
+}
+
+#[test]
 fn a_drained_queue_keeps_no_memory() {
     let options = PagerOptions {
         queue_bytes: 1 << 20,
@@ -178,6 +205,7 @@ enum Action {
     Publish(usize, u32),
     Receive(usize, usize),
     Wait,
+    Stall,
     /// The power fails after this number of further disk operations.
     FailPower(u64),
 }
@@ -187,6 +215,7 @@ fn action() -> impl Strategy<Value = Action> {
         4 => (0..3usize, 1..120u32).prop_map(|(topic, count)| Action::Publish(topic, count)),
         3 => (0..2usize, 1..100usize).prop_map(|(client, count)| Action::Receive(client, count)),
         1 => Just(Action::Wait),
+        1 => Just(Action::Stall),
         2 => (0..150u64).prop_map(Action::FailPower),
     ]
 }
@@ -218,6 +247,7 @@ proptest! {
                 },
                 Action::Receive(client, count) => received[client].extend(broker.receive(CLIENTS[client], count)),
                 Action::Wait => broker.settle(),
+                Action::Stall => broker.stall(),
                 Action::FailPower(after) => disk.crash_at(disk.operations() + after),
             }
             if broker.has_failed() {

@@ -168,6 +168,14 @@ impl Broker {
         }
     }
 
+    /// Lets the pager run for several sweeps while the log writes nothing, as on a full or stalled disk.
+    pub fn stall(&self) {
+        for _ in 0..4 {
+            self.clock.advance(Duration::from_secs(2));
+            while let Ok(NextStep::Now) = self.pager.borrow_mut().step() {}
+        }
+    }
+
     /// Runs the pager, the compaction and the log until all are idle.
     fn run(&self) {
         let step = || {
