@@ -2,6 +2,7 @@
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Weak};
 
 use dunlin_time::WallTime;
 
@@ -17,6 +18,14 @@ pub struct BacklogFiles {
     used_bytes: u64,
     /// Number of pages that expire in each second.
     expiries: BTreeMap<u64, u64>,
+    /// Files of each [`FilePin`]. Bounded by the number of queues and streams that are moving.
+    pins: Vec<Weak<BTreeSet<u64>>>,
+}
+
+/// Keeps files until it is dropped, even if their pages are replaced.
+#[derive(Debug, Default)]
+pub(crate) struct FilePin {
+    _files: Arc<BTreeSet<u64>>,
 }
 
 #[derive(Debug, Default)]
@@ -54,9 +63,11 @@ impl BacklogFiles {
         self.used_bytes
     }
 
-    /// Returns the files without pages.
+    /// Returns the files without pages and pins.
     pub fn unused(&self) -> impl Iterator<Item = u64> {
-        self.unused.iter().copied()
+        let pins = Vec::from_iter(self.pins.iter().filter_map(Weak::upgrade));
+        let is_free = move |file: &u64| !pins.iter().any(|pin| pin.contains(file));
+        self.unused.iter().copied().filter(is_free)
     }
 
     /// Returns whether all messages of some page have expired.
@@ -67,9 +78,21 @@ impl BacklogFiles {
 
     /// Returns the files that can be removed after the log segments up to `segment`.
     pub fn removable_after(&self, segment: u64) -> Vec<u64> {
-        let older = self.unused.range(..=segment).copied();
+        let older = self.unused().take_while(|file| *file <= segment);
         let is_free = |file: &u64| self.by_number[file].loaded_in <= segment;
         older.filter(is_free).collect()
+    }
+
+    /// Pins files that have pages.
+    pub(crate) fn pin(&mut self, files: BTreeSet<u64>) -> FilePin {
+        debug_assert!(
+            files.is_disjoint(&self.unused),
+            "an unused file may be about to be removed"
+        );
+        let files = Arc::new(files);
+        self.pins.retain(|pin| pin.strong_count() > 0);
+        self.pins.push(Arc::downgrade(&files));
+        FilePin { _files: files }
     }
 
     pub(crate) fn add_page(&mut self, page: &Page) {

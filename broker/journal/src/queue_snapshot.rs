@@ -2,15 +2,17 @@
 
 use dunlin_session::{Message, SessionId};
 
+use crate::backlog_files::FilePin;
 use crate::{Page, QueueEntry, StoreState};
 
-/// Messages of a session at one moment.
+/// Messages of a session at one moment. Its pages stay readable until it is dropped.
 #[derive(Debug, Default)]
 pub struct QueueSnapshot {
     /// Offset of the oldest message, or 0 if the messages have no [`Offsets`](crate::Offsets).
     pub first_offset: u64,
     /// The messages, oldest first.
     pub parts: Vec<QueuePart>,
+    _pin: FilePin,
 }
 
 /// Successive messages of a [`QueueSnapshot`].
@@ -23,7 +25,7 @@ pub enum QueuePart {
 
 impl QueueSnapshot {
     /// Returns the current messages of a session, or `None` if there is no such session.
-    pub fn of(state: &StoreState, session: SessionId) -> Option<Self> {
+    pub fn of(state: &mut StoreState, session: SessionId) -> Option<Self> {
         let record = state.sessions.get(&session)?;
         let in_memory = |entry: &QueueEntry| {
             QueuePart::Memory(entry.message.and_then(|id| state.message(id)).cloned())
@@ -33,10 +35,13 @@ impl QueueSnapshot {
             parts.extend(backlog.pages.iter().copied().map(QueuePart::Page));
             parts.extend(backlog.tail.iter().map(in_memory));
         }
+        let pages = record.backlog.iter().flat_map(|backlog| &backlog.pages);
+        let files = pages.map(|page| page.file).collect();
         let offsets = record.progress.as_ref().and_then(|it| it.offsets);
         Some(QueueSnapshot {
             first_offset: offsets.map_or(0, |it| it.first),
             parts,
+            _pin: state.files.pin(files),
         })
     }
 }

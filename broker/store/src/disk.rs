@@ -348,20 +348,13 @@ impl Store for DiskStore {
     }
 
     fn snapshot_queue(&self, session: SessionId) -> Option<QueueSnapshot> {
-        let state = &self.journal.lock().state;
+        let state = &mut self.journal.lock().state;
         (!state.is_behind_log()).then(|| QueueSnapshot::of(state, session).unwrap_or_default())
     }
 
-    fn read_page(
-        &self,
-        session: SessionId,
-        page: Page,
-    ) -> io::Result<Option<Vec<Option<Message>>>> {
-        let is_current = || {
-            let state = &self.journal.lock().state;
-            (state.backlog(session)).is_some_and(|it| it.pages.contains(&page))
-        };
-        let read = history::read_page(&self.log, (page, 0), true, is_current)?;
+    fn read_page(&self, page: Page) -> io::Result<Option<Vec<Option<Message>>>> {
+        // The snapshot keeps the file, so a missing message is damaged.
+        let read = history::read_page(&self.log, (page, 0), true, || true)?;
         Ok(read.map(|it| it.messages))
     }
 

@@ -19,6 +19,9 @@ use crate::sessions::session::Session;
 /// Size at which a part is complete. Each becomes one file.
 const PART_BYTES: usize = 4 << 20;
 
+/// Interval between attempts to read a file that is being written or repaired.
+const READ_INTERVAL: Duration = Duration::from_millis(20);
+
 /// Successive messages of a queue or stream.
 pub struct FeedPart {
     /// The messages, oldest first.
@@ -30,7 +33,6 @@ pub struct FeedPart {
 /// Reads the messages that a session had at one moment, without removing them.
 pub struct FeedExport {
     router: Arc<Router>,
-    session: Arc<Session>,
     unread: QueueSnapshot,
     damaged: u64,
 }
@@ -50,7 +52,6 @@ impl FeedExport {
             if let Some(unread) = router.store.snapshot_queue(session.id) {
                 return FeedExport {
                     router: router.clone(),
-                    session: session.clone(),
                     unread,
                     damaged: 0,
                 };
@@ -64,10 +65,11 @@ impl FeedExport {
         self.damaged
     }
 
-    /// Returns the newest messages that were not read yet, or `None` if there are none.
+    /// Returns the newest messages that were not read yet, or `None` if there are none. Waits while a file is being
+    /// written or repaired, so the caller must limit the time.
     ///
     /// # Errors
-    /// The disk has failed, or a file is being repaired or was replaced.
+    /// The disk has failed.
     pub async fn previous(&mut self) -> io::Result<Option<FeedPart>> {
         if self.unread.parts.is_empty() {
             return Ok(None);
@@ -94,16 +96,13 @@ impl FeedExport {
     }
 
     async fn read(&self, page: Page) -> io::Result<Vec<Option<Message>>> {
-        let (store, session) = (self.router.store.clone(), self.session.id);
-        let read = move || store.read_page(session, page);
-        let has_expired = || page.expires <= self.router.now().wall;
-        match self.router.read_files(read).await? {
-            Some(messages) => Ok(messages),
-            // The store drops expired pages unless their messages have offsets.
-            None if has_expired() && self.router.progress(&self.session).offsets.is_none() => {
-                Ok(Vec::new())
+        loop {
+            let store = self.router.store.clone();
+            let read = move || store.read_page(page);
+            if let Some(messages) = self.router.read_files(read).await? {
+                return Ok(messages);
             }
-            None => Err(io::Error::other("a file is being repaired or was replaced")),
+            tokio::time::sleep(READ_INTERVAL).await;
         }
     }
 }

@@ -94,16 +94,12 @@ pub trait Store: Send + Sync + 'static {
         Some(QueueSnapshot::default())
     }
 
-    /// Returns the messages in a page of a session, with `None` for each damaged one. Returns `None` if the page is being
-    /// written or repaired, or is gone. Unlike most methods, this blocks on the disk.
+    /// Returns the messages in a page of a [`QueueSnapshot`], with `None` for each damaged one. Returns `None` if the page is being
+    /// written or repaired. Unlike most methods, this blocks on the disk.
     ///
     /// # Errors
     /// The disk has failed.
-    fn read_page(
-        &self,
-        _session: SessionId,
-        _page: Page,
-    ) -> io::Result<Option<Vec<Option<Message>>>> {
+    fn read_page(&self, _page: Page) -> io::Result<Option<Vec<Option<Message>>>> {
         Ok(None)
     }
 

@@ -4,8 +4,10 @@ mod broker;
 
 use std::time::Duration;
 
+use dunlin_journal::QueuePart;
 use dunlin_log::{FaultyDisk, MemoryDisk, OpenError, segment_name};
 use dunlin_metrics::Counter;
+use dunlin_router::ports::Store;
 use proptest::prelude::*;
 
 use self::broker::{Broker, OPTIONS, PAYLOAD_BYTES};
@@ -121,6 +123,30 @@ fn a_file_that_waits_for_the_disk_is_not_taken_for_damage() {
     let broker = Broker::start(disk, options).unwrap();
     let expected = Vec::from_iter((0..400).step_by(50));
     assert_eq!(broker.receive("rare", usize::MAX), expected);
+}
+
+#[test]
+fn a_snapshot_keeps_the_files_that_the_sweep_replaces() {
+    let disk = MemoryDisk::default();
+    let broker = Broker::with_sessions(disk.clone(), OPTIONS, &[("a", "a"), ("moving", "rare")]);
+    for number in 0..2000 {
+        broker.publish(if number % 20 == 0 { "rare" } else { "a" }, number);
+    }
+    let snapshot = broker
+        .store
+        .snapshot_queue(broker.session("moving").id)
+        .unwrap();
+    broker.end("a");
+    broker.settle();
+    let read = |part: &QueuePart| match part {
+        QueuePart::Memory(message) => vec![message.clone()],
+        QueuePart::Page(page) => broker.store.read_page(*page).unwrap().unwrap(),
+    };
+    assert_eq!(snapshot.parts.iter().flat_map(read).flatten().count(), 100);
+    let pinned_bytes = disk_bytes(&disk);
+    drop(snapshot);
+    broker.settle();
+    assert!(disk_bytes(&disk) < pinned_bytes / 2);
 }
 
 #[test]
