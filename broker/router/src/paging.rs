@@ -11,7 +11,7 @@ use crate::memory::MemoryPressure;
 use crate::publish::dispatch::Dispatch;
 use crate::queues::backlogs::QueueMemory;
 use crate::queues::capacity::Capacity;
-use crate::queues::limits::{QueueLimits, WhenFull};
+use crate::queues::limits::{QueueLimits, WhenFull, clamp_bytes};
 use crate::retentions::Retention;
 use crate::router::Router;
 use crate::sessions::session::Session;
@@ -45,8 +45,9 @@ impl Paging {
         self.capacity().backlogs.max_bytes()
     }
 
-    /// Sets the value of [`Paging::max_backlog_bytes`].
-    pub fn set_max_backlog_bytes(&self, bytes: usize) {
+    /// Sets the size from which a backlog is full, or `None` if the disk budget has room.
+    pub fn set_max_backlog_bytes(&self, bytes: Option<u64>) {
+        let bytes = bytes.map_or(usize::MAX, clamp_bytes);
         self.capacity().backlogs.set_max_bytes(bytes);
     }
 

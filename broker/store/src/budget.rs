@@ -32,14 +32,14 @@ pub(crate) struct Budget {
 
 /// Size of all backlogs, and of the largest one that may lose messages. A message counts for each of its backlogs.
 struct Sizes {
-    total: usize,
-    payer: Option<(SessionId, usize)>,
+    total: u64,
+    payer: Option<(SessionId, u64)>,
 }
 
 /// A backlog that may lose messages.
 struct Payer {
     session: Arc<Session>,
-    bytes: usize,
+    bytes: u64,
     loses: End,
 }
 
@@ -49,7 +49,7 @@ impl Budget {
         let space = store.backlog_space();
         if space.used < space.full_at() {
             if self.before.take().is_some() {
-                paging.set_max_backlog_bytes(usize::MAX);
+                paging.set_max_backlog_bytes(None);
             }
             return;
         }
@@ -65,25 +65,25 @@ impl Budget {
             largest
         } else {
             let excess =
-                total as u128 * u128::from(space.used - space.limit) / u128::from(space.used);
-            let debt = self.growth(total, payers.first()).min(excess as usize);
+                u128::from(total) * u128::from(space.used - space.limit) / u128::from(space.used);
+            let debt = self.growth(total, payers.first()).min(excess as u64);
             total = total.saturating_sub(collect(debt, &mut payers, store, paging));
             // Messages that a full backlog takes nevertheless must not raise its limit.
             let largest = payers.first().map_or(0, |it| it.bytes);
             if payers.first().is_some_and(|it| it.loses == End::Oldest) {
                 largest
             } else {
-                largest.min(paging.max_backlog_bytes())
+                largest.min(paging.max_backlog_bytes() as u64)
             }
         };
-        paging.set_max_backlog_bytes(max_bytes);
+        paging.set_max_backlog_bytes(Some(max_bytes));
         let payer = payers.first().map(|it| (it.session.id, it.bytes));
         self.before = Some(Sizes { total, payer });
     }
 
     /// Returns the growth since the previous visit that the largest payer must make room for. A queue that drops new
     /// messages keeps those that it has taken before it was closed.
-    fn growth(&self, total: usize, payer: Option<&Payer>) -> usize {
+    fn growth(&self, total: u64, payer: Option<&Payer>) -> u64 {
         let Some(before) = &self.before else {
             return 0;
         };
@@ -100,11 +100,11 @@ impl Budget {
 }
 
 /// Returns the size of all backlogs, that of the largest one, and those that may lose messages, largest first.
-fn visit(router: &Router) -> (usize, usize, Vec<Payer>) {
+fn visit(router: &Router) -> (u64, u64, Vec<Payer>) {
     let (mut total, mut largest, mut payers) = (0, 0, Vec::new());
     let shards = (0..).map_while(|shard| router.sessions_in_shard(shard));
     for session in shards.flatten().filter(|it| it.is_stored()) {
-        let bytes = session.deferred().bytes;
+        let bytes = session.backlog_bytes();
         (total, largest) = (total + bytes, largest.max(bytes));
         let loses = match router.queue_limits(&session).when_full {
             _ if bytes == 0 => continue,
@@ -123,11 +123,12 @@ fn visit(router: &Router) -> (usize, usize, Vec<Payer>) {
 }
 
 /// Shortens the largest backlogs to a common size, until `debt` bytes are dropped. Returns the dropped bytes.
-fn collect(debt: usize, payers: &mut [Payer], store: &DiskStore, paging: &Paging) -> usize {
+fn collect(debt: u64, payers: &mut [Payer], store: &DiskStore, paging: &Paging) -> u64 {
     let (level, mut paid) = (level(payers.iter().map(|it| it.bytes), debt), 0);
     for payer in payers.iter_mut() {
         while payer.bytes > level && paid < debt {
             let wanted = (payer.bytes - level).min(debt - paid);
+            let wanted = usize::try_from(wanted).unwrap_or(usize::MAX);
             if payer.loses == End::Oldest {
                 paging.discard_in_memory(&payer.session);
             }
@@ -135,10 +136,8 @@ fn collect(debt: usize, payers: &mut [Payer], store: &DiskStore, paging: &Paging
                 break;
             };
             paging.discard(&payer.session, dropped);
-            (payer.bytes, paid) = (
-                payer.bytes.saturating_sub(dropped.bytes),
-                paid + dropped.bytes,
-            );
+            payer.bytes = payer.bytes.saturating_sub(dropped.bytes as u64);
+            paid += dropped.bytes as u64;
         }
     }
     sort(payers);
@@ -146,8 +145,8 @@ fn collect(debt: usize, payers: &mut [Payer], store: &DiskStore, paging: &Paging
 }
 
 /// Returns the size above which backlogs of these descending sizes have `debt` bytes.
-fn level(sizes: impl Iterator<Item = usize>, debt: usize) -> usize {
-    let (mut level, mut sum) = (usize::MAX, 0_usize);
+fn level(sizes: impl Iterator<Item = u64>, debt: u64) -> u64 {
+    let (mut level, mut sum) = (u64::MAX, 0_u64);
     for (count, size) in (1..).zip(sizes) {
         if count > 1 && size <= level {
             break;

@@ -61,9 +61,11 @@ impl DiskStore {
             if let Some(backlog) = &record.backlog
                 && let Some(session) = router.session(&record.client_id)
             {
-                let amount = state.backlog_amount(backlog);
-                restored.queued += amount.messages;
-                session.restore_deferred(amount);
+                // The sum of the sizes may not fit into an `Amount` on a 32-bit system.
+                for amount in state.backlog_amounts(backlog) {
+                    restored.queued += amount.messages;
+                    session.restore_deferred(amount);
+                }
             }
         }
         cells.add(Counter::DroppedDamaged, restored.damaged as u64);

@@ -26,7 +26,7 @@ pub struct Queued {
     /// Number of messages in all queues, including the queues for other nodes.
     pub messages: usize,
     /// Bytes in all queues, including the queues for other nodes.
-    pub bytes: usize,
+    pub bytes: u64,
     /// Number of messages in the queues of clients and bridges.
     pub for_clients: usize,
     /// Time at which the oldest queued message was accepted, in milliseconds since 1970.

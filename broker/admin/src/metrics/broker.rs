@@ -63,7 +63,7 @@ pub fn gauges(admin: &Admin) -> Vec<MetricSample> {
         MetricSample::new(
             "queued_bytes",
             "Bytes in the queues of all sessions. A message counts once per queue.",
-            queued.bytes as u64,
+            queued.bytes,
         ),
         MetricSample::new(
             "queue_age_seconds",

@@ -69,7 +69,7 @@ fn visit(admin: &Admin, shard: usize) -> usize {
     let now = router.now().monotonic;
     for session in sessions {
         let QueueUsage { total, backlog } = session.usage();
-        let (messages, bytes) = (total.messages, total.bytes);
+        let messages = total.messages;
         (admin.live_stats.trends.borrow_mut()).sample_queue(session.id, now, total);
         if backlog.bytes > found.largest.as_ref().map_or(0, |(bytes, _)| *bytes) {
             found.largest = Some((backlog.bytes, session.client_id.clone()));
@@ -79,11 +79,11 @@ fn visit(admin: &Admin, shard: usize) -> usize {
             continue;
         }
         if messages > 0 {
+            found.queued.bytes += session.bytes_in_memory() as u64 + session.backlog_bytes();
             let since = router.queued_since(&session);
             found.queued.since = since.into_iter().chain(found.queued.since).min();
         }
         found.queued.messages += messages;
-        found.queued.bytes += bytes;
         if session.client_id.starts_with(NODE_CLIENT_ID_PREFIX) {
             continue;
         }

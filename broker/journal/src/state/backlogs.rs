@@ -21,10 +21,13 @@ impl StoreState {
         self.sessions.get(&session)?.backlog.as_deref()
     }
 
-    /// Returns the size of a backlog.
-    pub fn backlog_amount(&self, backlog: &Backlog) -> Amount {
+    /// Returns the sizes of the parts of a backlog.
+    pub fn backlog_amounts<'s>(
+        &'s self,
+        backlog: &'s Backlog,
+    ) -> impl Iterator<Item = Amount> + 's {
         let tail = self.tail(backlog).map(|it| Amount::one(it.memory_bytes()));
-        backlog.pages.iter().map(Amount::from).chain(tail).sum()
+        backlog.pages.iter().map(Amount::from).chain(tail)
     }
 
     /// Returns the messages in the tail of a backlog, oldest first.

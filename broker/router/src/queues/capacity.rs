@@ -463,11 +463,11 @@ impl Capacity {
     ) {
         let mut queues: Vec<_> = sessions
             .into_iter()
-            .map(|it| (it.queued_bytes().saturating_sub(it.deferred().bytes), it))
+            .map(|session| (session.bytes_in_memory() as u64, session))
             .filter(|(bytes, _)| *bytes > 0)
             .collect();
         queues.sort_by_key(|(bytes, _)| std::cmp::Reverse(*bytes));
-        let total: usize = queues.iter().map(|(bytes, _)| bytes).sum();
+        let total: u64 = queues.iter().map(|(bytes, _)| bytes).sum();
         let mut dropped_bytes = 0;
         for (_, session) in queues {
             if dropped_bytes * 2 >= total {
@@ -486,7 +486,7 @@ impl Capacity {
                 "limits.memory exceeded, dropped queued messages of a client"
             );
             counters.add(Counter::DroppedMemory, messages as u64);
-            dropped_bytes += bytes;
+            dropped_bytes += bytes as u64;
         }
     }
 }

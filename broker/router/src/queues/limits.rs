@@ -134,3 +134,10 @@ impl Default for QueueLimits {
         }
     }
 }
+
+/// Converts a size on disk for comparisons with [`QueueLimits`]. One that a 32-bit system can't represent reaches every limit
+/// except `usize::MAX`, which means unlimited.
+#[inline]
+pub(crate) fn clamp_bytes(bytes: u64) -> usize {
+    bytes.min(usize::MAX as u64 - 1) as usize
+}

@@ -6,13 +6,33 @@
 use dunlin_journal::Amount;
 
 use super::inbox::{Deferred, Inbox};
+use crate::queues::limits::clamp_bytes;
 
 impl Inbox {
     /// Returns the size of the backlog.
     #[inline]
     pub(super) fn deferred(&self) -> Amount {
         let deferred = self.cold_state.as_ref().and_then(|it| it.deferred.as_ref());
-        deferred.map_or_else(Amount::default, |it| it.amount)
+        deferred.map_or_else(Amount::default, |deferred| Amount {
+            messages: deferred.messages,
+            bytes: clamp_bytes(deferred.bytes),
+        })
+    }
+
+    /// Returns the exact bytes of the backlog.
+    #[inline]
+    pub(super) fn deferred_bytes(&self) -> u64 {
+        let deferred = self
+            .cold_state
+            .as_ref()
+            .and_then(|state| state.deferred.as_ref());
+        deferred.map_or(0, |deferred| deferred.bytes)
+    }
+
+    /// Returns the bytes in memory and in the backlog.
+    #[inline]
+    pub(super) fn total_bytes(&self) -> usize {
+        clamp_bytes(self.bytes as u64 + self.deferred_bytes())
     }
 
     #[inline]
@@ -53,8 +73,11 @@ impl Inbox {
                 ..Deferred::default()
             })
         });
-        deferred.amount = deferred.amount + amount;
-        self.add(amount.bytes.min(usize::MAX - self.bytes));
+        deferred.messages += amount.messages;
+        deferred.bytes += amount.bytes as u64;
+        if let Some(account) = self.account() {
+            account.queued_bytes.add(amount.bytes as u64);
+        }
         self.reserved += amount.messages as u32;
     }
 
@@ -65,18 +88,23 @@ impl Inbox {
             before.messages >= amount.messages && before.bytes >= amount.bytes,
             "{amount:?} have left a backlog with {before:?}"
         );
+        let bytes_before = self.deferred_bytes();
         let Some(state) = &mut self.cold_state else {
             return;
         };
         let rest = before.without(amount);
         state.deferred.take_if(|_| rest.messages == 0);
         if let Some(deferred) = &mut state.deferred {
-            deferred.amount = rest;
+            deferred.messages = rest.messages;
+            deferred.bytes = bytes_before.saturating_sub(amount.bytes as u64);
             deferred.purged = deferred.purged.saturating_sub(amount.messages);
         }
-        let freed = before.without(self.deferred());
-        self.subtract(freed.bytes);
-        self.reserved -= freed.messages as u32;
+        if let Some(account) = self.account() {
+            account
+                .queued_bytes
+                .subtract(bytes_before - self.deferred_bytes());
+        }
+        self.reserved -= (before.messages - rest.messages) as u32;
     }
 
     /// Notes that deliveries have left the front of the queue, or were put back, so that the queue no longer has
@@ -95,8 +123,26 @@ impl Inbox {
     pub(super) fn needs_load(&self, read_ahead_bytes: usize) -> bool {
         let deferred = self.cold_state.as_ref().and_then(|it| it.deferred.as_ref());
         deferred.is_some_and(|it| {
-            let ahead = it.ahead_bytes.min(self.bytes - it.amount.bytes);
+            let ahead = it.ahead_bytes.min(self.bytes);
             self.is_moving() || it.purged > 0 || self.has_reader() && ahead < read_ahead_bytes
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_backlog_beyond_4_gib_is_counted_exactly() {
+        let mut inbox = Inbox::default();
+        let gibibyte = Amount::one(1 << 30);
+        inbox.add(100);
+        (0..6).for_each(|_| inbox.defer(gibibyte));
+        assert_eq!(inbox.deferred_bytes(), 6 << 30);
+        assert_eq!(inbox.bytes, 100);
+        (0..5).for_each(|_| inbox.release_deferred(gibibyte));
+        assert_eq!(inbox.deferred(), gibibyte);
+        assert_eq!(inbox.total_bytes(), (1 << 30) + 100);
     }
 }

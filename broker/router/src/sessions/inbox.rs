@@ -17,7 +17,7 @@ use crate::tenants::TenantAccount;
 #[derive(Default)]
 pub(super) struct Inbox {
     pub(super) queue: VecDeque<Delivery>,
-    /// Bytes of the queued deliveries, and of those that have reserved space.
+    /// Bytes of the queued deliveries, and of those that have reserved space in memory.
     pub(super) bytes: usize,
     /// Number of messages that have reserved space in the queue: they wait in a mailbox or for their record in the store,
     /// or are [deferred](super::deferred).
@@ -58,7 +58,9 @@ pub(super) struct Congestion {
 /// State of a queue that has [deferred](super::deferred) messages.
 #[derive(Default)]
 pub(super) struct Deferred {
-    pub(super) amount: Amount,
+    pub(super) messages: usize,
+    /// Size of the messages, which can exceed the address space of a 32-bit system.
+    pub(super) bytes: u64,
     /// Bytes that the client must take until it needs the first deferred message. Later deliveries that stay in memory
     /// don't count, because they would otherwise keep the deferred ones waiting.
     pub(super) ahead_bytes: usize,
@@ -215,7 +217,7 @@ impl Inbox {
     }
 
     #[inline]
-    fn account(&self) -> Option<&TenantAccount> {
+    pub(super) fn account(&self) -> Option<&TenantAccount> {
         self.cold_state.as_ref()?.account.as_deref()
     }
 
@@ -302,9 +304,9 @@ impl Inbox {
     #[inline]
     pub(super) fn limited_bytes(&self, limits: &QueueLimits) -> usize {
         if limits.lifted.bytes {
-            self.bytes - self.deferred().bytes
-        } else {
             self.bytes
+        } else {
+            self.total_bytes()
         }
     }
 

@@ -104,7 +104,7 @@ impl Session {
             + messages.len() * identifiers.memory_bytes();
         let inbox = self.inbox.lock();
         let has_space = inbox.len_with_reserved() + messages.len() <= limits.messages
-            && inbox.bytes + bytes <= limits.bytes;
+            && inbox.total_bytes().saturating_add(bytes) <= limits.bytes;
         (has_space && inbox.phase == Phase::Open).then_some(QueueSpace {
             session: self,
             inbox,
@@ -350,7 +350,9 @@ impl Session {
             return Some(PushOutcome::Full);
         }
         let messages = inbox.len_with_reserved() + delivery.message.count();
-        let bytes = inbox.limited_bytes(limits) + delivery.memory_bytes();
+        let bytes = inbox
+            .limited_bytes(limits)
+            .saturating_add(delivery.memory_bytes());
         // An empty queue accepts a message that is larger than the limit.
         if (messages > limits.messages || bytes > limits.bytes) && messages > 1 {
             self.activate_back_pressure();
@@ -367,7 +369,17 @@ impl Session {
         self.inbox.lock().deferred()
     }
 
-    /// Counts the backlog that the store has for a restored session.
+    /// Returns the size of the backlog. Unlike [`Session::deferred`], it is exact beyond 4 GiB on a 32-bit system.
+    pub fn backlog_bytes(&self) -> u64 {
+        self.inbox.lock().deferred_bytes()
+    }
+
+    /// Returns the size of the queued messages that are in memory.
+    pub fn bytes_in_memory(&self) -> usize {
+        self.inbox.lock().bytes
+    }
+
+    /// Counts a part of the backlog that the store has for a restored session.
     pub fn restore_deferred(&self, amount: Amount) {
         self.inbox.lock().defer(amount);
     }
@@ -393,7 +405,7 @@ impl Session {
             self.note_expiry(&delivery);
             wakers.extend(inbox.push(delivery));
         }
-        let in_memory = inbox.bytes - inbox.deferred().bytes;
+        let in_memory = inbox.bytes;
         if let Some(deferred) = inbox.deferred_mut().filter(|_| has_loaded) {
             deferred.ahead_bytes = in_memory;
         }

@@ -231,7 +231,7 @@ impl Session {
     pub fn usage(&self) -> QueueUsage {
         let inbox = self.inbox.lock();
         let backlog = inbox.deferred();
-        let (messages, bytes) = (inbox.len() + backlog.messages, inbox.bytes);
+        let (messages, bytes) = (inbox.len() + backlog.messages, inbox.total_bytes());
         let total = Amount { messages, bytes };
         QueueUsage { total, backlog }
     }
@@ -244,7 +244,7 @@ impl Session {
 
     /// Returns the bytes of all queued messages.
     pub fn queued_bytes(&self) -> usize {
-        self.inbox.lock().bytes
+        self.inbox.lock().total_bytes()
     }
 
     /// Returns whether a client is connected to the session.

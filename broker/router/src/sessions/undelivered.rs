@@ -112,7 +112,7 @@ impl Session {
             return None;
         }
         let deferred = inbox.deferred_mut().map_or(0, |it| {
-            it.amount.messages - std::mem::replace(&mut it.purged, it.amount.messages)
+            it.messages - std::mem::replace(&mut it.purged, it.messages)
         });
         Some((self.remove_matching(inbox, |_| true), deferred))
     }

@@ -129,7 +129,8 @@ impl Source<'_> {
         departing: DepartingSession,
         connection: Option<ParkedConnection>,
     ) {
-        self.queued_bytes += departing.session().queued_bytes();
+        let bytes = departing.session().queued_bytes();
+        self.queued_bytes = self.queued_bytes.saturating_add(bytes);
         self.held.push(Held {
             client,
             departing,
