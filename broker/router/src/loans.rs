@@ -86,6 +86,9 @@ impl Loans {
     }
 
     /// Ends the loans whose copies were delivered or dropped, and returns the changes to record.
+    ///
+    /// A member holds its copy until it has acknowledged it, or the copy is dropped for good, for example at its expiry. Code
+    /// that takes a delivery from a member for any other reason must [take](Loans::take) its loan before it drops the copy.
     pub fn settle(&self) -> Vec<Change<'static>> {
         let is_settled = |_: &usize, loan: &mut Loan| loan.copy.is_last_reference();
         let mut settled = Vec::from_iter(self.open.lock().extract_if(is_settled));

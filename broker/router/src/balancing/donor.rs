@@ -120,7 +120,10 @@ impl Move<'_> {
         let stored = moved.iter().filter(|(_, delivery)| delivery.stored);
         // Only the packet ID tells an entry from that of another shared subscription.
         let removal = stored.map(|&(packet_id, _)| Change::PubcompReceived { session, packet_id });
-        let outcome = self.finish(moved.len(), removal.collect());
+        let loans = moved
+            .iter()
+            .filter_map(|(_, delivery)| router.loans.take(delivery));
+        let outcome = self.finish(moved.len(), removal.chain(loans.map(Loan::end)).collect());
         router.release(donor, detached, now, self.dispatch);
         self.dispatch.flush();
         outcome

@@ -5,6 +5,7 @@ use std::num::NonZeroU16;
 
 use dunlin_codec::{Connect, PropertiesBuf, Property, Qos, Version};
 use dunlin_testkit::{Client, Daemon};
+use rustix::process::Signal;
 
 /// Connects a member with a persistent session and a Receive Maximum of 1.
 pub fn member(daemon: &Daemon, client_id: &str) -> Client {
@@ -130,6 +131,28 @@ fn stored_messages_stay_on_disk_when_their_sessions_end() {
     daemon.crash();
     daemon.start_again();
     daemon.expect_metric("queued_messages", 10);
+    assert_eq!(work(&mut member(&daemon, "new"), 10), (0..10).collect());
+}
+
+#[test]
+fn lent_messages_survive_each_way_in_which_a_clean_member_leaves() {
+    let mut daemon = Daemon::with("");
+    member(&daemon, "absent").disconnect();
+    daemon.expect_metric("clients_connected", 0);
+    publish(&daemon, 10);
+    let borrow = |client_id| {
+        let mut clean = clean_member(&daemon, client_id);
+        (0..10).for_each(|_| drop(clean.receive()));
+        clean
+    };
+    borrow("disconnects").disconnect();
+    borrow("is lost").lose();
+    let _replaced = borrow("is replaced");
+    daemon.client("is replaced").disconnect();
+    let _connected = borrow("stays until the broker stops");
+    daemon.signal(Signal::TERM);
+    daemon.wait();
+    daemon.start_again();
     assert_eq!(work(&mut member(&daemon, "new"), 10), (0..10).collect());
 }
 
