@@ -1,7 +1,9 @@
 //! Routes for declared queues and streams. All of them work on any node.
 
+mod changes;
 mod dead_letters;
 mod declare;
+mod delete;
 mod describe;
 mod list;
 mod messages;
@@ -14,6 +16,7 @@ pub fn routes() -> Vec<Route> {
     let modules = [
         list::routes(),
         declare::routes(),
+        delete::routes(),
         dead_letters::routes(),
         messages::routes(),
     ];

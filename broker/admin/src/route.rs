@@ -38,7 +38,7 @@ pub struct NoContent;
 
 /// API route: method, path, parameters, required role and handler.
 pub struct Route {
-    /// HTTP method: `GET`, `POST`, `PUT` or `DELETE`. `GET` routes also handle HEAD requests.
+    /// HTTP method: `GET`, `POST`, `PUT`, `PATCH` or `DELETE`. `GET` routes also handle HEAD requests.
     pub method: &'static str,
     /// Path below `/api/v1/`, such as `clients/{id}`. A placeholder matches one path segment. A placeholder at the end
     /// matches the rest of the path, including slashes.
@@ -56,6 +56,8 @@ pub struct Route {
     pub content: Option<(&'static str, Describe)>,
     /// Schema of one line, if the route can also respond with JSON Lines.
     pub line: Option<Describe>,
+    /// Schema of the response with status 428, if that has more than an error message.
+    pub question: Option<Describe>,
     pub handler: BoxedHandler,
     /// Function that merges the replies of all nodes; `None` if one node handles the request alone.
     pub merge: Option<Box<dyn Fn(NodeReplies) -> Reply + Send + Sync>>,
@@ -80,6 +82,7 @@ impl Route {
             max_body_bytes: MAX_BODY_BYTES,
             content: T::CONTENT,
             line: None,
+            question: None,
             handler: Box::new(move |call| Box::pin(async move { to_reply(handler(&call).await) })),
             merge: None,
             logs_topic: false,
@@ -128,6 +131,18 @@ impl Route {
         }
     }
 
+    /// Creates a PATCH route, which is otherwise like a [PUT route](Self::put).
+    pub fn patch<B: JsonSchema, T: Response>(
+        path: &'static str,
+        about: &'static str,
+        handler: impl Handler<T>,
+    ) -> Self {
+        Route {
+            method: "PATCH",
+            ..Route::put::<B, T>(path, about, handler)
+        }
+    }
+
     /// Creates a DELETE route for operators. Requests are written to the audit log.
     pub fn delete<T: Response>(
         path: &'static str,
@@ -167,6 +182,15 @@ impl Route {
     pub fn or_lines<L: JsonSchema>(self) -> Self {
         Route {
             line: Some(SchemaGenerator::subschema_for::<L>),
+            ..self
+        }
+    }
+
+    /// Documents that the route can ask for a confirmation, with status 428 and a body of the form `Q`.
+    #[must_use]
+    pub fn or_question<Q: JsonSchema>(self) -> Self {
+        Route {
+            question: Some(SchemaGenerator::subschema_for::<Q>),
             ..self
         }
     }

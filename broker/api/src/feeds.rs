@@ -20,6 +20,22 @@ pub struct DeadLetterSelection {
     pub all: bool,
 }
 
+/// Change to some settings of a queue or stream. Missing ones keep their values.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Patch<Settings> {
+    #[serde(flatten)]
+    pub settings: Settings,
+    /// Topic filters to add.
+    #[serde(default)]
+    pub add_topics: Vec<String>,
+    /// Topic filters to remove. Their stored messages stay.
+    #[serde(default)]
+    pub remove_topics: Vec<String>,
+    /// Names of settings that get their defaults.
+    #[serde(default)]
+    pub unset: Vec<String>,
+}
+
 responses! {
     /// Settings of a queue, written as in `[[queues]]` of the configuration. Missing ones have their defaults.
     pub struct QueueDefinition {
@@ -165,16 +181,45 @@ responses! {
 
     /// Result of declaring a queue or stream, which now takes messages from all nodes.
     pub struct Declared {
-        /// Whether the name had no definition before.
+        /// Whether the name had neither a definition nor stored messages before.
         pub created: bool,
         /// Nodes that have not confirmed the definition. They apply it when they are back.
         pub missing: Vec<String>,
+    } optional {
+        /// Settings that have got another value, if the name had a definition.
+        pub changes: Option<Vec<ChangedSetting>>,
+        /// Number of messages and dead letters that were stored without a definition; null if their node is unavailable.
+        pub kept: Option<Option<u64>>,
+    }
+
+    /// Setting of a queue or stream that gets another value.
+    #[derive(Hash)]
+    pub struct ChangedSetting {
+        /// Name of the setting.
+        pub name: String,
+        /// Previous value as text, or `none`.
+        pub old: String,
+        /// New value as text, or `none`.
+        pub new: String,
+    }
+
+    /// Response with status 428 to a change that can delete stored messages.
+    pub struct Unconfirmed {
+        /// Effect of the change.
+        pub error: String,
+        /// Settings that would get another value.
+        pub changes: Vec<ChangedSetting>,
+        /// Value of the parameter `confirm` that applies exactly these changes.
+        pub confirm: String,
     }
 
     /// Result of deleting a queue, a stream or dead letters.
     pub struct Deleted {
         /// Number of deleted messages, including dead letters.
         pub deleted: u64,
+    } optional {
+        /// True if the node with the messages is unavailable. They are deleted when it or its failover instance is up.
+        pub pending: Option<bool>,
     }
 
     /// Result of sending dead letters again.

@@ -27,7 +27,7 @@ use crate::stream::Stream;
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Time for which a queue still takes the topics that it has given up, until shared subscriptions get them again.
-const HANDBACK_TIME: Duration = Duration::from_millis(250);
+pub const HANDBACK_TIME: Duration = Duration::from_millis(250);
 
 /// Multiple of the time lost to a failed move for which a feed then runs, before it stops for the next attempt.
 const MOVE_BACKOFF: u32 = 4;

@@ -43,6 +43,7 @@ pub use definition::{
 pub use dunlin_journal::Cursor;
 pub use failures::FailedDelivery;
 pub use feeds::{Feeds, HistoryReader};
+pub use host::HANDBACK_TIME;
 pub use link::{Answer, Consumer, Item, Link, Offer, Opened, Outcome, Request, packet_id_of_lease};
 pub use management::{ConsumerStatus, DeadLetter, FeedStatus, ManageError, Selection, Totals};
 pub use placement::{FEED_LISTENER, Placement, SingleNode};

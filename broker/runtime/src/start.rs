@@ -27,6 +27,7 @@ use dunlin_subsystems::listeners::{
     AcceptError, AcceptLimits, AcceptorState, HandshakeLimiter, InheritedSockets, Listeners,
 };
 use dunlin_subsystems::logging::LogHandle;
+use dunlin_subsystems::managed_access::deletions;
 use dunlin_subsystems::managed_access::store::AccessStore;
 use dunlin_subsystems::plugins::Plugins;
 use dunlin_subsystems::process::pid_file::PidFile;
@@ -174,6 +175,7 @@ pub async fn start(
         review().wait().await;
         // Bridges, queues and streams must be subscribed before clients can publish, or they would miss messages.
         feeds.start(&router, &cluster).map_err(Error::Workers)?;
+        spawn_local(deletions::keep_finishing(access.clone(), feeds.clone()));
         starting.wait_until_subscribed().await;
         wait_for_feeds(&feeds, &loaded).await;
         Ok::<_, Error>(())

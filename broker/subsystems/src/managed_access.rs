@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!  leftovers   rules of users that were deleted from a password file
+//!  deletions   deletes the messages of deleted queues and streams
 //!  edit        validates a change and computes the next document
 //!  store       the document in effect: commits changes, and follows the metadata log of a cluster
 //!  file        `access.json` in the data directory
@@ -13,6 +14,7 @@
 //! On a single broker, a change takes effect after it is in the file. In a cluster, it takes effect after it is in the
 //! metadata log, and each node then updates its file.
 
+pub mod deletions;
 pub mod document;
 pub mod edit;
 pub mod error;

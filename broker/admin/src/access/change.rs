@@ -8,9 +8,9 @@ use dunlin_feeds::FeedId;
 use dunlin_subsystems::cluster::CommitError;
 use dunlin_subsystems::managed_access::document::Document;
 use dunlin_subsystems::managed_access::edit::{Edit, EditError};
-use dunlin_subsystems::managed_access::feeds::FeedSettings;
 use dunlin_subsystems::managed_access::leftovers;
 use hyper::StatusCode;
+use serde_json::{Value, json};
 
 use crate::call::Call;
 use crate::http::parameter::{Parameter, ParameterType};
@@ -56,7 +56,7 @@ pub async fn base(call: &Call, obstacle: Option<&str>) -> Result<Arc<Document>, 
 ///
 /// # Errors
 /// An error response, if the change is invalid or not possible.
-fn prepare(base: &Document, edit: &Edit) -> Result<Document, Reply> {
+pub fn prepare(base: &Document, edit: &Edit) -> Result<Document, Reply> {
     edit.apply(base).map_err(|error| match error {
         EditError::Invalid(what) => reply::bad_request(&what),
         EditError::NotFound(what) => reply::not_found(&what),
@@ -114,9 +114,12 @@ fn audit(call: &Call, base: &Document, edit: &Edit, is_confirmed: bool) {
         Edit::CreateRule(rule) => ("create rule", None, Some((base.head.last_rule + 1, rule))),
         Edit::DeleteRule(id) => ("delete rule", None, base.rules.get(id).map(|it| (*id, it))),
         Edit::SetFeed { id, settings, .. } => {
-            return audit_feed(call, id, Some(settings), is_confirmed);
+            return audit_feed(call, id, "declare", Some(json!(settings)), is_confirmed);
         }
-        Edit::DeleteFeed(id) => return audit_feed(call, id, None, is_confirmed),
+        Edit::PatchFeed { id, patch } => {
+            return audit_feed(call, id, "change", Some(json!(patch)), is_confirmed);
+        }
+        Edit::DeleteFeed { id, .. } => return audit_feed(call, id, "delete", None, is_confirmed),
     };
     let (id, rule) = rule.unzip();
     tracing::info!(
@@ -156,15 +159,14 @@ fn audit_imported(base: &Document, users: &BTreeMap<String, String>) {
 }
 
 /// Writes the audit log entry for a queue or stream that gets `settings`, or loses its definition.
-fn audit_feed(call: &Call, id: &FeedId, settings: Option<&FeedSettings>, is_confirmed: bool) {
-    let verb = settings.map_or("delete", |_| "declare");
+fn audit_feed(call: &Call, id: &FeedId, verb: &str, settings: Option<Value>, is_confirmed: bool) {
     tracing::info!(
         target: "audit",
         caller = call.caller.name,
         address = call.caller.address.map(tracing::field::display),
         change = format!("{verb} {}", id.kind().as_str()),
         name = id.name(),
-        settings = settings.map(|it| tracing::field::display(serde_json::json!(it))),
+        settings = settings.map(tracing::field::display),
         confirmed = is_confirmed,
         "queues and streams changed"
     );

@@ -64,6 +64,11 @@ fn operation(route: &Route, schemas: &mut SchemaGenerator) -> Value {
         operation["responses"][status]["content"][stream::LINES_MEDIA_TYPE] =
             json!({ "schema": describe(schemas) });
     }
+    if let Some(describe) = route.question {
+        let content = json_of(describe(schemas));
+        operation["responses"]["428"] =
+            json!({ "description": "Confirmation required", "content": content });
+    }
     if let Some(describe) = route.body {
         let mut body = describe(&mut SchemaGenerator::default());
         RecursiveTransform(tighten).transform(&mut body);

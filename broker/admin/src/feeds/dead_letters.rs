@@ -73,7 +73,10 @@ async fn delete(call: &Call, body: DeadLetterSelection) -> Answer<Deleted> {
         messages = deleted,
         "dead letters deleted by an operator"
     );
-    Ok(Deleted { deleted })
+    Ok(Deleted {
+        deleted,
+        pending: None,
+    })
 }
 
 fn selection(body: DeadLetterSelection) -> Answer<Selection> {

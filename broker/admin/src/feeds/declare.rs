@@ -1,18 +1,23 @@
-//! Declares, purges and deletes queues and streams. Their definitions are stored with the managed users and rules.
+//! Declares and changes queues and streams. Their definitions are stored with the managed users and rules.
 
 use std::time::Duration;
 
-use dunlin_api::clients::Purged;
-use dunlin_api::feeds::{Declared, Deleted, QueueDefinition, StreamDefinition};
+use dunlin_api::feeds::{Declared, Patch, QueueDefinition, StreamDefinition, Unconfirmed};
 use dunlin_config::AdminRole;
 use dunlin_feeds::FeedKind::{self, Queue, Stream};
-use dunlin_feeds::{FeedId, ManageError};
+use dunlin_feeds::{FeedId, HANDBACK_TIME};
+use dunlin_subsystems::managed_access::deletions;
+use dunlin_subsystems::managed_access::document::Document;
 use dunlin_subsystems::managed_access::edit::Edit;
+use dunlin_subsystems::managed_access::feeds::FeedSettings;
 use dunlin_subsystems::storage::Storage;
 use hyper::StatusCode;
-use tokio::time::timeout;
+use schemars::schema_for;
+use serde::de::DeserializeOwned;
+use tokio::time::{sleep, timeout};
 
-use super::request::{failure, named};
+use super::changes::{CONFIRM, Transition};
+use super::request::{refuse_configured, stored_messages};
 use crate::access::change;
 use crate::call::Call;
 use crate::http::parameter::{Parameter, ParameterType};
@@ -30,53 +35,74 @@ const REPLACE: Parameter = Parameter::new(
 
 pub fn routes() -> Vec<Route> {
     let (queue, stream) = ("queues/{name}", "streams/{name}");
-    let about_queue = "Declare a queue for the whole cluster, or replace its settings";
-    let about_stream = "Declare a stream for the whole cluster, or replace its settings";
+    let about_queue = "Declare a queue for the whole cluster, or replace all its settings";
+    let about_stream = "Declare a stream for the whole cluster, or replace all its settings";
     let changes = [
         Route::put::<QueueDefinition, _>(queue, about_queue, async |call: &Call| {
             declare(call, Queue).await
         })
-        .with_parameters(&[REPLACE]),
+        .with_parameters(&[REPLACE, CONFIRM]),
         Route::put::<StreamDefinition, _>(stream, about_stream, async |call: &Call| {
             declare(call, Stream).await
         })
-        .with_parameters(&[REPLACE]),
-        Route::delete(
+        .with_parameters(&[REPLACE, CONFIRM]),
+        Route::patch::<Patch<QueueDefinition>, _>(
             queue,
-            "Delete a queue with its messages and dead letters",
-            async |call: &Call| delete(call, Queue).await,
-        ),
-        Route::delete(
+            "Change some settings of a queue, and keep the others",
+            async |call: &Call| patch(call, Queue).await,
+        )
+        .with_parameters(&[CONFIRM]),
+        Route::patch::<Patch<StreamDefinition>, _>(
             stream,
-            "Delete a stream with its messages",
-            async |call: &Call| delete(call, Stream).await,
-        ),
+            "Change some settings of a stream, and keep the others",
+            async |call: &Call| patch(call, Stream).await,
+        )
+        .with_parameters(&[CONFIRM]),
     ];
-    let about_purge = "Delete the messages of a queue that no worker has";
-    let purge = Route::post("queues/{name}/purge", about_purge, purge);
-    let changes = changes.map(|route| route.with_role(AdminRole::Admin));
-    [purge].into_iter().chain(changes).collect()
+    changes
+        .map(|route| {
+            route
+                .with_role(AdminRole::Admin)
+                .or_question::<Unconfirmed>()
+        })
+        .into()
 }
 
 async fn declare(call: &Call, kind: FeedKind) -> Answer<Declared> {
     let admin = &call.admin;
-    if matches!(admin.storage, Storage::Memory) {
-        let what = "queues and streams keep their messages on disk: set `store = \"disk\"`";
-        return Err(reply::error(StatusCode::FORBIDDEN, what));
-    }
-    let id = FeedId::new(kind, call.text("name").unwrap_or_default());
-    let id = id.map_err(|error| reply::bad_request(&error.to_string()))?;
-    refuse_configured(call, &id, "change it there")?;
-    let settings = serde_json::from_slice(&call.body);
+    let id = changeable(call, kind)?;
     let edit = Edit::SetFeed {
         id: id.clone(),
-        settings: settings.map_err(|error| reply::bad_request(&error.to_string()))?,
+        settings: body(call)?,
         may_replace: call.flag(REPLACE.name) != Some(false),
     };
-    let (base, changed) = change::commit(call, &edit, |_| Ok(())).await?;
+    if admin.access.document().pending_deletion(&id).is_some() {
+        // If this fails, the edit is refused.
+        let _ = deletions::finish(&admin.access, &admin.feeds, &id).await;
+    }
+    apply(call, &id, &edit).await
+}
+
+async fn patch(call: &Call, kind: FeedKind) -> Answer<Declared> {
+    let id = changeable(call, kind)?;
+    let patch = body(call)?;
+    check_unset(kind, &patch).map_err(|what| reply::bad_request(&what))?;
+    let edit = Edit::PatchFeed {
+        id: id.clone(),
+        patch,
+    };
+    apply(call, &id, &edit).await
+}
+
+/// Commits a new definition, and waits until it is in effect.
+async fn apply(call: &Call, id: &FeedId, edit: &Edit) -> Answer<Declared> {
+    let admin = &call.admin;
+    let stored = stored_messages(call, id).await;
+    let check = |base: &Document| Transition::new(base, id, edit)?.check_confirmation(call, stored);
+    let (base, changed) = change::commit(call, edit, check).await?;
     let opened = async {
         while !admin.access.wait_for(changed.version).await {}
-        admin.feeds.feeds.wait_until_open(|it| *it == id).await;
+        admin.feeds.feeds.wait_until_open(|other| other == id).await;
     };
     if timeout(OPEN_TIMEOUT, opened).await.is_err() {
         let what = format!(
@@ -84,54 +110,58 @@ async fn declare(call: &Call, kind: FeedKind) -> Answer<Declared> {
         );
         return Err(reply::error(StatusCode::GATEWAY_TIMEOUT, &what));
     }
+    let transition = Transition::new(&base, id, edit)?;
+    if transition.removes_topics() {
+        // The host doesn't report when it has unsubscribed.
+        sleep(2 * HANDBACK_TIME).await;
+    }
+    let was_declared = base.feeds.contains(id);
+    let has_messages = stored != Some(0);
     Ok(Declared {
-        created: !base.feeds.contains(&id),
+        created: !was_declared && !has_messages,
         missing: changed.missing,
+        changes: was_declared.then(|| transition.changes()),
+        kept: (!was_declared && has_messages).then_some(stored),
     })
 }
 
-async fn delete(call: &Call, kind: FeedKind) -> Answer<Deleted> {
-    let (id, admin) = (named(call, kind)?, &call.admin);
-    refuse_configured(call, &id, "remove it there")?;
-    let is_managed = admin.access.document().feeds.contains(&id);
-    if is_managed {
-        change::commit(call, &Edit::DeleteFeed(id.clone()), |_| Ok(())).await?;
+/// Returns the queue or stream in the path, if the API may set its definition.
+fn changeable(call: &Call, kind: FeedKind) -> Answer<FeedId> {
+    if matches!(call.admin.storage, Storage::Memory) {
+        let what = "queues and streams keep their messages on disk: set `store = \"disk\"`";
+        return Err(reply::error(StatusCode::FORBIDDEN, what));
     }
-    let deleted = match admin.feeds.feeds.delete(&id).await {
-        Ok(deleted) => deleted,
-        // Without a definition, an empty queue or stream ends by itself.
-        Err(ManageError::NotFound) if is_managed => 0,
-        Err(error @ ManageError::Unavailable) if is_managed => {
-            let what = format!(
-                "{id} is no longer declared, but still has its messages: {error}; delete it again later"
-            );
-            return Err(reply::error(StatusCode::SERVICE_UNAVAILABLE, &what));
-        }
-        Err(error) => return Err(failure(&id, error)),
+    let id = FeedId::new(kind, call.text("name").unwrap_or_default());
+    let id = id.map_err(|error| reply::bad_request(&error.to_string()))?;
+    refuse_configured(call, &id, "change it there")?;
+    Ok(id)
+}
+
+fn body<T: DeserializeOwned>(call: &Call) -> Answer<T> {
+    serde_json::from_slice(&call.body).map_err(|error| reply::bad_request(&error.to_string()))
+}
+
+fn check_unset(kind: FeedKind, patch: &Patch<FeedSettings>) -> Result<(), String> {
+    let schema = match kind {
+        Queue => schema_for!(QueueDefinition),
+        Stream => schema_for!(StreamDefinition),
     };
-    let (kind, name) = (kind.as_str(), id.name());
-    tracing::warn!(name, messages = deleted, "{kind} deleted by an operator");
-    Ok(Deleted { deleted })
-}
-
-async fn purge(call: &Call) -> Answer<Purged> {
-    let id = named(call, Queue)?;
-    let purged = call.admin.feeds.feeds.purge(&id).await;
-    let purged = purged.map_err(|error| failure(&id, error))?;
-    tracing::warn!(
-        name = id.name(),
-        messages = purged,
-        "queue purged by an operator"
-    );
-    Ok(Purged { purged })
-}
-
-fn refuse_configured(call: &Call, id: &FeedId, fix: &str) -> Answer<()> {
-    if !call.admin.feeds.is_configured(id) {
-        return Ok(());
+    let settings = schema.as_value()["properties"]
+        .as_object()
+        .into_iter()
+        .flatten();
+    let mut optional = Vec::from_iter(settings.map(|(name, _)| name.as_str()));
+    optional.retain(|name| *name != "topics");
+    for name in &patch.unset {
+        if !optional.contains(&name.as_str()) {
+            return Err(format!(
+                "cannot unset {name:?}: choose from {}",
+                optional.join(", ")
+            ));
+        }
+        if patch.settings.contains_key(name) {
+            return Err(format!("`{name}`: either set or unset it"));
+        }
     }
-    let kind = id.kind().as_str();
-    Err(reply::conflict(&format!(
-        "{id} is declared in `[[{kind}s]]` of the configuration: {fix} on all nodes, and reload them"
-    )))
+    Ok(())
 }

@@ -9,6 +9,7 @@ use dunlin_api::feeds::{
 use dunlin_config::ByteSize;
 use dunlin_config::schema::scalar::Scalar;
 use dunlin_feeds::{ConsumerStatus, Definition, FeedStatus, Settings};
+use serde_json::{Value, json};
 
 use crate::context::Admin;
 use crate::feed_state;
@@ -63,6 +64,14 @@ pub fn stream(admin: &Admin, known: &Known) -> Stream {
         next_offset: status.next_offset,
         skipped: status.totals.skipped,
         readers: status.consumers.iter().map(reader).collect(),
+    }
+}
+
+/// Returns all settings of a definition as a JSON object.
+pub fn settings(definition: &Definition) -> Value {
+    match definition.settings {
+        Settings::Queue(_) => json!(queue_definition(definition)),
+        Settings::Stream(_) => json!(stream_definition(definition)),
     }
 }
 

@@ -1,11 +1,17 @@
 //! The queue or stream that a request names, and the responses for failed commands.
 
+use std::time::Duration;
+
 use dunlin_feeds::{FeedId, FeedKind, ManageError};
 use hyper::StatusCode;
+use tokio::time::{Instant, sleep};
 
 use crate::call::Call;
 use crate::http::parameter::{self, Parameter, ParameterType};
 use crate::http::reply::{self, Answer, Reply};
+
+/// Time for which requests may still go to the node of a queue or stream that has just ended.
+const SETTLE_TIME: Duration = Duration::from_secs(1);
 
 /// Parameter with the position at which a page begins.
 pub const AFTER: Parameter = Parameter {
@@ -35,4 +41,28 @@ pub fn failure(id: &FeedId, error: ManageError) -> Reply {
         ManageError::Unavailable | ManageError::Disk => StatusCode::SERVICE_UNAVAILABLE,
     };
     reply::error(status, &format!("{id}: {error}"))
+}
+
+/// Refuses to change a queue or stream that the configuration declares.
+pub fn refuse_configured(call: &Call, id: &FeedId, fix: &str) -> Answer<()> {
+    if !call.admin.feeds.is_configured(id) {
+        return Ok(());
+    }
+    let kind = id.kind().as_str();
+    Err(reply::conflict(&format!(
+        "{id} is declared in `[[{kind}s]]` of the configuration: {fix} on all nodes, and reload them"
+    )))
+}
+
+/// Returns the number of stored messages and dead letters, or `None` if their node is unavailable.
+pub async fn stored_messages(call: &Call, id: &FeedId) -> Option<u64> {
+    let deadline = Instant::now() + SETTLE_TIME;
+    loop {
+        match call.admin.feeds.feeds.status(id).await {
+            Ok(status) => return Some(status.messages + status.dead_letters),
+            Err(ManageError::NotFound) => return Some(0),
+            Err(_) if Instant::now() >= deadline => return None,
+            Err(_) => sleep(SETTLE_TIME / 20).await,
+        }
+    }
 }

@@ -29,9 +29,9 @@ fn expect_messages(node: &Daemon, path: &str, count: u64) -> Value {
     })
 }
 
-/// Waits until the queue has this number of messages, and returns the number of its node.
-fn host_of_queue(node: &Daemon, messages: u64) -> usize {
-    let name = expect_messages(node, "queues/jobs", messages)["node"].take();
+/// Waits until a queue or stream has this number of messages, and returns the number of its node.
+fn host_of(node: &Daemon, path: &str, messages: u64) -> usize {
+    let name = expect_messages(node, path, messages)["node"].take();
     (0..3)
         .find(|at| name == format!("node-{at}"))
         .expect("a node")
@@ -44,7 +44,7 @@ fn a_definition_of_one_node_applies_on_all_and_survives_a_restart() {
     for (node, payload) in nodes.iter().zip(["0", "1", "2"]) {
         publish(node, payload);
     }
-    let host = host_of_queue(&nodes[1], 3);
+    let host = host_of(&nodes[1], "queues/jobs", 3);
     let other = (host + 1) % 3;
     nodes[host].crash();
     let queue = get(&nodes[other], "queues/jobs");
@@ -88,7 +88,7 @@ fn a_failover_instance_runs_the_managed_queues_of_its_node() {
     expect_even_replicas(&nodes);
     declare(&nodes[0], "queues/jobs");
     publish(&nodes[0], "before");
-    let host = host_of_queue(&nodes[0], 1);
+    let host = host_of(&nodes[0], "queues/jobs", 1);
     nodes[host].crash();
     let other = &nodes[(host + 1) % 3];
     expect_messages(other, "queues/jobs", 1);
@@ -100,6 +100,62 @@ fn a_failover_instance_runs_the_managed_queues_of_its_node() {
     let mut worker = other.client("worker");
     worker.subscribe("$queue/jobs", Qos::AtLeastOnce);
     worker.expect_message("jobs/1", b"before");
+}
+
+/// Declares a queue or stream with one message, and crashes its node. Returns the number of that node.
+fn crash_host(nodes: &mut [Daemon], path: &str) -> usize {
+    declare(&nodes[0], path);
+    publish(&nodes[0], "old");
+    let host = host_of(&nodes[0], path, 1);
+    nodes[host].crash();
+    host
+}
+
+/// Deletes a queue or stream as soon as the cluster has a leader.
+fn delete_eventually(node: &Daemon, path: &str) -> Value {
+    let send = || request(node, "DELETE", path, &Value::Null);
+    WAIT.matching(send, |(status, _)| *status == 200).1
+}
+
+#[test]
+fn a_stream_that_is_deleted_while_its_node_is_down_ends_when_it_returns() {
+    let mut nodes = three_nodes_with(&format!("cluster.name = \"node-{{node}}\"\n{NO_FAILOVER}"));
+    let path = "streams/log";
+    let host = crash_host(&mut nodes, path);
+    let other = (host + 1) % 3;
+    assert_eq!(delete_eventually(&nodes[other], path)["pending"], true);
+    let settings = json!({ "topics": ["jobs/#"] });
+    let (status, answer) = request(&nodes[other], "PUT", path, &settings);
+    assert_eq!(status, 409, "{answer}");
+    nodes[host].start_again();
+    // The third change removes the note of the deletion.
+    WAIT.matching(
+        || get(&nodes[other], "access"),
+        |access| access["version"] == 3,
+    );
+    assert_eq!(
+        succeed(&nodes[other], "PUT", path, &settings)["created"],
+        true
+    );
+    expect_messages(&nodes[other], path, 0);
+}
+
+#[test]
+fn a_deleted_queue_takes_no_messages_in_a_failover_instance() {
+    // The takeover usually comes after the request has given up.
+    let mut nodes = three_nodes_with("cluster.name = \"node-{node}\"\ncluster.takeover = \"8s\"\n");
+    expect_even_replicas(&nodes);
+    let path = "queues/jobs";
+    let host = crash_host(&mut nodes, path);
+    let other = &nodes[(host + 1) % 3];
+    delete_eventually(other, path);
+    let mut publisher = other.client("publisher");
+    WAIT.until("the end of the subscription", || {
+        offer(&mut publisher, "jobs/1", 0) == ReasonCode::NoMatchingSubscribers
+    });
+    let settings = json!({ "topics": ["jobs/#"] });
+    assert_eq!(succeed(other, "PUT", path, &settings)["created"], true);
+    expect_messages(other, path, 0);
 }
 
 #[test]

@@ -17,6 +17,8 @@ const ACCESS_VERSION: u16 = 3;
 const GENERATIONS_VERSION: u16 = 4;
 /// Cluster version that introduced declared queues and streams.
 const FEEDS_VERSION: u16 = 4;
+/// Cluster version from which all nodes can read the pending deletions of queues and streams.
+const DELETIONS_VERSION: u16 = 5;
 /// Cluster version that introduced changes in several parts.
 const PARTS_VERSION: u16 = 4;
 /// Cluster version from which all nodes can read the tenants of users.
@@ -147,6 +149,21 @@ impl AccessLog {
     /// A node has an older release, or the cluster is unavailable.
     pub async fn require_tenants(&self) -> Result<(), CommitError> {
         self.require(TENANTS_VERSION, "the tenants of managed users")
+            .await
+    }
+
+    /// Returns whether entries may contain pending deletions of queues and streams.
+    pub async fn stores_deletions(&self) -> bool {
+        let view = self.node.view().await;
+        view.is_some_and(|view| view.state.version() >= DELETIONS_VERSION)
+    }
+
+    /// Checks that entries may contain pending deletions of queues and streams.
+    ///
+    /// # Errors
+    /// A node has an older release, or the cluster is unavailable.
+    pub async fn require_deletions(&self) -> Result<(), CommitError> {
+        self.require(DELETIONS_VERSION, "pending deletions of queues and streams")
             .await
     }
 

@@ -223,6 +223,14 @@ impl AccessLog {
         Err(CommitError::Unavailable(NOT_BUILT.into()))
     }
 
+    pub async fn stores_deletions(&self) -> bool {
+        false
+    }
+
+    pub async fn require_deletions(&self) -> Result<(), CommitError> {
+        Err(CommitError::Unavailable(NOT_BUILT.into()))
+    }
+
     pub async fn edit(&self, _: u64, _: BTreeMap<String, String>) -> Result<(), CommitError> {
         Err(CommitError::Unavailable(NOT_BUILT.into()))
     }

@@ -8,6 +8,7 @@ use dunlin_auth::{
     AclRule, HashingPool, ManagedAccess, RecordedTenants, RuleAccess, RuleClients, UserGeneration,
 };
 use dunlin_connection::tenants_of_feeds;
+use dunlin_feeds::FeedId;
 use serde::{Deserialize, Serialize};
 
 use super::error::{DocumentError, RuleError};
@@ -21,6 +22,8 @@ const GENERATION_PREFIX: &str = "generation/";
 const RULE_PREFIX: &str = "rule/";
 const TENANT_PREFIX: &str = "tenant/";
 const TENANT_USER_PREFIX: &str = "tenant-user/";
+/// Prefix of the entry for a deletion. The key of the queue or stream follows.
+const DELETED_PREFIX: &str = "deleted/";
 
 /// Entries of a document in the metadata log, by key.
 pub type Entries = BTreeMap<String, String>;
@@ -45,6 +48,10 @@ pub struct Document {
     /// Tenants of the users, which need cluster version 5.
     #[serde(default, skip_serializing_if = "TenantRecord::is_empty")]
     pub tenants: TenantRecord,
+    /// Deleted queues and streams that may still have messages, with the version that has deleted each. They have the keys
+    /// of `feeds`, and need cluster version 5.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub deleted_feeds: BTreeMap<String, u64>,
 }
 
 /// Properties of a document that outlast its users and rules.
@@ -151,6 +158,11 @@ impl Document {
         own.map(|(id, _)| *id).collect()
     }
 
+    /// Returns the version that has deleted a queue or stream, if it may still have messages.
+    pub fn pending_deletion(&self, id: &FeedId) -> Option<u64> {
+        self.deleted_feeds.get(&feeds::key_of(id)).copied()
+    }
+
     /// Returns the document as nodes of cluster version 3 can read it.
     pub(crate) fn without_generations(mut self) -> Self {
         self.generations.clear();
@@ -191,6 +203,10 @@ impl Document {
         for (key, settings) in changes(&older.feeds.0, &self.feeds.0) {
             entries.insert(key.clone(), settings.map(to_json).unwrap_or_default());
         }
+        for (key, version) in changes(&older.deleted_feeds, &self.deleted_feeds) {
+            let version = version.map(to_json).unwrap_or_default();
+            entries.insert(format!("{DELETED_PREFIX}{key}"), version);
+        }
         entries
     }
 
@@ -221,6 +237,9 @@ impl Document {
             } else if let Some(id) = feeds::parse_key(key) {
                 let settings = serde_json::from_str(value).map_err(invalid)?;
                 document.feeds.insert(&id, settings);
+            } else if let Some(feed) = key.strip_prefix(DELETED_PREFIX) {
+                let version = serde_json::from_str(value).map_err(invalid)?;
+                document.deleted_feeds.insert(feed.into(), version);
             } else if key == HEAD_KEY {
                 document.head = serde_json::from_str(value).map_err(invalid)?;
             } else {
@@ -271,6 +290,7 @@ pub(super) mod tests {
             rules: [(2, rule)].into(),
             feeds: ManagedFeeds::default(),
             tenants: TenantRecord::default(),
+            deleted_feeds: BTreeMap::new(),
         }
     }
 
@@ -326,6 +346,17 @@ pub(super) mod tests {
         assert_eq!(entries["tenant-user/ada"], "acme");
         assert!(to_json(&document).contains(&format!(r#""tenants":{tenants}"#)));
         assert_eq!(example().entries_since(&document)["tenant/acme"], "");
+        assert!(Document::from_entries(3, &entries).ok() == Some(document));
+    }
+
+    #[test]
+    fn deletions_have_the_bytes_of_cluster_version_5() {
+        let mut document = example();
+        document.deleted_feeds.insert("queue/jobs".into(), 3);
+        let entries = document.entries_since(&Document::default());
+        assert_eq!(entries["deleted/queue/jobs"], "3");
+        assert!(to_json(&document).contains(r#""deleted_feeds":{"queue/jobs":3}"#));
+        assert_eq!(example().entries_since(&document)["deleted/queue/jobs"], "");
         assert!(Document::from_entries(3, &entries).ok() == Some(document));
     }
 

@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use dunlin_api::feeds::Patch;
 use dunlin_auth::PasswordHash;
 use dunlin_config::parse_feed;
 use dunlin_feeds::FeedId;
 
 use super::document::{Document, RuleRecord, parse_rule};
-use super::feeds::FeedSettings;
+use super::feeds::{FeedSettings, key_of};
 
 /// Maximum number of managed users. Each change rewrites the file with all of them, and each user takes two of the
 /// 65,536 entries that the metadata log allows.
@@ -53,7 +54,15 @@ pub enum Edit {
         settings: FeedSettings,
         may_replace: bool,
     },
-    DeleteFeed(FeedId),
+    PatchFeed {
+        id: FeedId,
+        patch: Patch<FeedSettings>,
+    },
+    DeleteFeed {
+        id: FeedId,
+        /// Whether the document notes the [deletion](super::deletions) until the messages are gone.
+        is_recorded: bool,
+    },
 }
 
 /// Removal of the rules of deleted users.
@@ -112,9 +121,15 @@ impl Edit {
                 settings,
                 may_replace,
             } => set_feed(&mut next, id, settings, *may_replace)?,
-            Edit::DeleteFeed(id) => {
+            Edit::PatchFeed { id, patch } => {
+                set_feed(&mut next, id, &patched(base, id, patch)?, true)?;
+            }
+            Edit::DeleteFeed { id, is_recorded } => {
                 let no_feed = || EditError::NotFound(format!("{id} is not declared"));
                 next.feeds.remove(id).ok_or_else(no_feed)?;
+                if *is_recorded {
+                    next.deleted_feeds.insert(key_of(id), next.version);
+                }
             }
         }
         Ok(next)
@@ -233,11 +248,20 @@ fn set_feed(
     }
     match document.feeds.get(id) {
         Some(before) if !may_replace && parse_feed(id, before) != Ok(definition) => {
+            let kind = id.kind().as_str();
+            let name = id.name();
             return Err(EditError::Conflict(format!(
-                "{id} exists already with other settings: to change them, add replace=true, or --replace on the command line"
+                "{id} exists already with other settings: change them with `dunlin {kind}s set {name}` or PATCH, which keep \
+                 the settings that you don't name (--replace and replace=true reset those, which can delete messages)"
             )));
         }
-        None if document.feeds.len() >= MAX_FEEDS => {
+        None if document.pending_deletion(id).is_some() => {
+            return Err(EditError::Conflict(format!(
+                "{id} was deleted, but the node with its old messages is unavailable: declare it again when that node or \
+                 its failover instance is up, or choose another name"
+            )));
+        }
+        None if document.feeds.len() + document.deleted_feeds.len() >= MAX_FEEDS => {
             return Err(EditError::Conflict(format!(
                 "limit of {MAX_FEEDS} managed queues and streams reached: delete some, or combine their topics"
             )));
@@ -245,6 +269,39 @@ fn set_feed(
         _ => document.feeds.insert(id, settings.clone()),
     }
     Ok(())
+}
+
+/// Returns the settings that a queue or stream has after a patch.
+fn patched(
+    base: &Document,
+    id: &FeedId,
+    patch: &Patch<FeedSettings>,
+) -> Result<FeedSettings, EditError> {
+    let Some(mut settings) = base.feeds.get(id).cloned() else {
+        let kind = id.kind().as_str();
+        return Err(EditError::NotFound(format!(
+            "{id} is not declared: declare it with `dunlin {kind}s add` or PUT"
+        )));
+    };
+    settings.retain(|name, _| !patch.unset.contains(name));
+    settings.extend(patch.settings.clone());
+    // The definition has the topics as a list, in whichever form they were written.
+    let definition =
+        parse_feed(id, &settings).map_err(|error| EditError::Invalid(error.to_string()))?;
+    let mut topics = Vec::from_iter(definition.topics.iter().map(|topic| topic.as_str()));
+    for removed in &patch.remove_topics {
+        if !topics.contains(&removed.as_str()) {
+            return Err(EditError::Conflict(format!(
+                "{id} has no topic filter {removed:?}, only {topics:?}"
+            )));
+        }
+        topics.retain(|topic| *topic != removed.as_str());
+    }
+    topics.extend(patch.add_topics.iter().map(String::as_str));
+    let mut seen = BTreeSet::new();
+    topics.retain(|topic| seen.insert(*topic));
+    settings.insert("topics".into(), topics.into());
+    Ok(settings)
 }
 
 /// Checks a new rule. Also refuses rules that are valid in an ACL file but would not do what they seem to.

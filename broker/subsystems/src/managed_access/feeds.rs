@@ -30,7 +30,7 @@ impl ManagedFeeds {
         self.get(id).is_some()
     }
 
-    pub(super) fn get(&self, id: &FeedId) -> Option<&FeedSettings> {
+    pub fn get(&self, id: &FeedId) -> Option<&FeedSettings> {
         self.0.get(&key_of(id))
     }
 
@@ -65,6 +65,6 @@ pub(super) fn parse_key(key: &str) -> Option<FeedId> {
     FeedId::new(kinds.find(|it| it.as_str() == kind)?, name).ok()
 }
 
-fn key_of(id: &FeedId) -> String {
+pub(super) fn key_of(id: &FeedId) -> String {
     format!("{}/{}", id.kind().as_str(), id.name())
 }

@@ -177,6 +177,14 @@ impl AccessStore {
         self.path.is_some() || self.log.is_some()
     }
 
+    /// Returns whether all nodes can read [`Document::deleted_feeds`].
+    pub async fn stores_deletions(&self) -> bool {
+        match &self.log {
+            Some(log) => log.stores_deletions().await,
+            None => true,
+        }
+    }
+
     /// Stores the successor that `prepare` returns for the newest document, and puts it into effect on this node. With a
     /// `version`, the newest document must have it. Returns the document that was changed, and whether that succeeded.
     ///
@@ -428,6 +436,9 @@ impl AccessStore {
         }
         if !own.tenants.is_empty() {
             log.require_tenants().await?;
+        }
+        if !own.deleted_feeds.is_empty() {
+            log.require_deletions().await?;
         }
         let mut own = Document::clone(&own);
         if !log.stores_generations().await {

@@ -28,23 +28,29 @@ pub fn add(
     let target = &declaration.target;
     let path = format!("{}?replace={}", path(kind, target), declaration.replace);
     let answer = ApiClient::new(&target.api)?.request("PUT", &path, Some(&json!(definition)))?;
-    show(&target.api, &answer, |Declared { created, missing }| {
-        let outcome = match (created, declaration.replace) {
-            (true, _) => "created",
-            (false, true) => "changed",
-            (false, false) => "exists already with these settings",
-        };
-        let mut out = format!("{} {} {outcome}. {usage}\n", capitalize(kind), target.name);
-        if !missing.is_empty() {
-            out += &format!("Not yet in effect on {}.\n", names(&missing));
-        }
-        out
-    })
+    show(
+        &target.api,
+        &answer,
+        |Declared {
+             created, missing, ..
+         }| {
+            let outcome = match (created, declaration.replace) {
+                (true, _) => "created",
+                (false, true) => "changed",
+                (false, false) => "exists already with these settings",
+            };
+            let mut out = format!("{} {} {outcome}. {usage}\n", capitalize(kind), target.name);
+            if !missing.is_empty() {
+                out += &format!("Not yet in effect on {}.\n", names(&missing));
+            }
+            out
+        },
+    )
 }
 
 pub fn delete(kind: &str, target: &Named) -> Result<(), String> {
     let answer = ApiClient::new(&target.api)?.request("DELETE", &path(kind, target), None)?;
-    show(&target.api, &answer, |Deleted { deleted }| {
+    show(&target.api, &answer, |Deleted { deleted, .. }| {
         let messages = count(deleted as usize, "message");
         format!(
             "{} {} deleted with {messages}.\n",

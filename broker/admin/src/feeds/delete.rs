@@ -1,0 +1,91 @@
+//! Purges and deletes queues and streams.
+
+use dunlin_api::clients::Purged;
+use dunlin_api::feeds::Deleted;
+use dunlin_config::AdminRole;
+use dunlin_feeds::FeedKind::{self, Queue, Stream};
+use dunlin_feeds::ManageError;
+use dunlin_subsystems::managed_access::deletions;
+use dunlin_subsystems::managed_access::edit::Edit;
+use hyper::StatusCode;
+
+use super::request::{failure, named, refuse_configured, stored_messages};
+use crate::access::change;
+use crate::call::Call;
+use crate::http::reply::{self, Answer};
+use crate::route::Route;
+
+pub fn routes() -> Vec<Route> {
+    vec![
+        Route::post(
+            "queues/{name}/purge",
+            "Delete the messages of a queue that no worker has",
+            purge,
+        ),
+        Route::delete(
+            "queues/{name}",
+            "Delete a queue with its messages and dead letters",
+            async |call: &Call| delete(call, Queue).await,
+        )
+        .with_role(AdminRole::Admin),
+        Route::delete(
+            "streams/{name}",
+            "Delete a stream with its messages",
+            async |call: &Call| delete(call, Stream).await,
+        )
+        .with_role(AdminRole::Admin),
+    ]
+}
+
+async fn delete(call: &Call, kind: FeedKind) -> Answer<Deleted> {
+    let admin = &call.admin;
+    let id = named(call, kind)?;
+    refuse_configured(call, &id, "remove it there")?;
+    let document = admin.access.document();
+    let is_managed = document.feeds.contains(&id);
+    let mut is_recorded = document.pending_deletion(&id).is_some();
+    let mut stored = None;
+    if is_managed {
+        stored = stored_messages(call, &id).await;
+        is_recorded = admin.access.stores_deletions().await;
+        if stored.is_none() && !is_recorded {
+            // Nothing would delete the messages later, so the definition stays.
+            return Err(failure(&id, ManageError::Unavailable));
+        }
+        let id = id.clone();
+        change::commit(call, &Edit::DeleteFeed { id, is_recorded }, |_| Ok(())).await?;
+    }
+    let (deleted, pending) = match deletions::finish(&admin.access, &admin.feeds, &id).await {
+        Ok(deleted) => (deleted, None),
+        // An empty queue or stream ends by itself, and any node can finish a recorded deletion.
+        Err(ManageError::NotFound) if is_managed || is_recorded => (stored.unwrap_or(0), None),
+        Err(ManageError::Unavailable) if is_recorded => (0, Some(true)),
+        Err(error @ ManageError::Unavailable) if is_managed => {
+            let what = format!(
+                "{id} is no longer declared, but still has its messages: {error}; delete it again later"
+            );
+            return Err(reply::error(StatusCode::SERVICE_UNAVAILABLE, &what));
+        }
+        Err(error) => return Err(failure(&id, error)),
+    };
+    let kind = kind.as_str();
+    tracing::warn!(
+        name = id.name(),
+        messages = deleted,
+        pending,
+        "{kind} deleted by an operator"
+    );
+    Ok(Deleted { deleted, pending })
+}
+
+async fn purge(call: &Call) -> Answer<Purged> {
+    let id = named(call, Queue)?;
+    let purged = call.admin.feeds.feeds.purge(&id).await;
+    let purged = purged.map_err(|error| failure(&id, error))?;
+    tracing::warn!(
+        name = id.name(),
+        messages = purged,
+        "queue purged by an operator"
+    );
+    Ok(Purged { purged })
+}

@@ -1,0 +1,96 @@
+//! Deletes the messages of queues and streams that operators have deleted.
+//!
+//! A missing definition deletes nothing, because it may be a mistake. So the change that removes a definition on purpose also
+//! notes the deletion. The note stays until the messages are gone, and keeps operators from declaring the name meanwhile.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use dunlin_feeds::{FeedId, ManageError};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use super::document::Document;
+use super::feeds::{key_of, parse_key};
+use super::store::AccessStore;
+use crate::feeds::Declarations;
+
+/// Pause before each attempt, in which the operator's request usually finishes the deletion.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// Maximum time of one attempt, in case the node with the messages fails during it.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Deletes the messages of a queue or stream without a definition, and the note of its deletion. Returns their number.
+///
+/// # Errors
+/// There are no messages, their node is unavailable, or a configuration declares the name.
+pub async fn finish(
+    store: &AccessStore,
+    declarations: &Declarations,
+    id: &FeedId,
+) -> Result<u64, ManageError> {
+    let deletion = store.document().pending_deletion(id);
+    let outcome = if declarations.is_configured(id) {
+        Err(ManageError::Declared)
+    } else {
+        let attempt = timeout(ATTEMPT_TIMEOUT, declarations.feeds.delete(id)).await;
+        attempt.unwrap_or(Err(ManageError::Unavailable))
+    };
+    let is_gone = matches!(outcome, Ok(_) | Err(ManageError::NotFound));
+    // The note must not outlast a new definition in the configuration, or the removal of that one would delete messages.
+    if let Some(version) = deletion
+        && (is_gone || declarations.is_configured(id))
+    {
+        remove_note(store, id, version).await;
+    }
+    outcome
+}
+
+/// Finishes the deletions whose requests have failed or were interrupted. Each node runs this until it stops.
+pub async fn keep_finishing(store: Rc<AccessStore>, declarations: Rc<Declarations>) {
+    while store.is_writable() {
+        let document = store.document();
+        if document.deleted_feeds.is_empty() {
+            store.wait_for(document.version + 1).await;
+            continue;
+        }
+        sleep(RETRY_INTERVAL).await;
+        let mut attempts = JoinSet::new();
+        for id in store
+            .document()
+            .deleted_feeds
+            .keys()
+            .filter_map(|key| parse_key(key))
+        {
+            attempts.spawn_local(attempt(store.clone(), declarations.clone(), id));
+        }
+        attempts.join_all().await;
+    }
+}
+
+async fn attempt(store: Rc<AccessStore>, declarations: Rc<Declarations>, id: FeedId) {
+    if let Ok(messages) = finish(&store, &declarations, &id).await {
+        let kind = id.kind().as_str();
+        tracing::warn!(
+            name = id.name(),
+            messages,
+            "messages of a deleted {kind} removed"
+        );
+    }
+}
+
+async fn remove_note(store: &AccessStore, id: &FeedId, version: u64) {
+    let prepare = |base: &Document| {
+        // Another node may have been faster, and the name may even have been declared and deleted again.
+        if base.pending_deletion(id) != Some(version) {
+            return Err(());
+        }
+        let mut next = base.clone();
+        next.version += 1;
+        next.deleted_feeds.remove(&key_of(id));
+        Ok(next)
+    };
+    if let Ok((_, Err(error))) = store.change(None, prepare).await {
+        tracing::warn!(name = id.name(), %error, "cannot record that a queue or stream is gone, retrying");
+    }
+}
