@@ -5,6 +5,7 @@ mod api;
 mod backup;
 mod bans;
 mod cluster;
+mod confirmation;
 mod diagnose;
 mod feeds;
 mod hidden_token;
@@ -29,9 +30,11 @@ pub use self::api::ApiOptions;
 pub use self::backup::{BackupOptions, RestoreOptions};
 pub use self::bans::{BanTarget, BansCommand};
 pub use self::cluster::ClusterCommand;
+pub use self::confirmation::Confirmation;
 pub use self::diagnose::{DropFilter, ExplainQuestion};
 pub use self::feeds::{
-    DeadLetterChoice, Declaration, Named, QueueSettings, QueuesCommand, StreamsCommand, SubOptions,
+    DeadLetterChoice, Declaration, Deletion, Modification, Named, QueueSettings, QueuesCommand,
+    StreamSettings, StreamsCommand, SubOptions,
 };
 pub use self::hidden_token::hide_token;
 pub use self::import::ImportOptions;
@@ -205,6 +208,8 @@ pub enum Command {
         /// Delete all queued messages of this bridge, webhook or connector
         #[arg(long, value_name = "NAME", conflicts_with_all = ["reconnect", "skip"])]
         purge: Option<String>,
+        #[command(flatten)]
+        confirmation: Confirmation,
         #[command(flatten)]
         api: ApiOptions,
     },

@@ -10,6 +10,7 @@ mod bridges;
 mod check;
 mod clients;
 mod cluster;
+mod confirm;
 mod credentials;
 mod drops;
 pub(crate) mod feeds;

@@ -34,12 +34,14 @@ pub fn run<E: std::error::Error>(
             reconnect,
             skip,
             purge,
+            confirmation,
             api,
         } => bridges(
             &api,
             reconnect.as_deref(),
             skip.as_deref(),
             purge.as_deref(),
+            confirmation,
         ),
         Command::Trace { target, api } => live::trace(&api, &target),
         Command::Bench { scenario } => match scenario.run() {

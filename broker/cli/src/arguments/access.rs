@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 
 use super::api::ApiOptions;
+use super::confirmation::Confirmation;
 
 /// Subcommands of `dunlin users`.
 #[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
@@ -19,6 +20,8 @@ pub enum UsersCommand {
     Delete {
         /// User name
         name: String,
+        #[command(flatten)]
+        confirmation: Confirmation,
         #[command(flatten)]
         change: ChangeOptions,
     },

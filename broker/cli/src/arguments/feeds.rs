@@ -6,6 +6,7 @@ use clap::{Args, Subcommand};
 use dunlin_client::Subscribe;
 
 use super::api::ApiOptions;
+use super::confirmation::Confirmation;
 
 /// Subcommands of `dunlin queues`.
 #[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
@@ -21,10 +22,17 @@ pub enum QueuesCommand {
         #[command(flatten)]
         settings: Box<QueueSettings>,
     },
+    /// Change the named settings of a queue. The others keep their values instead of getting their defaults
+    Set {
+        #[command(flatten)]
+        modification: Modification,
+        #[command(flatten)]
+        settings: Box<QueueSettings>,
+    },
     /// Delete a queue with its messages and dead letters
-    Delete(Named),
+    Delete(Deletion),
     /// Delete the messages of a queue that no worker has
-    Purge(Named),
+    Purge(Deletion),
     /// List the messages that no worker has processed, oldest first
     DeadLetters {
         #[command(flatten)]
@@ -36,7 +44,12 @@ pub enum QueuesCommand {
     /// Move dead letters to the end of their queue
     Retry(DeadLetterChoice),
     /// Delete dead letters
-    Discard(DeadLetterChoice),
+    Discard {
+        #[command(flatten)]
+        choice: DeadLetterChoice,
+        #[command(flatten)]
+        confirmation: Confirmation,
+    },
 }
 
 /// Subcommands of `dunlin streams`.
@@ -50,15 +63,18 @@ pub enum StreamsCommand {
     Add {
         #[command(flatten)]
         declaration: Declaration,
-        /// Age at which a message is deleted, or `unlimited` [default: 7d]
-        #[arg(long, value_name = "DURATION")]
-        max_age: Option<String>,
-        /// Size above which the oldest messages are deleted, or `unlimited` [default: 1GiB]
-        #[arg(long, value_name = "SIZE")]
-        max_bytes: Option<String>,
+        #[command(flatten)]
+        settings: StreamSettings,
+    },
+    /// Change the named settings of a stream. The others keep their values instead of getting their defaults
+    Set {
+        #[command(flatten)]
+        modification: Modification,
+        #[command(flatten)]
+        settings: StreamSettings,
     },
     /// Delete a stream with its messages
-    Delete(Named),
+    Delete(Deletion),
     /// Print the stored messages of a stream as JSON Lines
     Export {
         #[command(flatten)]
@@ -93,12 +109,55 @@ pub struct Declaration {
     /// Topic filter of the messages to keep. May be repeated
     #[arg(short, long = "topic", value_name = "FILTER", required = true)]
     pub topics: Vec<String>,
-    /// Replace all settings if the name exists already, and keep the messages. Missing options get their defaults
+    /// Replace all settings if the name exists already. Missing options get their defaults, which can delete messages; `set` keeps them
     #[arg(long)]
     pub replace: bool,
+    #[command(flatten)]
+    pub confirmation: Confirmation,
 }
 
-/// Settings of a new queue. The broker checks them.
+/// Options with which both queues and streams are changed.
+#[derive(Clone, Debug, PartialEq, Eq, Args)]
+pub struct Modification {
+    #[command(flatten)]
+    pub target: Named,
+    /// Topic filter that replaces all current ones. May be repeated
+    #[arg(short, long = "topic", value_name = "FILTER", conflicts_with_all = ["add_topics", "remove_topics"])]
+    pub topics: Vec<String>,
+    /// Topic filter to add. May be repeated
+    #[arg(long = "add-topic", value_name = "FILTER")]
+    pub add_topics: Vec<String>,
+    /// Topic filter to remove, whose stored messages stay. May be repeated
+    #[arg(long = "remove-topic", value_name = "FILTER")]
+    pub remove_topics: Vec<String>,
+    /// Setting that gets its default, such as max-age. May be repeated
+    #[arg(long, value_name = "SETTING")]
+    pub unset: Vec<String>,
+    #[command(flatten)]
+    pub confirmation: Confirmation,
+}
+
+/// Queue or stream whose messages a command deletes.
+#[derive(Clone, Debug, PartialEq, Eq, Args)]
+pub struct Deletion {
+    #[command(flatten)]
+    pub target: Named,
+    #[command(flatten)]
+    pub confirmation: Confirmation,
+}
+
+/// Settings of a stream. The broker checks them.
+#[derive(Clone, Debug, PartialEq, Eq, Args)]
+pub struct StreamSettings {
+    /// Age at which a message is deleted, or `unlimited` [default: 7d]
+    #[arg(long, value_name = "DURATION")]
+    pub max_age: Option<String>,
+    /// Size above which the oldest messages are deleted, or `unlimited` [default: 1GiB]
+    #[arg(long, value_name = "SIZE")]
+    pub max_bytes: Option<String>,
+}
+
+/// Settings of a queue. The broker checks them.
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 pub struct QueueSettings {
     /// Process messages with the same key one after the other: topic, level:N, client_id or property:NAME

@@ -3,6 +3,7 @@
 use clap::{Args, Subcommand, ValueEnum};
 
 use super::api::ApiOptions;
+use super::confirmation::Confirmation;
 
 /// Commands that manage a running broker.
 #[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
@@ -39,12 +40,16 @@ pub enum OperatorCommand {
         #[arg(long)]
         session: bool,
         #[command(flatten)]
+        confirmation: Confirmation,
+        #[command(flatten)]
         api: ApiOptions,
     },
     /// Delete the queued messages of a client, and keep its session
     Purge {
         /// Client ID
         id: String,
+        #[command(flatten)]
+        confirmation: Confirmation,
         #[command(flatten)]
         api: ApiOptions,
     },
@@ -55,6 +60,8 @@ pub enum OperatorCommand {
         /// Delete the matching retained messages
         #[arg(long, requires = "filter")]
         delete: bool,
+        #[command(flatten)]
+        confirmation: Confirmation,
         #[command(flatten)]
         api: ApiOptions,
     },

@@ -192,7 +192,7 @@ impl ApiClient {
 
     /// Sends a request. Returns the HTTP status line and the parsed JSON response, which may
     /// contain an error.
-    fn fetch(
+    pub(super) fn fetch(
         &self,
         method: &str,
         path: &str,
@@ -338,7 +338,7 @@ impl ApiClient {
 }
 
 /// Returns the message in a response, if it is an error.
-fn error_of(answer: &Value) -> Option<String> {
+pub(super) fn error_of(answer: &Value) -> Option<String> {
     Some(Error::deserialize(answer).ok()?.error)
 }
 

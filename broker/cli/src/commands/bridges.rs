@@ -8,7 +8,7 @@ use dunlin_text::percent::encode;
 use dunlin_text::timestamps::{format_utc, unix_millis};
 use serde_json::json;
 
-use crate::arguments::ApiOptions;
+use crate::arguments::{ApiOptions, Confirmation};
 use crate::commands::api_client::ApiClient;
 use crate::commands::operator;
 use crate::commands::output::{age, cell, missing_nodes, print, show};
@@ -39,8 +39,10 @@ pub fn bridges(
     reconnect: Option<&str>,
     skip: Option<&str>,
     purge: Option<&str>,
+    confirmation: Confirmation,
 ) -> Result<(), String> {
     if let Some(name) = purge {
+        confirmation.ask(&format!("Delete all queued messages of {}?", cell(name)))?;
         return operator::purge(options, &format!("bridges/{}/purge", encode(name)));
     }
     let api = ApiClient::new(options)?;

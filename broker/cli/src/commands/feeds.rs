@@ -1,6 +1,7 @@
 //! Commands for the queues and streams of a running broker.
 
 mod common;
+mod declare;
 mod queues;
 mod streams;
 mod sub;

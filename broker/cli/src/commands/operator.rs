@@ -12,11 +12,11 @@ use dunlin_api::operations::Reloaded;
 use dunlin_text::percent::encode;
 use serde_json::json;
 
-use crate::arguments::{ApiOptions, OperatorCommand};
+use crate::arguments::{ApiOptions, Confirmation, OperatorCommand};
 use crate::commands::api_client::{ApiClient, with_query};
 use crate::commands::clients;
 use crate::commands::output::{
-    cell, missing_nodes, node_state_cell, parse, print, show, topic_cell,
+    cell, count, missing_nodes, node_state_cell, parse, print, show, topic_cell,
 };
 use crate::commands::table::{Column, format_items, format_table};
 
@@ -45,15 +45,34 @@ pub fn run(command: &OperatorCommand) -> Result<(), String> {
         OperatorCommand::Ready { wait, api } => ready(api, Duration::from_secs((*wait).into())),
         OperatorCommand::Clients { filter, api } => clients::list(api, filter),
         OperatorCommand::Client { id, api } => clients::details(api, id),
-        OperatorCommand::Disconnect { id, session, api } => disconnect(api, id, *session),
-        OperatorCommand::Purge { id, api } => {
+        OperatorCommand::Disconnect {
+            id,
+            session,
+            confirmation,
+            api,
+        } => {
+            if *session {
+                confirmation.ask(&format!(
+                    "Delete the session of {} with its queued messages?",
+                    cell(id)
+                ))?;
+            }
+            disconnect(api, id, *session)
+        }
+        OperatorCommand::Purge {
+            id,
+            confirmation,
+            api,
+        } => {
+            confirmation.ask(&format!("Delete all queued messages of {}?", cell(id)))?;
             purge(api, &with_query("client/purge", &[("id", Some(id))]))
         }
         OperatorCommand::Retained {
             filter,
             delete,
+            confirmation,
             api,
-        } => retained(api, filter.as_deref(), *delete),
+        } => retained(api, filter.as_deref(), *delete, *confirmation),
         OperatorCommand::Reload(api) => reload(api),
         OperatorCommand::Drain { node, resume, api } => drain(api, node, *resume),
     }
@@ -138,12 +157,24 @@ pub fn purge(options: &ApiOptions, path: &str) -> Result<(), String> {
 ///
 /// # Errors
 /// The broker cannot be reached or returned an error.
-fn retained(options: &ApiOptions, filter: Option<&str>, delete: bool) -> Result<(), String> {
+fn retained(
+    options: &ApiOptions,
+    filter: Option<&str>,
+    delete: bool,
+    confirmation: Confirmation,
+) -> Result<(), String> {
     let api = ApiClient::new(options)?;
     let answer = api.pages("retained", &[("filter", filter)], "retained", usize::MAX)?;
     if delete {
+        let messages = parse::<RetainedMessages>(&answer)?.retained;
+        if !messages.is_empty() {
+            confirmation.ask(&format!(
+                "Delete {}?",
+                count(messages.len(), "retained message")
+            ))?;
+        }
         let mut deleted = 0;
-        for message in parse::<RetainedMessages>(&answer)?.retained {
+        for message in messages {
             // The retained message may have expired or been deleted by another client.
             let was_deleted = api.delete(&format!("retained/{}", encode(&message.topic)))?;
             deleted += u32::from(was_deleted);

@@ -45,7 +45,15 @@ pub fn users(command: &UsersCommand) -> Result<(), String> {
         }
         UsersCommand::Import(options) => import::import(options),
         UsersCommand::Export(options) => export::export(options),
-        UsersCommand::Delete { name, change } => {
+        UsersCommand::Delete {
+            name,
+            confirmation,
+            change,
+        } => {
+            confirmation.ask(&format!(
+                "Delete user {} with its sessions and their queued messages?",
+                printable(name)
+            ))?;
             let path = format!("users/{}", encode(name));
             let answer = send(change, "DELETE", &path, false, None)?;
             let rules = match parse::<UserDeleted>(&answer)?.deleted_rules.len() {

@@ -1,5 +1,6 @@
 //! Declared queues and streams in the API and the tools of operators.
 
+mod changes;
 mod commands;
 mod definitions;
 mod diagnosis;

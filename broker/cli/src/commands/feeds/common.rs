@@ -2,62 +2,64 @@
 
 use std::time::SystemTime;
 
-use dunlin_api::feeds::{Declared, Deleted, Summary};
+use dunlin_api::feeds::{Deleted, Queue, Summary};
 use dunlin_text::display::{capitalize, format_bytes};
 use dunlin_text::percent::encode;
 use dunlin_text::timestamps::unix_millis;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::arguments::{Declaration, Named};
+use crate::arguments::{Deletion, Named};
 use crate::commands::api_client::ApiClient;
-use crate::commands::output::{age, cell, count, names, show};
+use crate::commands::output::{age, cell, count, parse, show};
 
 /// Returns the path of a queue or stream in the API.
 pub fn path(kind: &str, target: &Named) -> String {
     format!("{kind}s/{}", encode(&target.name))
 }
 
-/// Declares a queue or stream. `usage` tells the user how to get its messages.
-pub fn add(
-    kind: &str,
-    declaration: &Declaration,
-    definition: &impl Serialize,
-    usage: &str,
-) -> Result<(), String> {
-    let target = &declaration.target;
-    let path = format!("{}?replace={}", path(kind, target), declaration.replace);
-    let answer = ApiClient::new(&target.api)?.request("PUT", &path, Some(&json!(definition)))?;
-    show(
-        &target.api,
-        &answer,
-        |Declared {
-             created, missing, ..
-         }| {
-            let outcome = match (created, declaration.replace) {
-                (true, _) => "created",
-                (false, true) => "changed",
-                (false, false) => "exists already with these settings",
-            };
-            let mut out = format!("{} {} {outcome}. {usage}\n", capitalize(kind), target.name);
-            if !missing.is_empty() {
-                out += &format!("Not yet in effect on {}.\n", names(&missing));
-            }
-            out
-        },
-    )
+/// Deletes a queue or stream.
+pub fn delete(kind: &str, deletion: &Deletion) -> Result<(), String> {
+    let Deletion {
+        target,
+        confirmation,
+    } = deletion;
+    let name = &target.name;
+    if confirmation.is_needed() {
+        let contents = contents(kind, target)?;
+        confirmation.ask(&format!("{contents} Delete it with all messages?"))?;
+    }
+    let answer = ApiClient::new(&target.api)?.request("DELETE", &path(kind, target), None)?;
+    show(&target.api, &answer, |Deleted { deleted, pending }| {
+        let kind = capitalize(kind);
+        if pending == Some(true) {
+            format!(
+                "{kind} {name} deleted. Its messages are removed as soon as their node or its failover instance is up.\n"
+            )
+        } else {
+            format!(
+                "{kind} {name} deleted with {}.\n",
+                count(deleted as usize, "message")
+            )
+        }
+    })
 }
 
-pub fn delete(kind: &str, target: &Named) -> Result<(), String> {
-    let answer = ApiClient::new(&target.api)?.request("DELETE", &path(kind, target), None)?;
-    show(&target.api, &answer, |Deleted { deleted, .. }| {
-        let messages = count(deleted as usize, "message");
-        format!(
-            "{} {} deleted with {messages}.\n",
-            capitalize(kind),
-            target.name
-        )
-    })
+/// Returns a sentence with the number of messages in a queue or stream.
+pub fn contents(kind: &str, target: &Named) -> Result<String, String> {
+    // A stream reads as a queue without dead letters.
+    let found: Queue = parse(&ApiClient::new(&target.api)?.get(&path(kind, target))?)?;
+    let messages = count(found.summary.messages as usize, "message");
+    let contents = match (found.summary.node, found.dead_letters) {
+        (None, _) => "its messages on a node that is unavailable".into(),
+        (_, 0) => messages,
+        (_, dead) => format!("{messages} and {}", count(dead as usize, "dead letter")),
+    };
+    Ok(format!(
+        "{} {} has {contents}.",
+        capitalize(kind),
+        target.name
+    ))
 }
 
 /// Formats the fields of `summary`, `figures` and the settings in `definition`, one per line.

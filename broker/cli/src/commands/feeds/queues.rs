@@ -11,7 +11,8 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::common::{self, oldest_cell, path, size_cell};
-use crate::arguments::{DeadLetterChoice, Declaration, QueueSettings, QueuesCommand};
+use super::declare;
+use crate::arguments::{DeadLetterChoice, Deletion, QueueSettings, QueuesCommand};
 use crate::commands::api_client::ApiClient;
 use crate::commands::operator;
 use crate::commands::output::{
@@ -70,9 +71,28 @@ pub fn queues(command: &QueuesCommand) -> Result<(), String> {
         QueuesCommand::Add {
             declaration,
             settings,
-        } => add(declaration, QueueSettings::clone(settings)),
+        } => {
+            let definition = definition(&declaration.topics, QueueSettings::clone(settings));
+            let name = &declaration.target.name;
+            let usage = format!("Workers subscribe to $queue/{name} with QoS 1.");
+            declare::add(KIND, declaration, &definition, &usage)
+        }
+        QueuesCommand::Set {
+            modification,
+            settings,
+        } => {
+            let definition = definition(&modification.topics, QueueSettings::clone(settings));
+            declare::set(KIND, modification, &definition)
+        }
         QueuesCommand::Delete(queue) => common::delete(KIND, queue),
-        QueuesCommand::Purge(queue) => {
+        QueuesCommand::Purge(Deletion {
+            target: queue,
+            confirmation,
+        }) => {
+            if confirmation.is_needed() {
+                let contents = common::contents(KIND, queue)?;
+                confirmation.ask(&format!("{contents} Delete the waiting messages?"))?;
+            }
             operator::purge(&queue.api, &format!("{}/purge", path(KIND, queue)))
         }
         QueuesCommand::DeadLetters { queue, limit } => {
@@ -86,7 +106,16 @@ pub fn queues(command: &QueuesCommand) -> Result<(), String> {
             let found = show_count(choice, &answer, "sent again", |it: Retried| it.retried)?;
             require_all(choice, found)
         }
-        QueuesCommand::Discard(choice) => {
+        QueuesCommand::Discard {
+            choice,
+            confirmation,
+        } => {
+            let letters = if choice.all {
+                "all dead letters".into()
+            } else {
+                count(choice.ids.len(), "dead letter")
+            };
+            confirmation.ask(&format!("Delete {letters} of queue {}?", choice.queue.name))?;
             let answer = apply("delete", choice)?;
             let found = show_count(choice, &answer, "deleted", |it: Deleted| it.deleted)?;
             require_all(choice, found)
@@ -94,9 +123,9 @@ pub fn queues(command: &QueuesCommand) -> Result<(), String> {
     }
 }
 
-fn add(declaration: &Declaration, settings: QueueSettings) -> Result<(), String> {
-    let definition = QueueDefinition {
-        topics: declaration.topics.clone(),
+fn definition(topics: &[String], settings: QueueSettings) -> QueueDefinition {
+    QueueDefinition {
+        topics: topics.into(),
         max_age: settings.max_age,
         max_bytes: settings.max_bytes,
         when_full: settings.when_full,
@@ -106,10 +135,7 @@ fn add(declaration: &Declaration, settings: QueueSettings) -> Result<(), String>
         retry_delay: settings.retry_delay,
         max_retry_delay: settings.max_retry_delay,
         max_inflight: settings.max_inflight,
-    };
-    let name = &declaration.target.name;
-    let usage = format!("Workers subscribe to $queue/{name} with QoS 1.");
-    common::add(KIND, declaration, &definition, &usage)
+    }
 }
 
 fn apply(action: &str, choice: &DeadLetterChoice) -> Result<Value, String> {

@@ -6,7 +6,8 @@ use dunlin_api::Error;
 use dunlin_api::feeds::{Reader, Stream, StreamDefinition, Streams};
 
 use super::common::{self, oldest_cell, path, size_cell};
-use crate::arguments::{Named, StreamsCommand};
+use super::declare;
+use crate::arguments::{Named, StreamSettings, StreamsCommand};
 use crate::commands::api_client::{ApiClient, with_query};
 use crate::commands::output::{cell, missing_nodes, name_cell, names, print, show, topic_cell};
 use crate::commands::table::{Column, format_items};
@@ -45,17 +46,19 @@ pub fn streams(command: &StreamsCommand) -> Result<(), String> {
         }
         StreamsCommand::Add {
             declaration,
-            max_age,
-            max_bytes,
+            settings,
         } => {
-            let definition = StreamDefinition {
-                topics: declaration.topics.clone(),
-                max_age: max_age.clone(),
-                max_bytes: max_bytes.clone(),
-            };
+            let definition = definition(&declaration.topics, settings);
             let name = &declaration.target.name;
             let usage = format!("Replay it with: dunlin sub --stream {name} --since 1h");
-            common::add(KIND, declaration, &definition, &usage)
+            declare::add(KIND, declaration, &definition, &usage)
+        }
+        StreamsCommand::Set {
+            modification,
+            settings,
+        } => {
+            let definition = definition(&modification.topics, settings);
+            declare::set(KIND, modification, &definition)
         }
         StreamsCommand::Delete(stream) => common::delete(KIND, stream),
         StreamsCommand::Export {
@@ -93,6 +96,14 @@ fn export(stream: &Named, parameters: &[(&str, Option<&str>)]) -> Result<(), Str
             return Err(incomplete(error));
         }
         print(&line)?;
+    }
+}
+
+fn definition(topics: &[String], settings: &StreamSettings) -> StreamDefinition {
+    StreamDefinition {
+        topics: topics.into(),
+        max_age: settings.max_age.clone(),
+        max_bytes: settings.max_bytes.clone(),
     }
 }
 

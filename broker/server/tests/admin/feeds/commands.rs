@@ -10,7 +10,7 @@ use crate::commands::dunlin;
 
 /// Runs a command, and checks whether it succeeds and that its output has all `parts`.
 #[track_caller]
-fn expect(daemon: &Daemon, line: &str, succeeds: bool, parts: &[&str]) {
+pub fn expect(daemon: &Daemon, line: &str, succeeds: bool, parts: &[&str]) {
     let (is_success, output) = dunlin(daemon, &Vec::from_iter(line.split(' ')));
     let has_parts = parts.iter().all(|part| output.contains(part));
     assert!(is_success == succeeds && has_parts, "{line}: {output}");
@@ -34,7 +34,12 @@ fn operators_manage_queues() {
     expect(&daemon, add, true, &["Queue jobs created", "$queue/jobs"]);
     publish(&daemon, "jobs/1", &["1", "2"]);
     expect(&daemon, add, true, &["exists already"]);
-    expect(&daemon, "queues add jobs -t other", false, &["--replace"]);
+    expect(
+        &daemon,
+        "queues add jobs -t other",
+        false,
+        &["dunlin queues set jobs"],
+    );
     expect(
         &daemon,
         "queues add jobs -t a --max-age soon",
@@ -45,7 +50,7 @@ fn operators_manage_queues() {
         &daemon,
         &format!("{add} --max-bytes 2MiB --replace"),
         true,
-        &["Queue jobs changed"],
+        &["Queue jobs changed", "max_bytes: unlimited -> 2 MiB"],
     );
     expect(
         &daemon,

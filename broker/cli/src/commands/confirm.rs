@@ -1,0 +1,42 @@
+//! Asks the user before a command deletes messages.
+
+use std::io::{self, IsTerminal, Write};
+
+use crate::arguments::Confirmation;
+
+impl Confirmation {
+    /// Returns whether a user can see and answer a question, and has not skipped it.
+    pub(crate) fn is_needed(self) -> bool {
+        let is_visible = io::stderr().is_terminal() || io::stdout().is_terminal();
+        !self.yes && io::stdin().is_terminal() && is_visible
+    }
+
+    /// Asks a question if that [is needed](Self::is_needed).
+    ///
+    /// # Errors
+    /// The user has not answered with yes.
+    pub(crate) fn ask(self, question: &str) -> Result<(), String> {
+        if !self.is_needed() {
+            return Ok(());
+        }
+        let answer = if io::stderr().is_terminal() {
+            prompt(io::stderr(), question)
+        } else {
+            prompt(io::stdout(), question)
+        };
+        let answer =
+            answer.map_err(|error| format!("cannot ask on the terminal: {error}; add --yes"))?;
+        match answer.trim().to_lowercase().as_str() {
+            "y" | "yes" => Ok(()),
+            _ => Err("cancelled, nothing was changed; to continue, answer y or add --yes".into()),
+        }
+    }
+}
+
+fn prompt(mut terminal: impl Write, question: &str) -> io::Result<String> {
+    write!(terminal, "{question} [y/N] ")?;
+    terminal.flush()?;
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer)?;
+    Ok(answer)
+}
