@@ -30,7 +30,8 @@ async function request(method, path, { signal, body } = {}) {
   if (method === "GET") await tokenArrival;
   const sentToken = token;
   const headers = { "Content-Type": "application/json", ...(token && { Authorization: "Bearer " + token }) };
-  const options = { method, headers, signal, body: ["POST", "PUT"].includes(method) ? JSON.stringify(body ?? {}) : undefined };
+  const hasBody = ["POST", "PUT", "PATCH"].includes(method);
+  const options = { method, headers, signal, body: hasBody ? JSON.stringify(body ?? {}) : undefined };
   const response = await fetch("api/v1/" + path, options).catch(() => {
     throw signal?.aborted ? signal.reason : new RequestError("The broker does not respond.", 0);
   });
@@ -40,9 +41,9 @@ async function request(method, path, { signal, body } = {}) {
     if (token !== sentToken) return request(method, path, { signal });
   }
   const text = await response.text();
-  let error = text.trim();
-  try { ({ error } = JSON.parse(text)); } catch { /* While the broker starts, error responses are plain text. */ }
-  throw new RequestError(error, response.status);
+  let error = text.trim(), details = {};
+  try { ({ error, ...details } = JSON.parse(text)); } catch { /* While the broker starts, error responses are plain text. */ }
+  throw new RequestError(error, response.status, details);
 }
 
 const json = async (response) => (response.status === 204 ? null : response.json());
@@ -56,6 +57,7 @@ export function post(path, body) {
   return answer;
 }
 export const put = async (path, body) => json(await request("PUT", path, { body }));
+export const patch = async (path, body) => json(await request("PATCH", path, { body }));
 export const remove = async (path) => json(await request("DELETE", path));
 /** Requests a response of any length as a `Blob`. */
 export const getFile = async (path) => (await request("GET", path)).blob().catch(() => {

@@ -1,8 +1,8 @@
 // @ts-check
 // Dialogs that declare, edit and delete queues and streams.
 
-import { put, query, remove } from "./api.js";
-import { h } from "./dom.js";
+import { patch, put, query, remove } from "./api.js";
+import { fill, h } from "./dom.js";
 import { field, formDialog, select, textInput, withCode } from "./forms.js";
 import { link, nodeList, RequestError, some } from "./words.js";
 
@@ -51,20 +51,35 @@ export function declare({ kind, has, refresh }, feed) {
   const verb = definition ? "Save" : feed ? "Declare" : "Add";
   const topics = h("textarea", { name: "topics", rows: 3, required: true, autocapitalize: "off", spellcheck: "false" },
     new Text(definition?.topics.join("\n") ?? ""));
+  const question = h("div");
+  /** Shows the changes that the broker wants to have confirmed. @param {RequestError} error */
+  function ask(error) {
+    const { changes, confirm } = error.details ?? {};
+    fill(question, confirm && [
+      h("ul", changes.map((change) => h("li", `${change.name}: ${change.old} → ${change.new}`))),
+      h("label.check", { "data-id": confirm }, h("input", { type: "checkbox", name: "confirm", value: confirm }),
+        "Delete messages beyond the new limits"),
+    ]);
+    throw error;
+  }
   formDialog({
     title: `${definition ? "Edit" : verb} ${kind.name} ${feed?.name ?? ""}`.trim(), verb, refresh,
     content: [
       !feed && field("Name", textInput("name", NAME_RULE)), field("Topic filters, one per line", topics),
       h("div.pairs", kind.settings.map((setting) => settingField(setting, definition?.[setting.key]))),
-      feed && h("small", "The limits also apply to the stored messages."),
+      feed && h("small", "The limits also apply to the stored messages."), question,
     ],
     async send(values) {
       const name = feed?.name ?? values.name;
       if (!feed && has(name)) throw new RequestError(`A ${kind.name} with this name exists already.`, 409);
       const given = kind.settings.filter(({ key }) => values[key])
         .map(({ key, initial }) => [key, typeof initial === "number" ? Number(values[key]) : values[key]]);
-      const { missing } = await put(`${page}/${name}${query({ replace: String(Boolean(definition)) })}`,
-        { topics: values.topics.split(/\r?\n/).filter(Boolean), ...Object.fromEntries(given) });
+      const entered = { topics: values.topics.split(/\r?\n/).filter(Boolean), ...Object.fromEntries(given) };
+      const confirm = values.confirm ?? "ask";
+      const sent = definition
+        ? patch(`${page}/${name}${query({ confirm })}`, difference(kind, definition, entered))
+        : put(`${page}/${name}${query({ replace: "false", confirm })}`, entered);
+      const { missing } = await sent.catch(ask);
       // The panel would report a new name as unknown until the list has it.
       await refresh();
       location.hash = link(page, name);
@@ -79,11 +94,26 @@ export const deleteFeed = ({ kind, refresh }, { name }) => formDialog({
   title: `Delete the ${kind.name} ${name}?`, verb: "Delete", refresh,
   content: [h("ul", h("li", `Its ${kind.contents} are deleted.`), h("li", "This cannot be undone."))],
   async send() {
-    const { deleted } = await remove(`${kind.name}s/${name}`);
+    const { deleted, pending } = await remove(`${kind.name}s/${name}`);
     location.hash = link(kind.name + "s");
+    if (pending) return `The ${kind.name} ${name} was deleted. Its messages are removed as soon as their node is up.`;
     return `The ${kind.name} ${name} was deleted with ${some(deleted, "message")}.`;
   },
 });
+
+/**
+ * Returns a patch with only the edited values, so that it keeps changes that others have made since the dialog opened.
+ * @param {Kind} kind @param {Definition} shown @param {Definition} entered
+ */
+function difference(kind, shown, entered) {
+  const edited = kind.settings.map(({ key }) => key).filter((key) => entered[key] !== shown[key]);
+  return {
+    ...Object.fromEntries(edited.map((key) => [key, entered[key]])),
+    unset: edited.filter((key) => !(key in entered)),
+    add_topics: entered.topics.filter((topic) => !shown.topics.includes(topic)),
+    remove_topics: shown.topics.filter((topic) => !entered.topics.includes(topic)),
+  };
+}
 
 /** @param {Setting} setting @param {unknown} value */
 function settingField({ key, label, initial = "none", options, hint }, value) {

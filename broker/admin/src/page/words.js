@@ -5,9 +5,11 @@
  * respond.
  */
 export class RequestError extends Error {
-  constructor(message, status) {
+  constructor(message, status, details = {}) {
     super(message);
     this.status = status;
+    /** @type {Record<string, any>} Further fields of the response. */
+    this.details = details;
   }
 }
 

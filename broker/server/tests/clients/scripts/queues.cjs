@@ -49,13 +49,17 @@ async function declare(page) {
   await page.press("Enter");
   await page.shows(/They subscribe to \$queue\/jobs[^]*jobs\/#\s+urgent\/\+[^]*Ack timeout\s+10m/);
 
-  // An edit keeps the settings that it doesn't touch.
+  // An edit keeps the settings that it doesn't touch, even if they have changed since the dialog opened.
   const before = (await api(page, "queues/jobs")).definition;
   await page.activate("Edit …");
   await page.enter("Key", "level:2");
+  await page.call(async () => {
+    const headers = { Authorization: "Bearer " + sessionStorage.getItem("token") };
+    await fetch("api/v1/queues/jobs", { method: "PATCH", headers, body: '{"retry_delay":"2s"}' });
+  });
   await page.press("Enter");
   await page.shows("The queue jobs was changed.");
-  assert.deepEqual((await api(page, "queues/jobs")).definition, { ...before, key: "level:2" });
+  assert.deepEqual((await api(page, "queues/jobs")).definition, { ...before, key: "level:2", retry_delay: "2s" });
 }
 
 async function fail(page, publisher) {
@@ -135,6 +139,16 @@ async function remove(page, publisher) {
   }, /Quota exceeded/);
   await logIn(page, "admin", "queues/jobs");
   await page.shows(/Full\. New messages are refused[^]*Edit …/);
+  await page.activate("Edit …");
+  await page.enter("Maximum age", "1h");
+  await page.press("Enter");
+  await page.shows(/max_age: unlimited → 1h[^]*can delete stored messages/);
+  await isFocused(page, "dialog .main");
+  await page.capture(screenshots, "queue-confirm");
+  assert.equal((await api(page, "queues/jobs")).definition.max_age, "unlimited");
+  await page.click("dialog .check");
+  await page.click("dialog .main");
+  await page.shows("The queue jobs was changed.");
   await page.activate("Delete …");
   await page.activate("Delete");
   await page.shows(/The queue jobs was deleted with \d+ messages/);
