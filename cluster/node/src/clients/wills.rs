@@ -39,6 +39,8 @@ use crate::frames::clients::{NodeEpoch, WillFrame, WillId};
 const CONFIRMED_SINCE_VERSION: u16 = 2;
 /// Cluster version from which backups contain the identity of the client and the later backup nodes.
 const COMPLETE_BACKUPS_SINCE_VERSION: u16 = 4;
+/// Cluster version from which a will gets a further backup node if its node has no link to the others.
+const EXTRA_BACKUPS_SINCE_VERSION: u16 = 5;
 
 pub(crate) struct Wills {
     state: Mutex<WillState>,
@@ -268,6 +270,7 @@ impl Wills {
     /// Switches to confirmed backups once the cluster version allows them.
     pub fn set_version(&self, version: u16) {
         let own = &mut self.state.lock().own;
+        own.nodes.allow_extra_backups = version >= EXTRA_BACKUPS_SINCE_VERSION;
         if version >= COMPLETE_BACKUPS_SINCE_VERSION && !own.nodes.are_version_4 {
             own.nodes.are_version_4 = true;
             own.update_backups();
@@ -283,8 +286,16 @@ impl Wills {
     /// Handles that the link to a node has come up.
     pub fn peer_connected(&self, node: NodeId) {
         let own = &mut self.state.lock().own;
-        own.nodes.set_connected(node);
+        own.nodes.set_connected(node, true);
+        own.update_backups();
         self.version_1.peer_connected(node);
+    }
+
+    /// Handles that the link to a node has ended.
+    pub fn peer_disconnected(&self, node: NodeId) {
+        let own = &mut self.state.lock().own;
+        own.nodes.set_connected(node, false);
+        own.update_backups();
     }
 
     /// Repeats requests that backup nodes have not confirmed. Call it at each tick of the metadata thread.

@@ -251,6 +251,7 @@ impl Metadata {
             }
             MetadataEvent::Disconnected(node) => {
                 self.reachability.disconnected(node);
+                self.member.effects.wills.peer_disconnected(node);
                 self.peer_info.disconnected(node);
                 self.conditions.disconnected(node);
                 self.member.reports.diverged.remove(&node);

@@ -25,6 +25,8 @@ pub(super) struct BackupNodes {
     pub are_confirming: bool,
     /// Whether all nodes can read [`WillFrame::StoreForAdoption`].
     pub are_version_4: bool,
+    /// Whether a will may have backup nodes that its earlier ones don't know. All nodes then remove adopted wills everywhere.
+    pub allow_extra_backups: bool,
 }
 
 struct Candidate {
@@ -43,6 +45,7 @@ impl BackupNodes {
             peers: BTreeMap::new(),
             are_confirming: false,
             are_version_4: false,
+            allow_extra_backups: false,
         }
     }
 
@@ -69,15 +72,28 @@ impl BackupNodes {
         self.peers.remove(&node);
     }
 
-    pub fn set_connected(&mut self, node: NodeId) {
+    pub fn set_connected(&mut self, node: NodeId, is_connected: bool) {
         if let Some(peer) = self.peers.get_mut(&node) {
-            peer.is_connected = true;
+            peer.is_connected = is_connected;
         }
     }
 
     /// Returns whether another node is up in this epoch.
     pub fn is_up(&self, NodeEpoch { node, epoch }: NodeEpoch) -> bool {
         self.peers.get(&node).is_some_and(|it| it.epoch == epoch)
+    }
+
+    /// Returns whether a will with these backup nodes needs another one, because this node has no link to any of them.
+    /// Such nodes may mark themselves as down and discard their backups when this node can no longer replace them.
+    pub fn needs_extra_backup(&self, backups: &[NodeEpoch]) -> bool {
+        let is_connected = |backup: &NodeEpoch| {
+            self.peers
+                .get(&backup.node)
+                .is_some_and(|peer| peer.is_connected)
+        };
+        self.allow_extra_backups
+            && !backups.iter().any(is_connected)
+            && self.peers.values().any(|peer| peer.is_connected)
     }
 
     /// Returns all other nodes that are up.
@@ -91,7 +107,8 @@ impl BackupNodes {
     pub fn choose(&self, client_id: &str, chosen: &[NodeEpoch]) -> Option<NodeEpoch> {
         let independent = self.peers.values().filter(|it| it.is_independent).count();
         let wanted = if independent < TWO_BACKUPS_FROM { 1 } else { 2 };
-        if !self.are_confirming || chosen.len() >= wanted {
+        let are_enough = chosen.len() >= wanted && !self.needs_extra_backup(chosen);
+        if !self.are_confirming || are_enough {
             return None;
         }
         let unused = self.peers.iter();

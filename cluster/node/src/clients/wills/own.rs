@@ -287,6 +287,13 @@ impl OwnWills {
     pub fn start_removal(&mut self, id: WillId) {
         if let Some(will) = self.wills.get_mut(&id) {
             will.stage = Stage::Removing;
+            let is_adopted = self.nodes.me() != Some(id.owner);
+            if is_adopted && self.nodes.allow_extra_backups {
+                // The failed node may have added a backup node while it had no link to this one.
+                let mut others = self.nodes.all();
+                others.retain(|node| !will.backups.contains(node));
+                will.backups.extend(others);
+            }
             self.advance(id);
         }
     }

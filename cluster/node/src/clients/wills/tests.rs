@@ -12,6 +12,8 @@ struct TestNode {
     transport: Arc<MockTransport>,
     events: mpsc::UnboundedReceiver<WillEvent>,
     is_up: bool,
+    /// Whether the link between this node and the first one is interrupted.
+    is_cut_off: bool,
 }
 
 /// Nodes that are all up. The client `meter` connects to the first one.
@@ -63,6 +65,7 @@ impl Cluster {
                 transport,
                 events,
                 is_up: true,
+                is_cut_off: false,
             }
         };
         Cluster((0..size).map(start).collect())
@@ -79,13 +82,22 @@ impl Cluster {
                 sender.wills.retry();
                 for (to, frame) in sender.transport.take() {
                     let receiver = &self.0[to.0.get() as usize - 1];
-                    if sender.is_up && receiver.is_up {
+                    if from == 0 && receiver.is_cut_off {
+                        // Unlike a real transport, the mock has accepted the frame.
+                        sender.wills.peer_disconnected(to);
+                    } else if sender.is_up && receiver.is_up {
                         let frame = decode(&frame).expect("a frame about a will");
                         receiver.wills.receive(node(from).node, frame);
                     }
                 }
             }
         }
+    }
+
+    /// Interrupts the link between the first node and another one.
+    fn cut(&mut self, index: usize) {
+        self.0[index].is_cut_off = true;
+        self.first().peer_disconnected(node(index).node);
     }
 
     fn mark_down(&mut self, index: usize) {
@@ -284,5 +296,48 @@ fn only_one_node_adopts_a_will_whose_backup_node_was_replaced() {
             cluster.mark_down(responsible);
             (responsible, _) = cluster.take_one_due();
         }
+    }
+}
+
+#[test]
+fn a_will_survives_a_node_that_is_cut_off_in_two_steps() {
+    for (other, is_due) in [(1, false), (2, false), (1, true), (2, true)] {
+        let mut cluster = Cluster::new(3, 5);
+        cluster.first().connected(&meter(), Some(will()), None);
+        cluster.settle();
+        cluster.cut(other);
+        if is_due {
+            cluster
+                .first()
+                .due(&meter(), SessionId::SERVER, &will(), None);
+            let (_, id) = cluster.take_one_due();
+            cluster.first().reconfirm(id);
+        }
+        cluster.settle();
+        cluster.mark_down(other);
+        cluster.mark_down(0);
+        assert_eq!(cluster.take_one_due().0, 3 - other);
+    }
+}
+
+#[test]
+fn an_adopted_will_leaves_backup_nodes_that_its_adopter_does_not_know() {
+    for reachable in 1..7 {
+        let mut cluster = Cluster::new(7, 5);
+        cluster.first().connected(&meter(), Some(will()), None);
+        cluster.settle();
+        for other in (1..7).filter(|other| *other != reachable) {
+            cluster.cut(other);
+            cluster.settle();
+        }
+        cluster.mark_down(0);
+        let (adopter, id) = cluster.take_one_due();
+        cluster.0[adopter].wills.published(id, &meter());
+        cluster.settle();
+        assert!(!cluster.0[adopter].wills.has_unfinished());
+        for other in (1..7).filter(|other| *other != reachable) {
+            cluster.mark_down(other);
+        }
+        assert_eq!(cluster.take_due(), []);
     }
 }

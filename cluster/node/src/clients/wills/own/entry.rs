@@ -42,6 +42,8 @@ pub(super) struct OwnWill {
     pub backups: Vec<NodeEpoch>,
     /// Number of nodes at the start of `backups` that have confirmed the backup.
     pub confirmed: usize,
+    /// Number of nodes at the start of `backups` that have the will, even if they must confirm it again.
+    holders: usize,
     /// Keeps the client from connecting to another node until this will is finished.
     pub claim: Option<ClaimGuard>,
     /// Waiting tasks, at most a few for each connection of the client.
@@ -62,6 +64,7 @@ impl OwnWill {
             stage,
             backups: Vec::new(),
             confirmed: 0,
+            holders: 0,
             claim: None,
             waiters: Vec::new(),
         }
@@ -85,6 +88,8 @@ impl OwnWill {
     pub fn update_backups(&mut self, nodes: &BackupNodes) -> bool {
         let confirmed = self.backups.iter().take(self.confirmed);
         self.confirmed = confirmed.filter(|node| nodes.is_up(**node)).count();
+        let holders = self.backups.iter().take(self.holders);
+        self.holders = holders.filter(|node| nodes.is_up(**node)).count();
         let before = self.backups.len();
         self.backups.retain(|node| nodes.is_up(*node));
         let mut has_changed = self.backups.len() < before;
@@ -95,7 +100,7 @@ impl OwnWill {
             self.backups.reserve_exact(1);
             self.backups.push(node);
             has_changed = true;
-            // The earlier backup nodes must know the new one before it gets the will.
+            // The earlier backup nodes learn of the new one before it gets the will, if they are reachable.
             if nodes.are_version_4 {
                 self.confirmed = 0;
             }
@@ -107,15 +112,16 @@ impl OwnWill {
     pub fn next_request(&self, id: WillId, nodes: &BackupNodes) -> Option<(NodeId, WillFrame)> {
         match self.stage {
             Stage::Connected | Stage::Due => {
-                let receiver = self.backups.get(self.confirmed)?;
+                let position = self.next_receiver(nodes);
+                let receiver = self.backups.get(position)?;
                 let request = StoreWill {
                     id,
                     receiver_epoch: receiver.epoch,
-                    earlier_backups: self.backups[..self.confirmed].to_vec(),
+                    earlier_backups: self.backups[..position].to_vec(),
                     client_id: self.client_id.to_string(),
                     will: (),
                 };
-                let later_backups = self.backups[self.confirmed + 1..].to_vec();
+                let later_backups = self.backups[position + 1..].to_vec();
                 let frame = match (&self.will, nodes.me().filter(|_| nodes.are_version_4)) {
                     (Content::Will(will), Some(sender)) => WillFrame::StoreForAdoption {
                         request: request.map(|()| will.into()),
@@ -139,12 +145,30 @@ impl OwnWill {
         }
     }
 
-    /// Records that a node has stored the will. Returns whether this was the awaited confirmation.
+    /// Returns the position in `backups` of the node that gets the will next.
+    fn next_receiver(&self, nodes: &BackupNodes) -> usize {
+        let has_new_node = self.holders < self.backups.len();
+        if has_new_node && nodes.needs_extra_backup(&self.backups[..self.holders]) {
+            self.holders
+        } else {
+            self.confirmed
+        }
+    }
+
+    /// Records that a node has stored the will. Returns whether this was an awaited confirmation.
     pub fn stored(&mut self, by: NodeEpoch) -> bool {
-        let is_awaited = matches!(self.stage, Stage::Connected | Stage::Due)
-            && self.backups.get(self.confirmed) == Some(&by);
-        self.confirmed += usize::from(is_awaited);
-        is_awaited
+        if !matches!(self.stage, Stage::Connected | Stage::Due) {
+            return false;
+        }
+        let is_next = self.backups.get(self.confirmed) == Some(&by);
+        let is_new_holder = self.backups.get(self.holders) == Some(&by);
+        self.confirmed += usize::from(is_next);
+        self.holders += usize::from(is_new_holder);
+        debug_assert!(
+            self.confirmed <= self.holders,
+            "a node that has confirmed a will has it"
+        );
+        is_next || is_new_holder
     }
 
     /// Records that a node no longer has the will. Returns whether this was the awaited confirmation.
