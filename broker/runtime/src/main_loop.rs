@@ -79,8 +79,7 @@ pub async fn run(
             }
             Event::Removed(error) => {
                 shut_down(broker, signals).await;
-                // The removal of a failover instance is its regular end.
-                return parent.map_or(Err(Error::Removed(error)), |_| Ok(()));
+                return Err(Error::Removed(error));
             }
         }
     }

@@ -50,16 +50,26 @@ fn run_failover_instance(request: &ConfigRequest) -> Result<(), Error> {
         let loaded = parent.config().map_err(failed)?;
         run_broker(request, loaded.into(), &log, Some(parent), preload)
     });
-    // The error is logged instead of returned, so that its line has the name of the instance.
-    let outcome = outcome.map_err(|error| {
-        tracing::error!(
-            error = error.to_string(),
-            "cannot serve the sessions of another node, exiting"
-        );
-        Error::FailoverEnded
-    });
+    let outcome = outcome.or_else(end_failover_instance);
     log.flush();
     outcome
+}
+
+/// Logs why a failover instance ends, so that the line has the name of the instance. Returns the result of the process.
+fn end_failover_instance(error: Error) -> Result<(), Error> {
+    // The removal of an instance is its regular end. It comes during the start if the store has moved on meanwhile.
+    if matches!(
+        error,
+        Error::Removed(_) | Error::Cluster(cluster::ClusterError::Removed)
+    ) {
+        tracing::info!("this failover instance is no longer needed, exiting");
+        return Ok(());
+    }
+    tracing::error!(
+        error = error.to_string(),
+        "cannot serve the sessions of another node, exiting"
+    );
+    Err(Error::FailoverEnded)
 }
 
 fn run_broker(
@@ -99,4 +109,15 @@ fn run_broker(
         };
         crate::main_loop::run(broker, request, &read, &mut signals, parent.as_mut()).await
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_removal_of_a_starting_failover_instance_is_no_error() {
+        assert!(end_failover_instance(cluster::ClusterError::Removed.into()).is_ok());
+        assert!(end_failover_instance(cluster::ClusterError::NoToken.into()).is_err());
+    }
 }
