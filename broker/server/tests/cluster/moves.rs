@@ -12,7 +12,9 @@ use serde_json::Value;
 use crate::bridges::{add_bridge, cluster_with_a_queue};
 use crate::failover::{WAIT, create_session, instances, resume};
 use crate::load::StopOnDrop;
-use crate::nodes::{cluster_command, connect_persistent, own_status, three_nodes_with};
+use crate::nodes::{
+    ask_for_session, cluster_command, connect_persistent, own_status, three_nodes_with,
+};
 use crate::replication::expect_replicas;
 
 const NAMES: &str = "cluster.name = \"n{node}\"\n";
@@ -288,4 +290,33 @@ fn the_bridge_of_a_removed_node_moves_to_a_node_that_has_it_configured() {
                 .ok_or(text)
         });
     }
+}
+
+#[test]
+fn a_client_whose_session_cannot_leave_a_removed_node_is_disconnected_once() {
+    let nodes = three_nodes_with(&format!("{NAMES}limits.sessions = 12\n"));
+    expect_replicas(&nodes[0], 3);
+    create_session(&nodes[0], "online");
+    create_session(&nodes[0], "offline");
+    for at in [1, 2] {
+        let is_refused = |number| {
+            ask_for_session(&nodes[at], &format!("{at}-{number}")).1 != ReasonCode::Success
+        };
+        assert!((0..20).any(is_refused), "the node is full");
+    }
+    cluster_command(&nodes[1], &["remove", "n0"]);
+    let mut client = resume(&nodes[1], "online");
+    client.set_timeout(std::time::Duration::from_secs(60));
+    client.expect_end(ReasonCode::UseAnotherServer);
+
+    let mut client = resume(&nodes[1], "online");
+    let cancelled = || -> u64 {
+        let remaining = nodes[1..].iter();
+        remaining
+            .map(|node| node.metric("cluster_session_moves_cancelled_total"))
+            .sum()
+    };
+    let before = cancelled();
+    WAIT.until("further moves fail", || cancelled() > before + 10);
+    client.ping();
 }

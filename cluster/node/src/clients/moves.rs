@@ -38,6 +38,8 @@ pub struct SessionMoves {
 #[derive(Default)]
 struct State {
     moving: HashSet<Arc<str>>,
+    /// Clients that were disconnected to move their sessions. At most the sessions in the store of one removed node.
+    disconnected: HashSet<Arc<str>>,
     /// Bridges that run on this node, each with the signal that asks it to stop.
     running_bridges: HashMap<Arc<str>, Arc<Notify>>,
     /// Bridges that are configured on this node, and that another node had at the last check.
@@ -159,6 +161,15 @@ impl SessionMoves {
         };
         // A connection does the two steps in the opposite order, so at least one side notices the other.
         (!attaching.has(client_id)).then_some(guard)
+    }
+
+    /// Records that this process disconnects a client to move its session.
+    pub(crate) fn record_disconnect(&self, client_id: &Arc<str>) {
+        self.state.lock().disconnected.insert(client_id.clone());
+    }
+
+    pub(crate) fn was_disconnected(&self, client_id: &str) -> bool {
+        self.state.lock().disconnected.contains(client_id)
     }
 
     /// Returns whether no session is moving from or to this node.

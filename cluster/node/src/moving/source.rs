@@ -160,10 +160,8 @@ impl Source<'_> {
             {
                 continue;
             }
-            let (messages, bytes) = session.queue_usage();
-            let is_short = messages <= SHORT_QUEUE.0 && bytes <= SHORT_QUEUE.1;
             if session.is_stored()
-                && (is_short || is_abandoned)
+                && (has_short_queue(&session) || is_abandoned)
                 && let Some(begun) = self.begin(&session.client_id)
             {
                 let inflight = std::mem::take(&mut connection.inflight);
@@ -176,12 +174,17 @@ impl Source<'_> {
         }
     }
 
-    /// Holds up to `count` sessions of offline clients. With `may_disconnect`, connected clients follow.
-    async fn hold_spare(&mut self, count: usize, may_disconnect: bool) {
-        let is_spare = |it: &Arc<Session>| {
-            it.is_stored()
-                && !is_reserved_client_id(&it.client_id)
-                && (may_disconnect || !it.is_connected())
+    /// Holds up to `count` sessions of offline clients. If the move `is_overdue`, connected clients follow.
+    async fn hold_spare(&mut self, count: usize, is_overdue: bool) {
+        let moves = self.node.moves();
+        // A move can fail again and again, especially with a long queue, which a connected client shortens.
+        let may_disconnect = |session: &Session| {
+            is_overdue && has_short_queue(session) && !moves.was_disconnected(&session.client_id)
+        };
+        let is_spare = |session: &Arc<Session>| {
+            session.is_stored()
+                && !is_reserved_client_id(&session.client_id)
+                && (!session.is_connected() || may_disconnect(session))
         };
         let shards = (0..)
             .map_while(|shard| self.router.sessions_in_shard(shard))
@@ -193,11 +196,16 @@ impl Source<'_> {
             .iter()
             .filter_map(|it| Some((it, self.begin(&it.client_id)?)));
         let begun: Vec<_> = begun.take(count).collect();
-        for (session, _) in begun.iter().filter(|_| may_disconnect) {
-            session.disconnect(
-                ReasonCode::UseAnotherServer,
-                "the session moves to another node",
-            );
+        let mut batch_bytes = self.queued_bytes;
+        for (session, _) in &begun {
+            if batch_bytes < MAX_BATCH_BYTES && session.is_connected() && may_disconnect(session) {
+                moves.record_disconnect(&session.client_id);
+                session.disconnect(
+                    ReasonCode::UseAnotherServer,
+                    "the session moves to another node",
+                );
+            }
+            batch_bytes += session.queued_bytes();
         }
         let deadline = Instant::now() + PARK_TIMEOUT;
         for (session, begun) in begun {
@@ -344,6 +352,11 @@ impl Source<'_> {
             .fetch_add(moved.len() as u64, Ordering::Relaxed);
         moved
     }
+}
+
+fn has_short_queue(session: &Session) -> bool {
+    let (messages, bytes) = session.queue_usage();
+    messages <= SHORT_QUEUE.0 && bytes <= SHORT_QUEUE.1
 }
 
 fn describe(held: &Held, router: &Router) -> Option<HeldSession> {

@@ -28,6 +28,8 @@ use crate::node::Node;
 
 /// Maximum time for a relay to reach the end of its client's current packet.
 const PAUSE_TIMEOUT: Duration = Duration::from_millis(200);
+/// Maximum time for the source to delete moved sessions with their queues. Their clients are disconnected afterwards.
+const DELETION_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Function that applies the access rules of this node to the copy of a session.
 type Prepare = dyn Fn(&Arc<Session>);
@@ -379,7 +381,7 @@ impl Batch<'_> {
     /// Opens the copies that the metadata log has `assigned` to this node, and deletes the others.
     async fn finish(mut self, target: &Rc<Target>, assigned: &HashSet<ClientHash>) {
         // The originals that stay are members of their shared subscriptions again before the copies leave them.
-        let has_source_finished = self.source.call(MoveFrame::Finish {}).await.is_ok();
+        let has_source_finished = self.finish_source(assigned).await.is_ok();
         let mut guards = Vec::new();
         for (_, copy) in self
             .copies
@@ -397,6 +399,17 @@ impl Batch<'_> {
         }
         self.listed.retain(|client| !assigned.contains(client));
         forget_copies(&target.node, &target.router, self.store, self.listed).await;
+    }
+
+    /// Waits until the source has deleted the `assigned` sessions, and continues the others.
+    async fn finish_source(&mut self, assigned: &HashSet<ClientHash>) -> Result<(), MoveError> {
+        let time = if assigned.is_empty() {
+            STEP_TIMEOUT
+        } else {
+            DELETION_TIMEOUT
+        };
+        self.source.send(MoveFrame::Finish {}).await?;
+        self.source.expect(MoveFrame::Done {}, time).await
     }
 
     /// Waits for messages of shared subscriptions that are on their way through the source, so that they can be sorted.
