@@ -168,6 +168,12 @@ responses! {
         pub replicas: Vec<String>,
         /// Replicas of this node's sessions that may lack acknowledged changes, the newest first.
         pub outdated_replicas: Vec<OutdatedReplica>,
+        /// Value of `cluster.copies`; null if the node serves no store on disk, or some nodes run a release before 0.4.0.
+        pub wanted_copies: Option<u16>,
+        /// Whether the node is removed once the remaining nodes have its data.
+        pub leaving: bool,
+        /// Reasons why the leaving node cannot be removed yet.
+        pub removal_waits_for: Vec<String>,
         /// Round-trip time to the node in microseconds.
         pub round_trip_us: Option<u64>,
         /// Reason why there is no link to the node.

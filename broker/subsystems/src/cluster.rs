@@ -5,6 +5,7 @@
 //!    start   peers                 connects to the cluster, and serves the connections of other nodes
 //!    waiting                       tells what a starting node waits for
 //!    failback   removal            ends of a node's life: restarts this process
+//!    commands   leaving            carry out the commands of operators
 //!    replication                   replicas of sessions, here and on other nodes
 //!    port                          UDP port of a node without a configured address
 //!    bootstrap   join   identity   creates and joins clusters
@@ -35,6 +36,7 @@ mod identity;
 mod instance;
 mod instances;
 mod join;
+mod leaving;
 mod members;
 mod membership;
 mod metrics;

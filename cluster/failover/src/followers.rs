@@ -143,14 +143,19 @@ impl Followers {
         } else {
             1
         };
+        // These two nodes keep their copies while they are leaving, so the store needs further ones.
+        let machine = state.failover_parent(view.me).unwrap_or(view.me);
+        let fixed = returning.into_iter().chain([machine]);
+        let leaving = fixed.filter(|node| state.is_leaving(*node)).count();
         // A failover instance always replicates to the node whose store it serves, so that the node can take it back.
-        let wanted = (self.settings.copies - 1)
+        let wanted = (self.settings.copies - 1 + leaving)
             .max(usize::from(returning.is_some()))
             .min(limit);
         let needed = (self.settings.min_copies - 1).min(wanted);
         let ranked = self.rank(situation, returning);
         self.peers.retain(|node, _| ranked.contains(node));
 
+        let keeps_copy = |node| !state.is_leaving(node) || returning == Some(node);
         let mut streams = BTreeSet::new();
         let (mut present, mut awaited) = (Vec::new(), 0);
         let patience = self.patience(situation, needed);
@@ -181,7 +186,8 @@ impl Followers {
                 None if may_try => present.push((node, has_copy, is_placed)),
                 None => {}
                 Some(since) => {
-                    awaited += usize::from(has_copy && !is_full && now - since < patience)
+                    let is_useful = has_copy && keeps_copy(node) && !is_full;
+                    awaited += usize::from(is_useful && now - since < patience);
                 }
             }
             // A stream to an absent node shows when the node is back.
@@ -190,7 +196,10 @@ impl Followers {
             }
         }
 
-        let copies = present.iter().filter(|(_, has_copy, _)| *has_copy).count();
+        let copies = present
+            .iter()
+            .filter(|(node, has_copy, _)| *has_copy && keeps_copy(*node))
+            .count();
         let mut new_copies = wanted.saturating_sub(copies + awaited);
         present.retain(|&(_, has_copy, is_placed)| {
             let is_new_copy = !has_copy && new_copies > 0;
@@ -278,6 +287,7 @@ impl Followers {
             (
                 returning != Some(*node),
                 situation.is_stopping && !store.followers.contains(node),
+                state.is_leaving(*node),
                 place(&store.placement),
                 place(&store.followers),
                 store.outdated_on(*node).is_none(),
@@ -427,5 +437,22 @@ mod tests {
             (owner.plan(9), owner.store.followers),
             (vec![3], vec![id(3)])
         );
+    }
+
+    #[test]
+    fn the_copy_on_a_leaving_node_is_replaced_before_it_is_given_up() {
+        for (leaving, followers) in [(1, vec![id(2), id(3)]), (2, vec![id(3)])] {
+            let mut owner = Owner::new(1, 1 << 30);
+            let leave = dunlin_meta::Command::SetLeaving {
+                node: id(leaving),
+                is_leaving: true,
+            };
+            apply_command(std::sync::Arc::make_mut(&mut owner.view.state), 1, leave);
+            assert_eq!(owner.plan(1), [2, 3]);
+            assert_eq!(owner.store.followers, [id(2)]);
+            owner.record(3, &RETURN, 9);
+            owner.plan(9);
+            assert_eq!(owner.store.followers, followers);
+        }
     }
 }

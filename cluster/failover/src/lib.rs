@@ -8,7 +8,7 @@
 //! follower always has all acknowledged changes and can take over. A removed follower keeps its outdated replica.
 //!
 //! The leader decides where replicas belong (`placement.rs`). The owner decides which nodes get its log now
-//! (`followers.rs`), and `replicator.rs` carries this out.
+//! (`followers.rs`), and `replicator.rs` carries this out. `removal.rs` decides when a node may leave the cluster.
 //!
 //! # Moves of a store
 //!
@@ -31,6 +31,7 @@ mod followers;
 mod handover;
 mod host;
 mod placement;
+mod removal;
 mod replicator;
 mod returning;
 mod stopping;
@@ -44,6 +45,7 @@ pub use failback::Failback;
 pub use followers::ReplicationSettings;
 pub use handover::{HANDOVER_LISTENER, OutgoingHandover};
 pub use host::{FailoverHost, InstanceOptions, InstanceState, StandbyState};
+pub use removal::{RemovalObstacle, removal_obstacles};
 pub use replicator::replicate;
 pub use returning::{ReturnStep, Returning};
 pub use stopping::SessionMove;

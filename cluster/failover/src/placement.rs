@@ -20,6 +20,7 @@ pub(crate) fn changes(view: &ClusterView, followers: usize) -> Vec<(StoreId, Vec
     let ready: Vec<_> = members
         .filter(|it| it.status == MemberStatus::Ready)
         .map(|it| it.node.id)
+        .filter(|node| !state.is_leaving(*node))
         .collect();
     // A node whose machine is unknown would look like the best choice.
     if !ready.iter().all(|node| view.conditions.contains_key(node)) {
@@ -35,7 +36,7 @@ pub(crate) fn changes(view: &ClusterView, followers: usize) -> Vec<(StoreId, Vec
         let replicas = current
             .iter()
             .copied()
-            .filter(|node| *node != home)
+            .filter(|node| *node != home && !state.is_leaving(*node))
             .take(followers);
         Some((id, [home].into_iter().chain(replicas).collect()))
     });

@@ -16,7 +16,7 @@ use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::followers::{Followers, Plan, ReplicationSettings, Situation, StreamEvent};
-use crate::placement;
+use crate::{placement, removal};
 
 /// Interval between checks whether this node needs another follower for its log.
 const TICK: Duration = Duration::from_millis(100);
@@ -26,8 +26,8 @@ const PLACEMENT_INTERVAL: Duration = Duration::from_secs(1);
 /// meantime.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Replicates this node's log to other nodes while this node is running, and places the replicas of all nodes while it
-/// is the leader. Blocks on disk access, so run it on its own thread, in a `LocalSet` or local runtime.
+/// Replicates this node's log to other nodes while this node is running, and places replicas and completes removals
+/// while it is the leader. Blocks on disk access, so run it on its own thread, in a `LocalSet` or local runtime.
 pub async fn replicate(
     node: Arc<Node>,
     log: Arc<Log>,
@@ -35,6 +35,7 @@ pub async fn replicate(
     settings: ReplicationSettings,
 ) {
     spawn_local(place_replicas(node.clone(), settings.copies - 1));
+    spawn_local(removal::complete_removals(node.clone()));
     // Each stream sends at most three events.
     let (events, mut received) = unbounded_channel();
     let mut replicator = Replicator {
@@ -45,6 +46,7 @@ pub async fn replicate(
             events,
         },
         syncs: settings.syncs,
+        copies: u16::try_from(settings.copies).unwrap_or(u16::MAX),
         followers: Followers::new(settings),
         streams: BTreeMap::new(),
         is_holding: false,
@@ -90,6 +92,7 @@ async fn place_replicas(node: Arc<Node>, followers: usize) {
 struct Replicator {
     sources: Sources,
     syncs: bool,
+    copies: u16,
     followers: Followers,
     streams: BTreeMap<NodeId, JoinHandle<()>>,
     /// Whether commits wait because of `min_copies`.
@@ -104,7 +107,8 @@ impl Replicator {
         }
     }
 
-    /// Starts and ends streams. Returns a command if the metadata log should name other followers.
+    /// Starts and ends streams. Returns a command if the metadata log should name other followers, or lacks the
+    /// configured number of copies.
     fn update(&mut self, view: &ClusterView) -> Option<Command> {
         let Some((id, store)) = own_store(view) else {
             if view.is_partitioned {
@@ -148,6 +152,10 @@ impl Replicator {
         for &to in &plan.streams {
             let start = || spawn_local(self.sources.clone().replicate_to(to, begin.clone()));
             self.streams.entry(to).or_insert_with(start);
+        }
+        let count = self.copies;
+        if view.state.has_planned_removals() && store.wanted_copies != Some(count) {
+            return Some(Command::WantCopies { store: id, count });
         }
         (plan.followers != store.followers).then(|| self.name_followers(&situation, plan))
     }

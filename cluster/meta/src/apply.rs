@@ -125,6 +125,11 @@ impl Transition<'_> {
             Command::Ready => self.ready(from),
             Command::Down { node, epoch } => self.down(node, epoch),
             Command::Remove { node } => self.remove(node),
+            Command::SetLeaving { node, is_leaving } => state.members.set_leaving(node, is_leaving),
+            Command::WantCopies { store, count } => {
+                state.stores.owned_by(from, store)?.wanted_copies = Some(count);
+                Ok(())
+            }
             Command::Role { node, role } => {
                 state.members.get_mut(node)?.role = role;
                 Ok(())

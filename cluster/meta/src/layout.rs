@@ -65,6 +65,8 @@ wire_enum! {
         30 SetCopies { store clients are_present } since 4
         31 MoveSessions { store clients began_at } since 4
         35 Lease { lease_ms } since 4
+        40 SetLeaving { node is_leaving } since 5
+        41 WantCopies { store count } since 5
     }
     RaftRole { 0 Learner {} 1 Voter {} }
     RetainedState { 0 Loading {} 1 Ready {} 2 Stale {} }

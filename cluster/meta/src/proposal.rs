@@ -100,6 +100,21 @@ pub enum Command {
         /// ID of the member.
         node: NodeId,
     },
+    /// Begins or cancels the removal of a member. A leaving member works as before, but its copies of session stores no
+    /// longer count, so their owners make further ones.
+    SetLeaving {
+        /// ID of the member.
+        node: NodeId,
+        /// Whether the member is going to be removed.
+        is_leaving: bool,
+    },
+    /// Announces the configured number of copies of a session store that the proposer owns.
+    WantCopies {
+        /// ID of the session store.
+        store: StoreId,
+        /// Number of nodes that should store the data, including the owner.
+        count: u16,
+    },
     /// Sets the recorded role of a member in Raft. Nodes ignore the role, because the leader chooses the voters.
     Role {
         /// ID of the member.

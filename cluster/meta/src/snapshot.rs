@@ -82,6 +82,15 @@ enum Item {
         node: NodeId,
         lease_ms: u64,
     },
+    /// Member that is going to be removed.
+    Leaving {
+        node: NodeId,
+    },
+    /// Configured number of copies of a session store.
+    WantedCopies {
+        store: StoreId,
+        count: u16,
+    },
     /// Marks the number of voters in [`Item::Head`] as set by an operator.
     ExplicitVoters,
     /// Version of the managed users and access rules. Their entries follow as [`Item::AccessEntry`].
@@ -120,6 +129,8 @@ wire_enum! {
         44 StagedAccessEntry { node key value } since 4
         50 Copy { store client } since 4
         55 Lease { node lease_ms } since 4
+        60 Leaving { node } since 5
+        61 WantedCopies { store count } since 5
     }
     MemberStatus { 0 Down {} 1 Starting {} 2 Ready {} }
 }
@@ -161,6 +172,7 @@ impl ClusterState {
         });
         let members = self.members().cloned();
         let removed = self.members.removed.iter().copied();
+        let leaving = self.members.leaving.iter().copied();
         let failovers = self.members.failover_parents.iter();
         let leases = self.members.leases_ms.iter();
         let stores = self.stores();
@@ -171,6 +183,7 @@ impl ClusterState {
             .chain(self.has_explicit_voters.then_some(Item::ExplicitVoters))
             .chain(members.map(|member| Item::Member { member }))
             .chain(removed.map(|node| Item::Removed { node }))
+            .chain(leaving.map(|node| Item::Leaving { node }))
             .chain(failovers.map(|(&node, &parent)| Item::Failover { node, parent }))
             .chain(leases.map(|(&node, &lease_ms)| Item::Lease { node, lease_ms }))
             .chain(
@@ -237,6 +250,10 @@ impl SessionStore {
         let persistent = self.persistent_routes.iter();
         std::iter::once(item)
             .chain(replicas)
+            .chain(
+                self.wanted_copies
+                    .map(|count| Item::WantedCopies { store, count }),
+            )
             .chain(clean.map(move |(filter, qos)| route(filter, Some(qos), None)))
             .chain(persistent.map(move |(filter, qos)| route(filter, None, Some(qos))))
     }
@@ -373,6 +390,14 @@ impl SnapshotDecoder {
             }
             Item::Lease { node, lease_ms } => {
                 state.members.leases_ms.insert(node, lease_ms);
+            }
+            Item::Leaving { node } => {
+                state.members.leaving.insert(node);
+            }
+            Item::WantedCopies { store, count } => {
+                let store = state.stores.by_id.get_mut(&store);
+                let store = store.ok_or(DecodeError("number of copies without a store"))?;
+                store.wanted_copies = Some(count);
             }
             Item::ExplicitVoters => state.has_explicit_voters = true,
             Item::Access { version, importer } => {

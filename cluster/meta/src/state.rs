@@ -28,6 +28,8 @@ pub(crate) const AUTOMATIC_VOTERS_VERSION: u16 = 2;
 
 /// First cluster version with several followers per session store, outdated replicas and their placement.
 const REPLICA_SETS_VERSION: u16 = 4;
+/// First cluster version in which the data of a node is copied before its removal.
+const PLANNED_REMOVALS_VERSION: u16 = 5;
 
 /// Duration of the leases of a member that has announced none. Before cluster version 4, this applies to all members.
 pub const UNANNOUNCED_LEASE: Duration = Duration::from_secs(10);
@@ -73,6 +75,16 @@ impl ClusterState {
     /// the placement of replicas.
     pub fn has_replica_sets(&self) -> bool {
         self.version >= REPLICA_SETS_VERSION
+    }
+
+    /// Returns whether the cluster version records leaving members and the configured number of copies.
+    pub fn has_planned_removals(&self) -> bool {
+        self.version >= PLANNED_REMOVALS_VERSION
+    }
+
+    /// Returns whether a member is removed once other nodes have its data.
+    pub fn is_leaving(&self, node: NodeId) -> bool {
+        self.members.leaving.contains(&node)
     }
 
     /// Returns the number of voters for a cluster of this many nodes, not counting failover instances: the number that

@@ -4,7 +4,8 @@ use dunlin_api::Nothing;
 use dunlin_api::cluster::{Cluster, Token};
 use dunlin_api::operations::Stats;
 use dunlin_config::AdminRole;
-use dunlin_subsystems::cluster::{ClusterCommand, MAX_TOKEN_NODES};
+use dunlin_subsystems::cluster::{ClusterCommand, CommandError, MAX_TOKEN_NODES};
+use hyper::StatusCode;
 
 use crate::call::Call;
 use crate::http::parameter::{Parameter, ParameterType};
@@ -16,6 +17,12 @@ const NODES: Parameter = Parameter::new(
     "nodes",
     ParameterType::Count(MAX_TOKEN_NODES as u64),
     "Number of nodes that may join with the token; default 1",
+);
+
+const BACKGROUND: Parameter = Parameter::new(
+    "background",
+    ParameterType::Flag,
+    "Respond at once; the node is `leaving` until its data has enough copies, even if it is down",
 );
 
 pub fn routes() -> Vec<Route> {
@@ -30,8 +37,14 @@ pub fn routes() -> Vec<Route> {
         .with_role(AdminRole::Admin),
         command(
             "cluster/remove/{member}",
-            "Remove a node permanently, by name or ID",
-            |call| ClusterCommand::Remove(call.text("member").unwrap_or_default()),
+            "Remove a node permanently, by name or ID, after copying its data if it is reachable; continues after a 504",
+            remove,
+        )
+        .with_parameters(&[BACKGROUND]),
+        command(
+            "cluster/cancel-removal/{member}",
+            "Keep a node whose removal still waits for copies",
+            |call| ClusterCommand::CancelRemoval(call.text("member").unwrap_or_default()),
         ),
         command(
             "cluster/promote/{member}",
@@ -62,9 +75,22 @@ pub fn routes() -> Vec<Route> {
 fn command(path: &'static str, about: &'static str, of: fn(&Call) -> ClusterCommand<'_>) -> Route {
     let execute = async move |call: &Call| match call.admin.cluster.command(of(call)).await {
         Ok(()) => Ok(Nothing {}),
+        Err(error @ CommandError::RemovalPending(..)) => Err(reply::error(
+            StatusCode::GATEWAY_TIMEOUT,
+            &error.to_string(),
+        )),
         Err(error) => Err(reply::conflict(&error.to_string())),
     };
     Route::post(path, about, execute).with_role(AdminRole::Admin)
+}
+
+fn remove(call: &Call) -> ClusterCommand<'_> {
+    let member = call.text("member").unwrap_or_default();
+    if call.flag("background") == Some(true) {
+        ClusterCommand::BeginRemoval(member)
+    } else {
+        ClusterCommand::Remove(member)
+    }
 }
 
 async fn status(call: &Call) -> Answer<Cluster> {

@@ -35,7 +35,7 @@ pub enum ClusterCommand {
         #[command(flatten)]
         api: ApiOptions,
     },
-    /// Permanently remove nodes from the cluster
+    /// Permanently remove nodes from the cluster, after copying their data to the remaining nodes
     Remove {
         /// Names or IDs of the nodes to remove
         #[arg(required = true)]
@@ -46,6 +46,9 @@ pub enum ClusterCommand {
         /// Ignore nodes that are not members of the cluster
         #[arg(long)]
         if_member: bool,
+        /// Keep nodes whose removal still waits for copies
+        #[arg(long, conflicts_with_all = ["with_sessions", "if_member"])]
+        cancel: bool,
         #[command(flatten)]
         api: ApiOptions,
     },

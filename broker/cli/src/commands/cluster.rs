@@ -91,9 +91,15 @@ pub fn cluster(command: ClusterCommand) -> Result<(), String> {
             nodes,
             with_sessions,
             if_member,
+            cancel,
             api,
         } => {
-            remove::remove(&ApiClient::new(&api)?, &nodes, with_sessions, if_member)?;
+            let api = ApiClient::new(&api)?;
+            if cancel {
+                remove::cancel(&api, &nodes)?;
+            } else {
+                remove::remove(&api, &nodes, with_sessions, if_member)?;
+            }
             String::new()
         }
         ClusterCommand::Promote { node, yes, api } => {
@@ -180,6 +186,9 @@ fn describe(status: Cluster) -> String {
                 "Replication of {name} is degraded: the replica on {holder} may lack {lacks}\n"
             );
         }
+    }
+    for node in status.nodes.iter().filter(|node| node.leaving) {
+        output += &remove::describe_progress(node);
     }
     if status.on_one_host {
         output +=

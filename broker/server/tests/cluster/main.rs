@@ -32,6 +32,7 @@ mod presence;
 mod real_clients;
 mod recovery;
 mod reference;
+mod removal;
 mod replicas;
 mod replication;
 mod secret;

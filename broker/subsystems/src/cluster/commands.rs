@@ -6,6 +6,7 @@ use dunlin_config::schema::scalar::Scalar;
 use dunlin_node::{ClusterHealth, Command, Node, NodeId};
 
 use super::error::CommandError;
+use super::leaving::Removal;
 use super::view::ClusterCommand;
 
 /// Minimum time during which nodes trust both the old and the new certificate authority. Every running node gets a
@@ -49,12 +50,16 @@ pub async fn execute(node: &Node, command: ClusterCommand<'_>) -> Result<(), Com
             Command::Promote { store, node }
         }
         ClusterCommand::Remove(member) => {
-            let removed = find_member(node, member).await?;
-            let view = node.view().await.ok_or(CommandError::Stopping)?;
-            if view.voters == [removed] && view.state.members().count() > 1 {
-                return Err(CommandError::OnlyVoter(member.into()));
-            }
-            Command::Remove { node: removed }
+            let id = find_member(node, member).await?;
+            return Removal::new(node, id, member).complete().await;
+        }
+        ClusterCommand::BeginRemoval(member) => {
+            let id = find_member(node, member).await?;
+            return Removal::new(node, id, member).begin().await;
+        }
+        ClusterCommand::CancelRemoval(member) => {
+            let id = find_member(node, member).await?;
+            return Removal::new(node, id, member).cancel().await;
         }
     };
     Ok(node.propose(command).await?)

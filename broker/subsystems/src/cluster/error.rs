@@ -75,6 +75,14 @@ pub enum CommandError {
     #[error("{0} is the only voter")]
     OnlyVoter(String),
     #[error(
+        "{0} is not removed yet, keep it running: {1}. The removal continues, see `dunlin cluster status`"
+    )]
+    RemovalPending(String, String),
+    #[error("the removal of {0} was cancelled")]
+    RemovalCancelled(String),
+    #[error("{0} is not being removed; see `dunlin cluster status`")]
+    NotLeaving(String),
+    #[error(
         "no reachable node has an outdated replica of the sessions of {0}; see `dunlin cluster status`"
     )]
     NoOutdatedReplica(String),

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use dunlin_api::cluster::{
     Cluster, ClusterProblem, Member, MovingStore, OutdatedReplica, UnavailableStore,
 };
+use dunlin_failover::removal_obstacles;
 use dunlin_node::{ClusterHealth, Node, with_node_names};
 use dunlin_text::timestamps::unix_seconds;
 
@@ -53,6 +54,12 @@ pub async fn status(node: &Node, counts_sessions: bool) -> Option<Cluster> {
         let outdated = outdated.filter_map(|it| Some(outdated_replica(name(it.node)?, it.since.0)));
         let is_voter = view.voters.contains(&id);
         let round_trip = peer.and_then(|peer| peer.round_trip);
+        let leaving = view.state.is_leaving(id);
+        let obstacles = if leaving {
+            removal_obstacles(&view, id)
+        } else {
+            Vec::new()
+        };
         Member {
             id: id.to_string(),
             name: member.node.name.clone(),
@@ -72,6 +79,9 @@ pub async fn status(node: &Node, counts_sessions: bool) -> Option<Cluster> {
             copy: replicas.first().cloned(),
             replicas,
             outdated_replicas: outdated.collect(),
+            wanted_copies: store.and_then(|store| store.wanted_copies),
+            leaving,
+            removal_waits_for: obstacles.iter().map(ToString::to_string).collect(),
             round_trip_us: round_trip.map(|trip| trip.as_micros() as u64),
             error: health
                 .link_error(member)

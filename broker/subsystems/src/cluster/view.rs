@@ -27,8 +27,12 @@ pub enum ClusterCommand<'a> {
     SetVoters(u16),
     /// Serves the sessions of the member with this name or ID from their newest reachable outdated replica.
     Promote(&'a str),
-    /// Removes the member with this name or ID.
+    /// Removes the member with this name or ID. If it is reachable, waits until the other nodes have its data.
     Remove(&'a str),
+    /// Lets the cluster remove the member with this name or ID once the other nodes have its data.
+    BeginRemoval(&'a str),
+    /// Keeps the leaving member with this name or ID in the cluster.
+    CancelRemoval(&'a str),
 }
 
 /// Options of `dunlin cluster recover`.

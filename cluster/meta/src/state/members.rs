@@ -98,6 +98,8 @@ pub enum MemberStatus {
 pub(crate) struct Members {
     pub by_id: BTreeMap<NodeId, Member>,
     pub removed: BTreeSet<NodeId>,
+    /// Members that are removed once other nodes have their data.
+    pub leaving: BTreeSet<NodeId>,
     /// For each failover instance, the node that runs it as a child process.
     pub failover_parents: BTreeMap<NodeId, NodeId>,
     /// Duration of the leases of each member that has announced one, in milliseconds.
@@ -155,10 +157,21 @@ impl Members {
         self.by_id.insert(member.node.id, member);
     }
 
+    pub fn set_leaving(&mut self, node: NodeId, is_leaving: bool) -> Result<(), Refusal> {
+        self.get(node)?;
+        if is_leaving {
+            self.leaving.insert(node);
+        } else {
+            self.leaving.remove(&node);
+        }
+        Ok(())
+    }
+
     /// Removes a node. Its ID cannot be used again.
     pub fn remove(&mut self, node: NodeId) {
         self.by_id.remove(&node);
         self.removed.insert(node);
+        self.leaving.remove(&node);
         self.failover_parents.remove(&node);
         self.leases_ms.remove(&node);
     }

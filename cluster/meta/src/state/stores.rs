@@ -18,6 +18,8 @@ pub struct SessionStore {
     pub outdated: Vec<OutdatedReplica>,
     /// Nodes on which the leader wants the replicas. The owner moves its replicas there in the background.
     pub placement: Vec<NodeId>,
+    /// Configured number of copies, including the owner's. `None` before cluster version 5, and for a store in memory.
+    pub wanted_copies: Option<u16>,
     /// Current incarnation of the store: the period in which its owner continuously serves it.
     pub incarnation: Incarnation,
     /// Whether the store has all retained messages of the cluster.
@@ -60,6 +62,7 @@ impl SessionStore {
             followers: Vec::new(),
             outdated: Vec::new(),
             placement: Vec::new(),
+            wanted_copies: None,
             incarnation: Incarnation::default(),
             retained: RetainedState::Loading,
             clean_routes: Routes::default(),

@@ -183,6 +183,20 @@ fn commands() -> Vec<(Command, &'static str)> {
         ),
         (Command::Lease { lease_ms: 5_000 }, "23 88 27"),
         (
+            Command::SetLeaving {
+                node,
+                is_leaving: true,
+            },
+            "28 02 01",
+        ),
+        (
+            Command::WantCopies {
+                store: store_id(2),
+                count: 3,
+            },
+            "29 02 03",
+        ),
+        (
             Command::SetCopies {
                 store,
                 clients: vec![client],

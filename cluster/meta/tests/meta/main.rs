@@ -6,6 +6,7 @@ mod bytes;
 #[allow(dead_code, reason = "the tests of dunlin-node use the rest")]
 mod golden;
 mod leases;
+mod leaving;
 mod replicas;
 mod rules;
 mod voters;

@@ -16,6 +16,8 @@ const VOTERS_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for replicating the sessions of a node to another one.
 const REPLICATION_TIMEOUT: Duration = Duration::from_secs(120);
 
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
 /// Removes nodes one after another, and prints a line for each.
 ///
 /// # Errors
@@ -29,7 +31,7 @@ pub fn remove(
 ) -> Result<(), String> {
     let mut timeout = Duration::ZERO;
     for name in nodes {
-        if !wait_until_removable(api, name, with_sessions, timeout)? {
+        let Some(node) = wait_until_removable(api, name, with_sessions, timeout)? else {
             if if_member {
                 println!("{name} is not a member");
                 timeout = REPLICATION_TIMEOUT;
@@ -38,11 +40,21 @@ pub fn remove(
             return Err(format!(
                 "node {name} not found, see `dunlin cluster status`"
             ));
-        }
+        };
         // Sessions of the removed node may have moved to the next one. They must be replicated
         // again before the next one can be removed.
         timeout = REPLICATION_TIMEOUT;
-        api.post(&format!("cluster/remove/{}", encode(name)))?;
+        let path = format!("cluster/remove/{}", encode(name));
+        if can_copy_first(&node) {
+            copy_and_remove(api, &path, &node.id, with_sessions)?;
+        } else {
+            api.post(&path)?;
+            if node.copy.is_some() {
+                eprintln!(
+                    "The data of {name} has one copy less until the remaining nodes have copied it"
+                );
+            }
+        }
         wait_for_voters(api)?;
         println!(
             "{name} was removed from the cluster; it can join again with an empty data \
@@ -52,24 +64,90 @@ pub fn remove(
     Ok(())
 }
 
-/// Waits until a node can be removed safely. Returns `false` if there is no node with this name.
+/// Cancels the removal of nodes, and prints a line for each.
+///
+/// # Errors
+/// A node is not leaving, or the broker returned another error.
+pub fn cancel(api: &ApiClient, nodes: &[String]) -> Result<(), String> {
+    for name in nodes {
+        api.post(&format!("cluster/cancel-removal/{}", encode(name)))?;
+        println!("{name} stays in the cluster");
+    }
+    Ok(())
+}
+
+/// Returns lines that tell what the removal of a leaving node waits for.
+pub fn describe_progress(node: &Member) -> String {
+    let name = &node.name;
+    let mut text =
+        format!("{name} is leaving (undo with `dunlin cluster remove --cancel {name}`)\n");
+    for reason in &node.removal_waits_for {
+        text += &format!("  waiting: {reason}\n");
+    }
+    text
+}
+
+/// Returns whether the cluster can copy the data of a node before it removes the node.
+fn can_copy_first(node: &Member) -> bool {
+    let is_reachable = node.status != "down" && node.status != "unreachable";
+    is_reachable && !node.failover_instance && node.wanted_copies.is_some()
+}
+
+/// Begins the removal at `path`, and shows its progress until the node with this ID has left.
+fn copy_and_remove(
+    api: &ApiClient,
+    path: &str,
+    id: &str,
+    with_sessions: bool,
+) -> Result<(), String> {
+    let find = || -> Result<Option<Member>, String> {
+        let status: Cluster = parse(&api.get("cluster")?)?;
+        Ok(status.nodes.into_iter().find(|node| node.id == id))
+    };
+    let when_copied = format!("{path}?background=true");
+    api.post(&when_copied)?;
+    let mut shown = Vec::new();
+    while let Some(node) = find()? {
+        if !node.leaving {
+            return Err(format!("the removal of {} was cancelled", node.name));
+        }
+        if node.removal_waits_for.is_empty() {
+            // The request fails if the leader has just completed the removal.
+            if let Err(error) = api.post(&when_copied)
+                && find()?.is_some()
+            {
+                return Err(error);
+            }
+        } else if with_sessions && node.status == "down" {
+            return api.post(path).map(drop);
+        } else if node.removal_waits_for == shown {
+            sleep(POLL_INTERVAL);
+        } else {
+            eprint!("{}", describe_progress(&node));
+            shown = node.removal_waits_for;
+        }
+    }
+    Ok(())
+}
+
+/// Waits until the removal of a node can begin. Returns `None` if there is no node with this name.
 fn wait_until_removable(
     api: &ApiClient,
     name: &str,
     with_sessions: bool,
     timeout: Duration,
-) -> Result<bool, String> {
+) -> Result<Option<Member>, String> {
     let begin = Instant::now();
     loop {
         let status: Cluster = parse(&api.get("cluster")?)?;
         let mut nodes = status.nodes.iter();
         let Some(node) = nodes.find(|node| node.name == name || node.id == name) else {
-            return Ok(false);
+            return Ok(None);
         };
         match check_removal(&status, node, with_sessions) {
-            Ok(()) => return Ok(true),
+            Ok(()) => return Ok(Some(node.clone())),
             Err(why) if begin.elapsed() >= timeout => return Err(why),
-            Err(_) => sleep(Duration::from_millis(200)),
+            Err(_) => sleep(POLL_INTERVAL),
         }
     }
 }
@@ -93,6 +171,9 @@ fn check_removal(status: &Cluster, node: &Member, with_sessions: bool) -> Result
                 names.collect::<Vec<_>>().join(", ")
             )
         });
+    }
+    if can_copy_first(node) {
+        return Ok(());
     }
     // A node also serves the sessions of failed nodes, which the status lists as "FAILED beside
     // NODE". These sessions are safe if another node has a replica.
@@ -124,7 +205,7 @@ fn wait_for_voters(api: &ApiClient) -> Result<(), String> {
         if begin.elapsed() > VOTERS_TIMEOUT {
             return Err("timeout while waiting for new voters, see `dunlin cluster status`".into());
         }
-        sleep(Duration::from_millis(200));
+        sleep(POLL_INTERVAL);
     }
 }
 

@@ -1,0 +1,214 @@
+//! Decides when a leaving node can be removed: once the remaining nodes have enough copies of all its data.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dunlin_meta::{ClusterState, Command, Member, MemberStatus, NodeId, SessionStore, StoreId};
+use dunlin_node::{ClusterView, Node};
+use tokio::time::{Instant, sleep};
+
+/// Interval at which the leader checks the leaving nodes.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Time for which the leader leaves the last step to the operator's command. That command may be connected to the leaving
+/// node, and would not learn the result otherwise.
+const COMPLETION_DELAY: Duration = Duration::from_secs(3);
+
+/// Reason why a leaving node cannot be removed yet. Nodes are given by their names.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RemovalObstacle {
+    /// The remaining nodes have too few current copies of a store.
+    Copies {
+        store: StoreId,
+        owner: String,
+        current: usize,
+        needed: usize,
+    },
+    /// Most of the remaining voters are not up.
+    Majority,
+    /// A node is down, which may be the cause of another obstacle.
+    NodeDown(String),
+    /// A remaining node accepts no replicas, which may be the cause of another obstacle.
+    DiskFull(String),
+}
+
+impl fmt::Display for RemovalObstacle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Copies {
+                store,
+                owner,
+                current,
+                needed,
+            } => write!(
+                f,
+                "store {store} of {owner} has {current} of {needed} copies on the remaining nodes"
+            ),
+            Self::Majority => f.write_str("the remaining voters have no majority"),
+            Self::NodeDown(name) => write!(
+                f,
+                "{name} is down (start it, or run `dunlin cluster remove {name}`)"
+            ),
+            Self::DiskFull(name) => write!(f, "the disk of {name} is full (free some space)"),
+        }
+    }
+}
+
+/// Returns what the removal of a node waits for. The node can be removed if the list is empty.
+pub fn removal_obstacles(view: &ClusterView, leaving: NodeId) -> Vec<RemovalObstacle> {
+    let state = &*view.state;
+    let stores = state.stores();
+    let lacking = stores.filter_map(|(id, store)| missing_copies(state, id, store, leaving));
+    let mut obstacles: Vec<_> = lacking.collect();
+    let voters = view.voters.iter().filter(|voter| **voter != leaving);
+    let up = voters.clone().filter(|voter| is_up(state, **voter));
+    if 2 * up.count() <= voters.count() {
+        obstacles.push(RemovalObstacle::Majority);
+    }
+    if obstacles.is_empty() {
+        return obstacles;
+    }
+    for Member { node, .. } in nodes(state) {
+        let condition = view.conditions.get(&node.id);
+        if !is_up(state, node.id) {
+            obstacles.push(RemovalObstacle::NodeDown(node.name.clone()));
+        } else if node.id != leaving && condition.is_some_and(|condition| condition.is_disk_full) {
+            obstacles.push(RemovalObstacle::DiskFull(node.name.clone()));
+        }
+    }
+    obstacles
+}
+
+/// Removes leaving nodes for which no command waits any more, while this node is the leader.
+pub(crate) async fn complete_removals(node: Arc<Node>) {
+    let mut removable_since = BTreeMap::new();
+    while let Some(view) = node.view().await {
+        let is_leader = view.is_up && view.leader == Some(view.me);
+        let is_removable = |id: &NodeId| {
+            is_leader && view.state.is_leaving(*id) && removal_obstacles(&view, *id).is_empty()
+        };
+        removable_since.retain(|id, _| is_removable(id));
+        // One node at a time, because each removal moves stores and changes the voters.
+        if let Some(id) = nodes(&view.state)
+            .map(|member| member.node.id)
+            .find(is_removable)
+        {
+            let since = *removable_since.entry(id).or_insert_with(Instant::now);
+            if since.elapsed() >= COMPLETION_DELAY {
+                // A refused removal is decided again at the next check.
+                let _ = node.propose(Command::Remove { node: id }).await;
+            }
+        }
+        sleep(CHECK_INTERVAL).await;
+    }
+}
+
+/// Returns an obstacle if the leaving node has a copy of a store, and the remaining nodes have too few.
+fn missing_copies(
+    state: &ClusterState,
+    id: StoreId,
+    store: &SessionStore,
+    leaving: NodeId,
+) -> Option<RemovalObstacle> {
+    let machine = state.failover_parent(store.owner).unwrap_or(store.owner);
+    let is_current = |node: NodeId| node == machine || store.followers.contains(&node);
+    let is_own = state.member(leaving).is_ok_and(|member| member.store == id);
+    if !is_own && !is_current(leaving) && store.outdated_on(leaving).is_none() {
+        return None;
+    }
+    let all = nodes(state).map(|member| member.node.id);
+    let remaining: Vec<_> = all
+        .filter(|node| *node != leaving && !state.is_leaving(*node))
+        .collect();
+    // The last copy must stay, even if all nodes are leaving.
+    let needed = usize::from(store.wanted_copies?).min(remaining.len().max(1));
+    let holders = remaining
+        .into_iter()
+        .filter(|node| is_current(*node) && is_up(state, *node));
+    let current = holders.count();
+    let owner = state.member(store.owner).ok()?.node.name.clone();
+    (current < needed).then_some(RemovalObstacle::Copies {
+        store: id,
+        owner,
+        current,
+        needed,
+    })
+}
+
+/// Returns the members that aren't failover instances.
+fn nodes(state: &ClusterState) -> impl Iterator<Item = &Member> {
+    let members = state.members();
+    members.filter(|member| state.failover_parent(member.node.id).is_none())
+}
+
+fn is_up(state: &ClusterState, node: NodeId) -> bool {
+    state
+        .member(node)
+        .is_ok_and(|member| member.status != MemberStatus::Down)
+}
+
+#[cfg(test)]
+mod tests {
+    use dunlin_meta::UnixTime;
+
+    use super::*;
+    use crate::testing::{apply_command, id, three_nodes, view_of};
+
+    /// Returns a cluster of three nodes whose stores have these followers.
+    fn cluster(count: u16, followers: [&[u64]; 3]) -> ClusterState {
+        let mut state = three_nodes();
+        for (owner, followers) in (1..).zip(followers) {
+            let store = state.member(id(owner)).expect("a member").store;
+            let name = Command::SetFollowers {
+                store,
+                incarnation: state.store(store).expect("a store").incarnation,
+                followers: followers.iter().copied().map(id).collect(),
+                are_enough: true,
+                now: UnixTime(1),
+            };
+            apply_command(&mut state, owner, name);
+            apply_command(&mut state, owner, Command::WantCopies { store, count });
+        }
+        state
+    }
+
+    fn obstacles_of_first(state: &ClusterState) -> Vec<String> {
+        let mut view = view_of(state, 2);
+        view.voters = [1, 2, 3].map(id).into();
+        let obstacles = removal_obstacles(&view, id(1));
+        obstacles.iter().map(ToString::to_string).collect()
+    }
+
+    #[test]
+    fn a_removal_waits_for_the_stores_that_the_node_owns_or_replicates() {
+        assert_eq!(
+            obstacles_of_first(&cluster(2, [&[2], &[], &[1]])),
+            [
+                "store 1 of n1 has 1 of 2 copies on the remaining nodes",
+                "store 3 of n3 has 1 of 2 copies on the remaining nodes"
+            ]
+        );
+    }
+
+    #[test]
+    fn a_removal_needs_no_more_copies_than_nodes_remain() {
+        let state = cluster(3, [&[2, 3], &[1, 3], &[1, 2]]);
+        assert!(obstacles_of_first(&state).is_empty());
+    }
+
+    #[test]
+    fn a_node_that_is_down_has_neither_a_copy_nor_a_vote() {
+        let mut state = cluster(2, [&[2, 3], &[3], &[2]]);
+        let epoch = state.member(id(3)).expect("a member").epoch;
+        apply_command(&mut state, 1, Command::Down { node: id(3), epoch });
+        assert_eq!(
+            obstacles_of_first(&state),
+            [
+                "store 1 of n1 has 1 of 2 copies on the remaining nodes",
+                "the remaining voters have no majority",
+                "n3 is down (start it, or run `dunlin cluster remove n3`)"
+            ]
+        );
+    }
+}
