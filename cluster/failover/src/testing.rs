@@ -62,6 +62,7 @@ pub(crate) fn view_of(state: &ClusterState, node: u64) -> ClusterView {
         applied: Default::default(),
         clock_offsets_ms: Default::default(),
         diverged: Default::default(),
+        deleted_stores: Vec::new(),
         proposal_count: 0,
         is_up: true,
         is_partitioned: false,

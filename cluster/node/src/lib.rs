@@ -91,6 +91,7 @@ pub use joining::join::{bootstrap, is_member, join};
 pub use joining::recover::saved_state;
 pub use joining::retired::{archive_retired, is_other_instance, record_instance, retire};
 pub use joining::tokens::{MAX_TOKEN_NODES, TOKEN_LIFETIME};
+pub use metadata::deleted_stores::DeletedStore;
 pub use metadata::error::{MetadataError, Unreadable};
 pub use metadata::failover_record::FailoverRecord;
 pub use metadata::handle::ProposeError;

@@ -2,6 +2,7 @@
 //! state.
 
 pub(crate) mod consensus;
+pub(crate) mod deleted_stores;
 pub(crate) mod error;
 pub(crate) mod expiry;
 pub(crate) mod failover_record;

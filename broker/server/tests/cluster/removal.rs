@@ -6,7 +6,8 @@ use serde_json::Value;
 
 use crate::failover::{WAIT, create_session, follower, resume};
 use crate::nodes::{
-    cluster_address, cluster_command, expect_voters, node, own_status, three_nodes_with,
+    cluster_address, cluster_command, expect_voters, init_cluster, node, own_status,
+    three_nodes_with,
 };
 use crate::replication::expect_replicas;
 
@@ -86,4 +87,39 @@ fn a_removal_shows_what_it_waits_for_and_can_be_cancelled_or_left_to_the_cluster
         members.all(|member| member["name"] != "n1")
     });
     expect_voters(&nodes[0], 2);
+}
+
+#[test]
+fn a_store_without_a_replica_is_a_problem() {
+    let (directory, token) = init_cluster();
+    let first = Daemon::prepared(directory, &node(0, "cluster.name = \"n0\"\n"));
+    let join = format!(
+        "cluster.join = [\"{}\"]\ncluster.token = \"{token}\"\n",
+        cluster_address(&first)
+    );
+    let mut second = Daemon::start(&node(0, &join));
+    expect_replicas(&first, 2);
+    second.crash();
+    expect_in_status(&first, "Problem: store 1 on n0 has no current replica");
+    second.start_again();
+    WAIT.until("all stores have replicas", || {
+        first.metric("cluster_troubles{kind=\"replica\"}") == 0
+    });
+}
+
+#[test]
+fn all_nodes_report_a_store_that_is_deleted_with_its_sessions() {
+    let mut nodes = three_nodes_with(&format!("{NAMES}cluster.copies = 1\n"));
+    create_session(&nodes[2], "patient");
+    nodes[2].crash();
+    cluster_command(&nodes[0], &["remove", "--with-sessions", "n2"]);
+    for node in &mut nodes[..2] {
+        let line = node.expect_log("deleted a store whose only copy");
+        assert!(
+            line.contains("ERROR") && line.contains("sessions=1"),
+            "{line}"
+        );
+        expect_in_status(node, "(1 in total), because its only copy was on n2");
+        assert_eq!(node.metric("cluster_troubles{kind=\"replica\"}"), 0);
+    }
 }

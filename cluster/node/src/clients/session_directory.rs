@@ -94,6 +94,12 @@ impl SessionDirectory {
             .remove_if(&client, |_, known| *known == session);
     }
 
+    /// Returns the number of sessions in a store. Visits all sessions of the cluster.
+    pub fn count_sessions(&self, store: StoreId) -> usize {
+        let sessions = self.sessions.iter();
+        sessions.filter(|session| session.store == store).count()
+    }
+
     /// Removes a session store with all its sessions.
     pub fn remove_store(&self, store: StoreId) {
         self.sessions.retain(|_, session| session.store != store);

@@ -331,6 +331,10 @@ impl Metadata {
             applied: reports.applied.clone(),
             clock_offsets_ms: self.peer_info.clock_offsets_ms.clone(),
             diverged: reports.diverged.clone(),
+            deleted_stores: self
+                .member
+                .deleted_stores
+                .recent(self.member.now().monotonic),
             proposal_count: self.member.proposals.count,
             is_up: self.member.proposals.is_up,
             is_partitioned: self.member.proposals.is_partitioned,

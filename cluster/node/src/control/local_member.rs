@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use dunlin_codec::ReasonCode;
 use dunlin_meta::{
     AccessDocument, Change, ClusterState, Command, DecodeError, MemberStatus, NodeId, Proposal,
-    UnixTime,
+    StoreId, UnixTime,
 };
 use dunlin_peer::Transport;
 use dunlin_router::{NODE_ISOLATED, Router};
@@ -27,6 +27,7 @@ use crate::joining::tokens::{admitted_nodes, use_up_later};
 use crate::messages::barriers::SubscriptionBarriers;
 use crate::messages::retained::RetainedSync;
 use crate::metadata::consensus::{Committed, ConsensusHandler, Outgoing};
+use crate::metadata::deleted_stores::{DeletedStore, DeletedStores, SoleCopies};
 use crate::metadata::error::{MetadataError, Unreadable};
 use crate::metadata::lease::LeaseEnd;
 use crate::metadata::proposals::Proposals;
@@ -41,6 +42,7 @@ pub(crate) struct LocalMember {
     pub proposals: Proposals,
     pub effects: Effects,
     pub reports: AppliedReports,
+    pub deleted_stores: DeletedStores,
     pub snapshots: SnapshotTransfers,
     pub barriers: SubscriptionBarriers,
     pub retained_sync: RetainedSync,
@@ -74,6 +76,7 @@ impl LocalMember {
             state_machine: StateMachine::new(me, proposals.process()),
             proposals,
             reports: AppliedReports::default(),
+            deleted_stores: DeletedStores::default(),
             snapshots: SnapshotTransfers::default(),
             barriers: SubscriptionBarriers::new(effects.interests.clone()),
             effects,
@@ -128,6 +131,24 @@ impl LocalMember {
         if member.status == MemberStatus::Down {
             self.proposals.up(member.epoch, member.process);
             self.proposals.down();
+        }
+    }
+
+    /// Reports a store whose data is gone, if it had sessions. Call it before the changes are performed.
+    fn report_deleted_store(&mut self, store: StoreId, owner: NodeId) {
+        let sessions = self.effects.directory.count_sessions(store);
+        if sessions > 0 {
+            let id = owner.to_string();
+            let node = names::name_of_node(&id).unwrap_or(id);
+            let now = self.now().monotonic;
+            self.deleted_stores.record(
+                DeletedStore {
+                    store,
+                    node,
+                    sessions,
+                },
+                now,
+            );
         }
     }
 
@@ -313,6 +334,7 @@ impl ConsensusHandler for LocalMember {
         let admitted = admitted_nodes(&proposal);
         let directory = &self.effects.directory;
         directory.note_planned_stop(&proposal, self.state_machine.state());
+        let sole_copies = SoleCopies::of(self.state_machine.state());
         let Some(applied) = self.state_machine.apply(index, proposal) else {
             return Ok(());
         };
@@ -320,6 +342,12 @@ impl ConsensusHandler for LocalMember {
             && let Some(barrier) = self.proposals.applied(sequence, &refused)
         {
             self.barriers.logged(index, barrier);
+        }
+        // A process that is not up may be applying old entries again.
+        if self.proposals.is_up {
+            for (store, owner) in sole_copies.lost_in(self.state_machine.state()) {
+                self.report_deleted_store(store, owner);
+            }
         }
         self.perform(applied.changes);
         if self.proposals.is_up && !admitted.is_empty() {

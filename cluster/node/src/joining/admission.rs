@@ -153,28 +153,6 @@ async fn add_member(
             TokenMatch::Permanent => members_to_replace(&state, &node.name)?.into_iter(),
             TokenMatch::Seat(_) => Vec::new().into_iter(),
         };
-        let mut stores = replaced_members
-            .as_slice()
-            .iter()
-            .filter_map(|it| state.member(*it).ok());
-        let lost = stores.find(|it| {
-            state.store(it.store).is_some_and(|store| {
-                store.owner == it.node.id && store.followers.is_empty() && store.outdated.is_empty()
-            })
-        });
-        let lost = lost.map_or(0, |lost| {
-            state
-                .sessions()
-                .filter(|(_, it)| it.store == lost.store)
-                .count()
-        });
-        if lost > 0 {
-            tracing::error!(
-                node = node.name,
-                sessions = lost,
-                "a node with an empty disk replaces a member whose persistent sessions have no replica: they are lost"
-            );
-        }
         let node = node.clone();
         let commands = match (token_match, replaced_members.next()) {
             (TokenMatch::Seat(seat), _) => {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use dunlin_meta::{ClusterState, NodeId};
 
 use crate::frames::control::{NodeCondition, NodeMemory};
+use crate::metadata::deleted_stores::DeletedStore;
 use crate::metadata::failover_record::FailoverRecord;
 
 /// State of the cluster as seen by one node.
@@ -32,6 +33,8 @@ pub struct ClusterView {
     pub clock_offsets_ms: HashMap<NodeId, i64>,
     /// Nodes that know other subscriptions than this node after the same log entry.
     pub diverged: BTreeSet<NodeId>,
+    /// Stores that were recently deleted with their sessions.
+    pub deleted_stores: Vec<DeletedStore>,
     /// Number of batches of commands that this node has proposed since it started.
     pub proposal_count: u64,
     /// Whether the metadata log has marked this node's process as up.

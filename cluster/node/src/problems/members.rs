@@ -1,7 +1,8 @@
 //! Problems of single members, and of the majority.
 
-use dunlin_meta::MemberStatus;
+use dunlin_meta::{MemberStatus, NodeId};
 
+use crate::metadata::deleted_stores::DeletedStore;
 use crate::problems::health::{ClusterHealth, UnavailableStore};
 use crate::problems::problem::{ClusterProblem, ClusterProblemKind};
 
@@ -9,7 +10,9 @@ use crate::problems::problem::{ClusterProblem, ClusterProblemKind};
 pub(super) fn find(health: ClusterHealth<'_>) -> Vec<ClusterProblem> {
     let mut problems = majority(health);
     problems.extend(health.unavailable_stores().into_iter().map(sessions));
+    problems.extend(health.view.deleted_stores.iter().map(loss));
     problems.extend(reported(health));
+    problems.extend(missing_replicas(health));
     problems.extend(machines(health));
     problems
 }
@@ -100,6 +103,51 @@ fn sessions(unavailable: UnavailableStore) -> ClusterProblem {
         "persistent sessions in store {store} are unavailable ({sessions} in total), because {cause}. {start}, {remedy}"
     );
     problem(ClusterProblemKind::Sessions, &owner, text)
+}
+
+fn loss(deleted: &DeletedStore) -> ClusterProblem {
+    let DeletedStore {
+        store,
+        node,
+        sessions,
+    } = deleted;
+    let text = format!(
+        "store {store} was deleted with its persistent sessions, queues and streams ({sessions} in total), because its \
+         only copy was on {node}, which was removed or replaced. Only a backup or the old data directory of that node \
+         has the data"
+    );
+    problem(ClusterProblemKind::Loss, node, text)
+}
+
+/// Reports stores that should have a replica, but whose only reachable current copy is that of their owner.
+fn missing_replicas(health: ClusterHealth<'_>) -> Vec<ClusterProblem> {
+    let state = &health.view.state;
+    let members = state.members();
+    let nodes = members.filter(|member| state.failover_parent(member.node.id).is_none());
+    if nodes.count() < 2 {
+        return Vec::new();
+    }
+    let is_present = |node: &NodeId| {
+        let is_up = state
+            .member(*node)
+            .is_ok_and(|member| member.status != MemberStatus::Down);
+        is_up || health.is_reachable(*node)
+    };
+    let missing = state.stores().filter_map(|(id, store)| {
+        // Before cluster version 5, only the placement shows that a store should have replicas.
+        let needs_replica = store.wanted_copies.map_or(!store.placement.is_empty(), |count| count > 1);
+        let machine = state.failover_parent(store.owner).unwrap_or(store.owner);
+        if !needs_replica || !is_present(&machine) || store.followers.iter().any(is_present) {
+            return None;
+        }
+        let subject = format!("store {id} on {}", state.member(machine).ok()?.node.name);
+        let text = format!(
+            "{subject} has no current replica, so the loss of one disk can lose data. If this lasts longer than a copy \
+             of the store takes, check that another node is up and has free disk space"
+        );
+        Some(problem(ClusterProblemKind::Replica, &subject, text))
+    });
+    missing.collect()
 }
 
 /// Reports full disks and rejected configurations.

@@ -4,7 +4,7 @@
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterProblem {
     pub kind: ClusterProblemKind,
-    /// Name of the affected node or file, `authority` or `leader`.
+    /// Name of the affected node, store or file, `authority` or `leader`.
     pub subject: String,
     /// Description for display, with the affected nodes and the solution.
     pub text: String,
@@ -23,9 +23,11 @@ impl ClusterProblem {
             ClusterProblemKind::Disk => format!("the disk of {subject} is full"),
             ClusterProblemKind::Files => format!("{subject} differs between nodes"),
             ClusterProblemKind::Leader => "the cluster has no leader".into(),
+            ClusterProblemKind::Loss => format!("the sessions of {subject} are lost"),
             ClusterProblemKind::Machine => format!("{subject} and its replica share a machine"),
             ClusterProblemKind::Memory => format!("{subject} lacks memory for a failover"),
             ClusterProblemKind::Path => format!("large UDP packets do not reach {subject}"),
+            ClusterProblemKind::Replica => format!("{subject} has no replica"),
             ClusterProblemKind::Routes => format!("{subject} has different subscriptions"),
             ClusterProblemKind::Sessions => format!("the sessions of {subject} are unavailable"),
             ClusterProblemKind::Voters => format!("voter {subject} is unreachable"),
@@ -48,6 +50,9 @@ impl ClusterProblem {
             ClusterProblemKind::Disk => format!("{subject} no longer reports a full disk"),
             ClusterProblemKind::Files => format!("{subject} is the same on all nodes again"),
             ClusterProblemKind::Leader => "the cluster has a leader again".into(),
+            ClusterProblemKind::Loss => {
+                format!("the lost sessions of {subject} are no longer reported")
+            }
             ClusterProblemKind::Machine => {
                 format!("{subject} no longer has a replica on its own machine")
             }
@@ -55,6 +60,7 @@ impl ClusterProblem {
                 format!("{subject} no longer reports too little memory for a failover")
             }
             ClusterProblemKind::Path => format!("large UDP packets reach {subject} again"),
+            ClusterProblemKind::Replica => format!("{subject} no longer lacks a replica"),
             ClusterProblemKind::Routes => {
                 format!("{subject} and this node have the same subscriptions again")
             }
@@ -83,12 +89,16 @@ pub enum ClusterProblemKind {
     Files,
     /// This node has no contact to a leader.
     Leader,
+    /// A store was deleted with its sessions.
+    Loss,
     /// A node and its replica are on the same machine.
     Machine,
     /// A node would run short of memory if it served the stores whose replicas it keeps.
     Memory,
     /// Large UDP packets do not reach a node.
     Path,
+    /// A store has no current replica, although it should have one.
+    Replica,
     /// A node knows other subscriptions than this node after the same log entry.
     Routes,
     /// Neither the owner of persistent sessions nor a replica is reachable.
@@ -99,16 +109,18 @@ pub enum ClusterProblemKind {
 
 impl ClusterProblemKind {
     /// All categories of problems, sorted by name.
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 14] = [
         Self::Authority,
         Self::Clock,
         Self::Configuration,
         Self::Disk,
         Self::Files,
         Self::Leader,
+        Self::Loss,
         Self::Machine,
         Self::Memory,
         Self::Path,
+        Self::Replica,
         Self::Routes,
         Self::Sessions,
         Self::Voters,
@@ -123,9 +135,11 @@ impl ClusterProblemKind {
             Self::Disk => "disk",
             Self::Files => "files",
             Self::Leader => "leader",
+            Self::Loss => "loss",
             Self::Machine => "machine",
             Self::Memory => "memory",
             Self::Path => "path",
+            Self::Replica => "replica",
             Self::Routes => "routes",
             Self::Sessions => "sessions",
             Self::Voters => "voters",
