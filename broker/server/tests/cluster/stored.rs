@@ -37,7 +37,7 @@ fn settings() -> String {
 }
 
 /// Commits of the releases whose data directories are archived.
-const RELEASES: [&str; 2] = ["5baadb1", REFERENCE];
+const RELEASES: [&str; 3] = ["5baadb1", "331779a2", REFERENCE];
 
 fn archive(release: &str, name: &str) -> PathBuf {
     let stored = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/stored");

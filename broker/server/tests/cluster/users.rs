@@ -228,16 +228,8 @@ fn changes_reach_nodes_of_the_previous_release() {
     log_in(&nodes[0], "ada");
     change(&nodes, 0, "POST", "users", &user("bob"));
     log_in(&nodes[2], "bob");
-    let (large, _) = devices(2_000);
-    let plan = succeed(&nodes[1], "POST", "access/users/check", &large);
-    let (status, refusal) = request(&nodes[1], "POST", IMPORT, &large);
-    assert_eq!((status, &refusal["error"]), (503, &plan["obstacle"]));
-    assert!(
-        refusal.to_string().contains("need a newer release"),
-        "{refusal}"
-    );
-    let (small, password) = devices(1_000);
-    change(&nodes, 1, "POST", IMPORT, &small);
+    let (large, password) = devices(2_000);
+    change(&nodes, 1, "POST", IMPORT, &large);
     assert_eq!(get(&nodes[0], "access")["version"], 3);
     assert_eq!(
         log_in_with(&nodes[0], "pump-999", &password).1,
