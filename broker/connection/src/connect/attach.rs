@@ -278,7 +278,7 @@ impl ConnectingClient {
         let mut rates = RateLimits::new(slot);
         rates.configure(
             limits,
-            self.listener.access.load().tenancy(),
+            listener.access.load().tenancy(),
             &principal,
             self.admission.shared_rates(),
             now,

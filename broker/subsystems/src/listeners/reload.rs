@@ -78,12 +78,7 @@ impl Listeners {
         };
         if self.generation == 0 {
             Presence(&self.shared.router).set_lifetime(config.presence.lifetime);
-            let event_filters = EventFilters::new(&self.shared.router, &contexts);
-            if !event_filters.is_empty() && !config.presence.enabled {
-                tracing::warn!(
-                    "rules for client events have no effect: set `presence.enabled = true`"
-                );
-            }
+            let event_filters = EventFilters::new(&self.shared.router, &staged.contexts());
             Presence(&self.shared.router).set_rules(Arc::new(event_filters));
             self.review.request(SessionTerms {
                 listeners: Some(staged.contexts()),
@@ -123,6 +118,11 @@ impl Listeners {
         (self.plugins, self.files) = (plugins, files);
         self.update_closed(config);
         Presence(&self.shared.router).set_lifetime(config.presence.lifetime);
+        let event_filters = EventFilters::new(&self.shared.router, &contexts);
+        if !event_filters.is_empty() && !config.presence.enabled {
+            tracing::warn!("rules for client events have no effect: set `presence.enabled = true`");
+        }
+        Presence(&self.shared.router).set_rules(Arc::new(event_filters));
         self.shared.router.set_will_access(Arc::new(WillRules {
             listeners: contexts.clone(),
             is_clustered: self.shared.router.cluster().is_some(),
