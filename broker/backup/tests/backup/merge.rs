@@ -11,7 +11,7 @@ use dunlin_time::{ClockReading, WallTime};
 use proptest::prelude::*;
 use sha2::{Digest, Sha256};
 
-use crate::stores::{NOW_MS, Store, message, queue_of, restore, restore_part};
+use crate::stores::{DAMAGED, NOW_MS, Store, message, queue_of, restore, restore_part};
 
 #[test]
 fn sessions_and_messages_with_the_same_ids_stay_separate() {
@@ -227,8 +227,7 @@ fn a_stream_has_gaps_for_damaged_messages_and_before_those_between_nodes() {
     let change = ProgressChange::Numbered { epoch: 1, first: 0 };
     to.record(Change::Progressed { session, change });
     to.add_page(session, 0, [1, 2]);
-    to.add_page(session, 1, [0x0bad_0bad, 3]);
-    to.damaged = Some(0x0bad_0bad);
+    to.add_page(session, 1, [DAMAGED, 3]);
     let queue = from.session("$node.2", &[]);
     from.queue(queue, 4);
     let state = restore(&[&from, &to]);

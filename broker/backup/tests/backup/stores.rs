@@ -22,14 +22,15 @@ use dunlin_store::{DiskStore, inspect};
 /// Time of all restores.
 pub const NOW_MS: u64 = 1_767_225_600_000;
 
+/// Number of a message that is damaged when it is written to a page.
+pub const DAMAGED: u64 = 0x0bad_0bad;
+
 /// The store of a node, with segments so small that most tests have several.
 pub struct Store {
     saved: SavedStore,
     files: MemoryDisk,
     disk: DiskStore,
     sessions: u64,
-    /// Number of a message whose payload is damaged in the backup.
-    pub damaged: Option<u64>,
 }
 
 impl Store {
@@ -49,7 +50,6 @@ impl Store {
             files,
             disk,
             sessions: 0,
-            damaged: None,
         }
     }
 
@@ -146,7 +146,7 @@ impl Store {
         let mut writer = PageFileWriter::default();
         writer.add(&entries);
         let page = writer
-            .finish(|content| self.disk.log().attach(content))
+            .finish(|content| self.disk.log().attach(&damage(content)))
             .pop();
         self.record(Change::PageStored {
             session,
@@ -159,6 +159,16 @@ impl Store {
     pub fn dequeue(&self, session: SessionId, entry: EntryKey) {
         self.record(Change::Dequeued { session, entry });
     }
+}
+
+/// Returns the content of a file with a flipped bit in the message [`DAMAGED`].
+fn damage(content: &[u8]) -> Vec<u8> {
+    let mut content = content.to_vec();
+    let payload = DAMAGED.to_be_bytes();
+    if let Some(at) = content.windows(8).position(|bytes| bytes == payload) {
+        content[at] ^= 1;
+    }
+    content
 }
 
 /// Returns a message on the topic `t` whose payload and global ID are `number`. It has no global ID if that is 0.
@@ -210,12 +220,7 @@ pub fn restore_part(
 ) -> (StoreState, MergeSummary) {
     let (mut entries, mut contents) = (Vec::new(), Vec::new());
     for store in stores {
-        for (name, mut bytes) in store.files.files() {
-            if let Some(payload) = store.damaged.map(u64::to_be_bytes)
-                && let Some(at) = bytes.windows(8).position(|bytes| bytes == payload)
-            {
-                bytes[at] ^= 1;
-            }
+        for (name, bytes) in store.files.files() {
             entries.push(store.saved.file(&name, bytes.len() as u64));
             contents.push(bytes);
         }
