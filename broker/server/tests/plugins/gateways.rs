@@ -25,10 +25,6 @@ fn filters_are_only_called_for_the_topics_of_their_configuration() {
             tenants::LISTENERS,
             &rules(&format!("{{ filter = '{topic}', topic = 'out' }}")),
             &plugin("filter-json", "config.rules = [{ topics = ['json'] }]"),
-            &plugin(
-                "filter-schema",
-                "config.schemas = [{ topics = ['schema'], schema = {} }]",
-            ),
         ]
         .concat()
     };
@@ -39,12 +35,12 @@ fn filters_are_only_called_for_the_topics_of_their_configuration() {
         Device::new("c", "ada@t"),
     ] {
         let mut client = device.connect(&daemon);
-        for topic in ["in", "json", "schema", "other"] {
+        for topic in ["in", "json", "other"] {
             outcome(&mut client, topic);
         }
     }
     // `filter-json` sees topics with the mount point of their listener.
-    for (name, expected) in [("rules", 3), ("filter-json", 2), ("filter-schema", 3)] {
+    for (name, expected) in [("rules", 3), ("filter-json", 2)] {
         assert_eq!(daemon.metric(&calls(name)), expected, "{name}");
     }
 

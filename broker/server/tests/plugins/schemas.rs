@@ -26,6 +26,9 @@ fn publishers_and_operators_learn_the_path_of_a_violation() {
     ));
     let mut watcher = daemon.client("watcher");
     watcher.subscribe("t", Qos::AtMostOnce);
+    watcher.publish("unchecked", b"x", Qos::AtLeastOnce);
+    let calls = daemon.metric("plugin_calls_total{plugin=\"filter-schema\"}");
+    assert_eq!(calls, 0);
     let (hot, violation) = (r#"[{"celsius": 201}]"#, "/0/celsius: must be <= 200");
     let nested = |levels| "[".repeat(levels) + &"]".repeat(levels);
     let small = Property::MaximumPacketSize(100.try_into().expect("not zero"));

@@ -5,7 +5,7 @@ use dunlin_codec::{Properties, Qos};
 use dunlin_plugins::{FaultKind, OnFailure, Plugin};
 use dunlin_topic::TopicName;
 
-use crate::common::{Guest, TestHost, bob, fault_count};
+use crate::common::{Guest, TestHost, bob};
 
 fn message(payload: &[u8]) -> PublishedMessage<'_> {
     PublishedMessage {
@@ -128,8 +128,8 @@ fn observed_messages_pass_after_any_failure_unless_the_operator_refuses_them() {
                     expected
                 );
             }
-            let skipped = fault_count(&plugin, FaultKind::Paused);
-            assert_eq!(skipped > 0, expected == FilterOutcome::Pass);
+            let has_skipped = !plugin.status().faults.contains(&(FaultKind::Paused, 0));
+            assert_eq!(has_skipped, expected == FilterOutcome::Pass);
         }
     }
 }
