@@ -44,9 +44,11 @@ pub(super) struct Job {
 }
 
 impl Job {
-    /// Returns the number of failed deliveries, whichever message was to blame.
+    /// Returns the number of earlier deliveries in which a client may have begun the message.
     pub fn attempts(&self) -> u32 {
-        self.failures.saturating_add(self.interruptions)
+        self.failures
+            .saturating_add(self.interruptions)
+            .saturating_add(self.returns)
     }
 
     pub fn is_ready(&self) -> bool {

@@ -78,10 +78,7 @@ impl Schedule {
             let is_first = stage == Stage::Current && !worker.has_answered();
             if lease.is_lost || departure == Departure::LinkLost {
                 self.fail(lease.job, Cause::ConnectionLost, stage, client_id, now);
-            } else if departure == Departure::Left
-                && is_first
-                && self.count_return(lease.job) > MAX_RETURNS
-            {
+            } else if departure == Departure::Left && is_first && !self.count_return(lease.job) {
                 self.fail(lease.job, Cause::Disconnected, stage, client_id, now);
             } else {
                 self.jobs.make_ready(lease.job);
@@ -173,13 +170,17 @@ impl Schedule {
         self.jobs.make_ready(id);
     }
 
-    /// Adds to the returns of a message, and returns their number.
-    fn count_return(&mut self, id: JobId) -> u32 {
-        let Some(job) = self.jobs.get_mut(id) else {
-            return 0;
+    /// Adds to the returns of a message. Returns `false` if it has reached their limit.
+    fn count_return(&mut self, id: JobId) -> bool {
+        let Some(job) = self
+            .jobs
+            .get_mut(id)
+            .filter(|job| job.returns < MAX_RETURNS)
+        else {
+            return false;
         };
         job.returns += 1;
-        job.returns
+        true
     }
 
     /// Fails the messages that are too large for a worker, and that no other worker can take.
