@@ -95,7 +95,12 @@ fn a_syntax_error_in_a_schema_names_its_file() {
         });
     let config = format!("config.schemas = [{}]", entries.join(", "));
     let toml = format!("{LISTENER}{}", plugin("filter-schema", &config));
-    let (_, output) = Daemon::refused(Command::new(binary()), directory, &toml);
+    std::fs::write(directory.path().join("dunlin.toml"), toml).expect("a file");
+    let check = Command::new(binary())
+        .args(["check", "--config", "dunlin.toml"])
+        .current_dir(&directory)
+        .output();
+    let output = String::from_utf8(check.expect("a process").stderr).expect("text");
     for expected in ["comma.json", "trailing comma at line 2"] {
         assert!(output.contains(expected), "{output}");
     }
