@@ -160,8 +160,8 @@ async function main() {
   await withPage(async (page) => {
     await page.look({});
     for (const step of [declare, fail, repair, useRoles, remove]) await step(page, publisher);
-    // Browsers always log the responses to the missing token and to the invalid timeout.
-    assert.deepEqual(page.output.filter((line) => !/status of (400|401)/.test(line)), []);
+    // Browsers always log the responses to the missing token, the invalid timeout and the unconfirmed limit.
+    assert.deepEqual(page.output.filter((line) => !/status of (400|401|428)/.test(line)), []);
   });
   await publisher.endAsync();
   console.log("ok");
