@@ -36,10 +36,10 @@ fn more_instances_than_pgbouncer_has_connections_all_log_in() {
             });
         }
     });
-    // PgBouncer resets each connection that returns to its pool.
+    // PgBouncer resets each connection that returns to its pool. It may also have opened some that it never used.
+    let taken = "SELECT query FROM pg_stat_activity WHERE client_port > 0 AND query NOT IN ('DISCARD ALL', '')";
     WAIT.until("all connections to return to the pool", || {
-        server.sql("SELECT DISTINCT query FROM pg_stat_activity WHERE client_port > 0")
-            == ["DISCARD ALL"]
+        server.sql(taken).is_empty()
     });
 }
 
