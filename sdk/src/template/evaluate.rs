@@ -125,7 +125,8 @@ fn evaluate_with<'a, 'm: 'a>(
             (Filter::Rfc3339, Ok(value)) => time(&value).map(Short::rfc3339).map(Evaluated::Time),
             (Filter::Date, Ok(value)) => time(&value).map(Short::date).map(Evaluated::Time),
             (Filter::Seconds, Ok(value)) => {
-                time(&value).map(|ms| Evaluated::Number(Short::integer(ms / 1_000)))
+                // The value may be a duration, such as an uptime, so any size is plausible.
+                milliseconds(&value).map(|ms| Evaluated::Number(Short::integer(ms / 1_000)))
             }
         };
     }
@@ -254,10 +255,14 @@ fn calculate(value: &Evaluated<'_>, operation: Operation) -> Result<Evaluated<'s
     Ok(Evaluated::Value(Value::Number(text.into())))
 }
 
+fn milliseconds(value: &Evaluated<'_>) -> Result<u64, Reason> {
+    let ms = value.with_value(|value| value.as_str()?.parse().ok());
+    ms.filter(|ms| *ms <= MAX_TIME_MS).ok_or(Reason::NotTime)
+}
+
 /// Reads milliseconds since 1970. Refuses what looks like seconds, unless the unit is known.
 fn time_in_ms(value: &Evaluated<'_>, placeholder: &Placeholder) -> Result<u64, Reason> {
-    let ms = value.with_value(|value| value.as_str()?.parse().ok());
-    let ms = ms.filter(|ms| *ms <= MAX_TIME_MS).ok_or(Reason::NotTime)?;
+    let ms = milliseconds(value)?;
     let sets_unit = |filter: &Filter| {
         matches!(
             filter,

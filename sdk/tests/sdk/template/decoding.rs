@@ -46,9 +46,10 @@ fn rfc3339_is_converted_to_milliseconds() {
 
 #[test]
 fn seconds_are_not_taken_for_milliseconds() {
-    for filter in ["rfc3339", "date", "seconds", "round|date"] {
+    for filter in ["rfc3339", "date", "round|date"] {
         assert_eq!(apply(filter, "1798300000"), Err(Reason::NotTime));
     }
+    assert_eq!(apply("seconds", "1798300000").unwrap(), "1798300");
     assert_eq!(apply("date", "0").unwrap(), "1970-01-01");
     assert_eq!(apply("from_seconds|date", "1798300").unwrap(), "1970-01-21");
 }
