@@ -22,7 +22,7 @@ use tempfile::TempDir;
 
 use crate::failures::SETTINGS;
 use crate::load::{Load, NodeIndex, StopOnDrop, lock_load};
-use crate::nodes::{cluster_command, expect_voters, node};
+use crate::nodes::{cluster_command, expect_voters, node, own_status};
 use crate::reference::{current_binary, reference_binary};
 use crate::replication::expect_replicas;
 
@@ -307,6 +307,20 @@ fn nodes_of_both_releases_join_each_others_clusters() {
             assert!(text.contains("\"subscriber\""), "{text}");
         }
     }
+}
+
+#[test]
+fn a_node_can_be_removed_during_an_update() {
+    let old = reference_binary();
+    let new = current_binary();
+    let nodes = cluster_of([&*old, &*new, &*new], free_port(), SETTINGS);
+    expect_voters(&nodes[0], 3);
+    expect_replicas(&nodes[0], 3);
+    connect_client(nodes[2].listener(0)).0.disconnect();
+    let status = own_status(&nodes[2]);
+    let name = status["name"].as_str().expect("a name");
+    cluster_command(&nodes[1], &["remove", name]);
+    expect_session(nodes[1].listener(0));
 }
 
 #[test]
