@@ -106,6 +106,16 @@ impl Presence<'_> {
     }
 }
 
+/// Disconnect that is ready to be published.
+enum Ending {
+    Local {
+        event: Message,
+        rest: Vec<Message>,
+    },
+    /// Encoded record, from which the cluster makes the messages.
+    ByCluster(Vec<u8>),
+}
+
 impl Dispatch {
     /// Reports a client as online. Returns the position in the store's log that CONNACK must wait for.
     pub fn report_connect(&mut self, session: &Session, record: &PresenceRecord) -> Commit {
@@ -122,9 +132,15 @@ impl Dispatch {
             return;
         }
         let router = self.router().clone();
+        let client_id = &session.client_id;
+        let state = router.presence.online.lock().get(client_id).cloned();
+        // Rules call plugins, so they run without the lock, which each connect on each worker needs.
+        let ending = state.and_then(|state| self.prepare_ending(session.id, &state, reason));
         let mut online = router.presence.online.lock();
-        if let Some(state) = online.remove(&session.client_id) {
-            self.end_presence(&session.client_id, session.id, &state, reason);
+        if online.remove(client_id).is_some()
+            && let Some(ending) = ending
+        {
+            self.end_presence(client_id, session.id, ending);
         }
     }
 
@@ -139,8 +155,9 @@ impl Dispatch {
                 .cluster()
                 .is_some_and(|it| it.has_due_disconnect(client_id))
             && let Some(state) = Presence(&router).state_of(client_id).filter(is_online)
+            && let Some(ending) = self.prepare_ending(SessionId::SERVER, &state, NODE_DOWN)
         {
-            self.end_presence(client_id, SessionId::SERVER, &state, NODE_DOWN);
+            self.end_presence(client_id, SessionId::SERVER, ending);
         }
     }
 
@@ -156,8 +173,7 @@ impl Dispatch {
         if record.connected {
             record = record.ended(NODE_DOWN, self.router().system_ms());
         }
-        let [event, state] = self.presence_messages(&record, publisher);
-        let derived = self.derive_messages(&record, [&event, &state]);
+        let (event, rest) = self.disconnect_messages(&record, publisher);
         let router = self.router().clone();
         let mut repeats = RepeatFilter::new(&router);
         let origin = if router.cluster().is_some() && repeats.is_redundant_event(&record) {
@@ -165,28 +181,51 @@ impl Dispatch {
         } else {
             Origin::Untracked
         };
-        self.publish_in_order(&event, origin, derived.iter().chain([&state]))
+        self.publish_in_order(&event, origin, rest.iter())
     }
 
-    fn end_presence(
+    /// Prepares the disconnect of the connection that an online `state` describes.
+    fn prepare_ending(
         &mut self,
-        client_id: &Arc<str>,
         publisher: SessionId,
         state: &Message,
         reason: &str,
-    ) {
-        let router = self.router().clone();
-        let Some(record) = PresenceRecord::decode(state.payload()) else {
-            return;
-        };
-        let record = record.ended(reason, router.system_ms()).encode();
-        if let Some(cluster) = router.cluster() {
-            // Another thread publishes the event, and must not overtake the client's messages.
-            self.flush_mailboxes();
-            cluster.publish_disconnect(client_id, publisher, &record, self.request_all_acks());
-        } else {
-            self.publish_disconnect(&record, publisher);
+    ) -> Option<Ending> {
+        let record = PresenceRecord::decode(state.payload())?;
+        let record = record.ended(reason, self.router().system_ms());
+        if self.router().cluster().is_some() {
+            return Some(Ending::ByCluster(record.encode()));
         }
+        let (event, rest) = self.disconnect_messages(&record, publisher);
+        Some(Ending::Local { event, rest })
+    }
+
+    fn end_presence(&mut self, client_id: &Arc<str>, publisher: SessionId, ending: Ending) {
+        match ending {
+            Ending::Local { event, rest } => {
+                self.publish_in_order(&event, Origin::Untracked, rest.iter());
+            }
+            Ending::ByCluster(record) => {
+                // Another thread publishes the event, and must not overtake the client's messages.
+                self.flush_mailboxes();
+                let acks = self.request_all_acks();
+                if let Some(cluster) = self.router().cluster() {
+                    cluster.publish_disconnect(client_id, publisher, &record, acks);
+                }
+            }
+        }
+    }
+
+    /// Returns the event of a disconnect, and the messages that follow it: derived ones, then the state.
+    fn disconnect_messages(
+        &mut self,
+        record: &PresenceRecord,
+        publisher: SessionId,
+    ) -> (Message, Vec<Message>) {
+        let [event, state] = self.presence_messages(record, publisher);
+        let mut rest = self.derive_messages(record, [&event, &state]);
+        rest.push(state);
+        (event, rest)
     }
 
     /// Returns the event and the state for a record.
