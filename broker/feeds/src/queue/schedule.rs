@@ -226,7 +226,7 @@ impl Schedule {
         let (job, cursor) = match self.jobs.ready(true, 0).find(suits) {
             Some((_, job, _)) if worker.is_idle() => (Some(job), worker.cursor),
             // A worker that keeps getting other messages would never become idle.
-            Some(_) if worker.is_responsive() && !worker.takes_care() => return Service::Busy,
+            Some(_) if worker.is_responsive() => return Service::Busy,
             _ => match self.jobs.ready(false, worker.cursor).find(suits) {
                 Some((turn, job, _)) => (Some(job), turn),
                 None => (None, self.jobs.next_turn()),

@@ -61,7 +61,6 @@ pub(super) struct Lease {
     /// Time before which the timeouts of this lease and of all newer ones don't start.
     since: Monotonic,
     is_retry: bool,
-    needs_care: bool,
 }
 
 /// Presumed progress of a client with an unanswered message.
@@ -119,11 +118,6 @@ impl Worker {
         self.last_answered.is_some()
     }
 
-    /// Returns whether the worker has a message that [needs care](Job::needs_care).
-    pub fn takes_care(&self) -> bool {
-        self.running().any(|lease| lease.needs_care)
-    }
-
     /// Returns whether the worker may get a retry. An unresponsive one gets one at a time, because it may only be slow, and
     /// would then process all its prefetched messages twice.
     pub fn takes_retries(&self) -> bool {
@@ -145,11 +139,22 @@ impl Worker {
         let timeouts = if self.overdue >= self.window {
             1
         } else if self.overdue >= usize::from(settings.max_inflight.get()) {
-            MAX_FULL_TIMEOUTS
+            if self.has_mostly_skipped() {
+                1
+            } else {
+                MAX_FULL_TIMEOUTS
+            }
         } else {
             return false;
         };
         now >= self.overdue_since + settings.ack_timeout * timeouts
+    }
+
+    /// Returns whether the client has skipped most of its messages, which is how MQTT 3 clients reject them. Unlike a long job,
+    /// they will never be answered.
+    fn has_mostly_skipped(&self) -> bool {
+        let skipped = self.position(self.last_answered.unwrap_or(0));
+        2 * skipped > self.leases.len()
     }
 
     pub fn describe(&self) -> ConsumerStatus {
@@ -202,7 +207,6 @@ impl Worker {
             held_key: None,
             since: now,
             is_retry: job.attempts() > 0,
-            needs_care: job.needs_care,
         });
     }
 

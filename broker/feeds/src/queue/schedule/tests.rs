@@ -288,6 +288,18 @@ fn overdue_messages_count_towards_max_inflight_until_the_worker_is_evicted() {
 }
 
 #[test]
+fn a_worker_that_is_full_of_skipped_messages_is_evicted_sooner() {
+    let mut bench = Bench::new(5);
+    let worker = bench.join(1024);
+    bench.add_many(200);
+    bench.held.get_mut(&worker).unwrap().drain(..63);
+    bench.answer(worker, Outcome::Accepted);
+    bench.step(Duration::ZERO);
+    (0..2).for_each(|_| bench.step(TIMEOUT));
+    assert!(bench.held.is_empty());
+}
+
+#[test]
 fn a_changed_timeout_applies_to_messages_that_are_already_lent() {
     for (timeout, overdue) in [(SECOND, 2), (2 * TIMEOUT, 0)] {
         let mut bench = Bench::new(5);
