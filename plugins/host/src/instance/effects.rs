@@ -132,8 +132,7 @@ impl Effects {
                     plugin,
                     client_id,
                     name = effect.target(),
-                    "a plugin cannot reach a tenant on behalf of a client outside it, ignoring the request; use a derived \
-                     message, and give the client an access rule for its topic"
+                    "a plugin cannot reach a tenant on behalf of a client outside it, ignoring the request"
                 );
                 continue;
             }

@@ -40,7 +40,7 @@ pub fn add(
             "{} {} {outcome}. {usage}\n{}",
             capitalize(kind),
             target.name,
-            details(declared)
+            details(kind, declared)
         )
     })
 }
@@ -85,7 +85,7 @@ pub fn set(
             "{} {} {outcome}.\n{}",
             capitalize(kind),
             target.name,
-            details(declared)
+            details(kind, declared)
         )
     })
 }
@@ -134,8 +134,14 @@ fn is_unchanged(declared: &Declared) -> bool {
     declared.changes.as_ref().is_some_and(Vec::is_empty)
 }
 
-fn details(declared: Declared) -> String {
-    let mut out = list(&declared.changes.unwrap_or_default());
+fn details(kind: &str, declared: Declared) -> String {
+    let changes = declared.changes.unwrap_or_default();
+    let mut out = list(&changes);
+    let may_lose_topics =
+        |change: &ChangedSetting| change.name == "topics" && !change.new.contains(&change.old);
+    if kind == "queue" && changes.iter().any(may_lose_topics) {
+        out += "Workers need $queue/ instead of $share/ to get the stored messages of removed topics.\n";
+    }
     if !declared.missing.is_empty() {
         out += &format!("Not yet in effect on {}.\n", names(&declared.missing));
     }
