@@ -54,6 +54,11 @@ pub fn decompress_prefix(truncated: &[u8]) -> Result<Cow<'_, [u8]>> {
     refuse_envelope(content)
 }
 
+/// Returns whether a payload is a compressed envelope.
+pub fn is_compressed(payload: &[u8]) -> bool {
+    envelope(payload).is_some()
+}
+
 fn envelope(payload: &[u8]) -> Option<Message<'_>> {
     let message = Message::parse(payload).ok()?;
     (message.bytes(payload::UUID) == Ok(Some(ENVELOPE_UUID))).then_some(message)

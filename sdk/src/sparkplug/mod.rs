@@ -25,7 +25,7 @@ mod wire;
 mod writer;
 
 pub use birth::Birth;
-pub use compression::{decompress, decompress_prefix};
+pub use compression::{decompress, decompress_prefix, is_compressed};
 pub use error::Error;
 pub use lazy_birth::LazyBirth;
 pub use view::{to_json, to_json_with_latest};

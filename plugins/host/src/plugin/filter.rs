@@ -102,12 +102,19 @@ impl FilterPlugin {
     }
 
     fn time_limit(&self, payload: &[u8]) -> TimeLimit {
-        let mut deadlines = 1 + payload.len() / DEADLINE_PAYLOAD_BYTES;
+        let mut bytes = payload.len();
+        if self.uses_births && dunlin_sdk::sparkplug::is_compressed(payload) {
+            // The content may be large, so a failure must not pause the plugin for other clients.
+            bytes = bytes
+                .saturating_mul(COMPRESSION_RATIO)
+                .max(DEADLINE_PAYLOAD_BYTES);
+        }
+        let mut deadlines = 1 + bytes / DEADLINE_PAYLOAD_BYTES;
         if self.derives_messages() {
-            deadlines += (payload.len() / DERIVING_PAYLOAD_BYTES).min(MAX_DERIVING_DEADLINES);
+            deadlines += (bytes / DERIVING_PAYLOAD_BYTES).min(MAX_DERIVING_DEADLINES);
         }
         // A packet has at most 2^28 bytes, so the number of deadlines fits into 32 bits.
-        if payload.len() < DEADLINE_PAYLOAD_BYTES {
+        if bytes < DEADLINE_PAYLOAD_BYTES {
             TimeLimit::Deadlines(deadlines as u32)
         } else {
             TimeLimit::LargeRequest(deadlines as u32)
@@ -188,6 +195,9 @@ const DEADLINE_PAYLOAD_BYTES: usize = 8 << 10;
 /// Payload size for which a plugin that derives messages gets one more deadline. Two bytes can be
 /// an element of an array, which becomes a message.
 const DERIVING_PAYLOAD_BYTES: usize = 512;
+
+/// Assumed ratio of the content of a compressed Sparkplug payload to its size.
+const COMPRESSION_RATIO: usize = 8;
 
 /// Maximum number of additional deadlines for derived messages, whose number is limited, too.
 const MAX_DERIVING_DEADLINES: usize = 32;
