@@ -96,13 +96,20 @@ fn check(mut broker: Daemon, command: &mut Command) {
     assert_eq!(finished, ["finished current", "finished next"]);
     expect_empty(&broker);
 
-    // The worker subscribes again if it loses its connection during a job.
-    publish(&broker, "interrupted");
+    // The worker subscribes again if it loses its connection during a job, and forgets the jobs that it has not begun.
+    for job in ["interrupted", "second", "third", "prefetched"] {
+        publish(&broker, job);
+    }
     worker.line_with("started interrupted");
     broker.crash();
     broker.start_again();
     publish(&broker, "last");
     worker.line_with("finished last");
+    let runs = worker
+        .output()
+        .iter()
+        .filter(|line| *line == "started prefetched");
+    assert_eq!(runs.count(), 1, "{:?}", worker.output());
     expect_empty(&broker);
 }
 
