@@ -73,6 +73,7 @@ fn the_body_of_status_200_decides() {
         r#"{"result": "ok"}"#,
         r#"{"Ok": true, "Error": ""}"#,
         r#"{"error": null}"#,
+        r#"{"error": 0}"#,
         "ok\n",
         "allow",
     ] {
@@ -87,6 +88,8 @@ fn the_body_of_status_200_decides() {
         r#"{"result": "allow", "ok": false}"#,
         r#"{"Ok": false}"#,
         r#"{"error": "wrong password"}"#,
+        r#"{"error": {"code": 401}}"#,
+        r#"{"error": true}"#,
         "deny",
     ] {
         assert_eq!(ask(body), Outcome::Denied(Denial::BadCredentials), "{body}");

@@ -30,7 +30,7 @@ impl Verdict {
             match &*name.to_ascii_lowercase() {
                 "result" => strictest = strictest.max(Some(Self::from_result(value)?)),
                 "ok" => strictest = strictest.max(Some(Self::from_ok(value)?)),
-                "error" if value.as_str().is_some_and(|text| !text.is_empty()) => has_error = true,
+                "error" if !is_empty(value) => has_error = true,
                 _ => {}
             }
         }
@@ -59,5 +59,17 @@ impl Verdict {
             Value::Bool(false) => Ok(Verdict::Deny),
             _ => Err("`ok` must be true or false"),
         }
+    }
+}
+
+/// Returns whether a value is one of the usual ways to say that there is no error.
+fn is_empty(value: &Value) -> bool {
+    match value {
+        Value::Null => true,
+        Value::Bool(is_set) => !is_set,
+        Value::Number(code) => code.as_u64() == Some(0),
+        Value::String(text) => text.is_empty(),
+        Value::Array(items) => items.is_empty(),
+        Value::Object(fields) => fields.is_empty(),
     }
 }
