@@ -23,7 +23,7 @@ fn nodes_that_move_after(time: &str) -> [Daemon; 3] {
     three_nodes_with(&format!("{NAMES}cluster.move_after = \"{time}\"\n"))
 }
 
-fn sessions(node: &Daemon) -> u64 {
+pub fn sessions(node: &Daemon) -> u64 {
     own_status(node)["sessions"].as_u64().expect("a number")
 }
 
@@ -232,7 +232,7 @@ fn rebalance_spreads_clients_with_their_sessions() {
     assert_eq!(said, "All nodes have a similar number of clients.\n");
 }
 
-fn expect_no_instances(nodes: &[Daemon]) {
+pub fn expect_no_instances(nodes: &[Daemon]) {
     WAIT.until("the store of the removed node is gone", || {
         let status = cluster_command(&nodes[0], &["status", "--json"]);
         let status: Value = serde_json::from_str(&status).expect("JSON");

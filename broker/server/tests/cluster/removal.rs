@@ -5,6 +5,7 @@ use dunlin_testkit::Daemon;
 use serde_json::Value;
 
 use crate::failover::{WAIT, create_session, follower, resume};
+use crate::moves::{expect_no_instances, sessions};
 use crate::nodes::{
     cluster_address, cluster_command, expect_voters, init_cluster, node, own_status,
     three_nodes_with,
@@ -59,6 +60,19 @@ fn a_store_without_replicas_is_copied_before_its_node_leaves() {
     nodes[0].client("").publish("t", b"1", Qos::AtLeastOnce);
     cluster_command(&nodes[1], &["remove", "n0"]);
     resume(&nodes[1], "patient").expect_message("t", b"1");
+}
+
+#[test]
+fn the_last_node_takes_all_sessions() {
+    let nodes = three_nodes_with(NAMES);
+    expect_replicas(&nodes[0], 3);
+    create_session(&nodes[1], "patient");
+    nodes[1].client("").publish("t", b"1", Qos::AtLeastOnce);
+    cluster_command(&nodes[0], &["remove", "n2"]);
+    cluster_command(&nodes[0], &["remove", "n1"]);
+    WAIT.until("the session moves", || sessions(&nodes[0]) > 0);
+    expect_no_instances(&nodes[..1]);
+    resume(&nodes[0], "patient").expect_message("t", b"1");
 }
 
 #[test]
