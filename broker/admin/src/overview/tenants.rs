@@ -26,7 +26,7 @@ fn not_configured(name: &str) -> Problem {
     Problem::new(
         "tenant_not_configured",
         name,
-        "A tenant is not configured",
+        format!("The tenant {name} is not configured"),
         text,
         &["tenants", name],
     )

@@ -14,6 +14,7 @@ use dunlin_log::{Directory, Disk, replace_file};
 use dunlin_subsystems::managed_access::file as access_file;
 use dunlin_text::printable::printable;
 use dunlin_text::timestamps::{format_utc, unix_millis};
+use dunlin_topic::tenant;
 
 use super::backup::Draft;
 use super::cluster::config_of_stopped_broker;
@@ -73,7 +74,8 @@ pub fn restore(options: RestoreOptions) -> Result<(), String> {
         text += &format!("The previous data is in {}.\n", replaced.display());
     }
     for configured in &config.tenants {
-        tenants.remove(&configured.name);
+        tenants.known.remove(&configured.name);
+        tenants.possible.remove(&configured.name);
     }
     text += &tenant_advice(&tenants);
     print(&(text + &next_steps(part, &start)))
@@ -103,7 +105,7 @@ fn unpack(
     path: &Path,
     part: Part,
     target: Option<&Path>,
-) -> Result<(String, BTreeSet<String>), String> {
+) -> Result<(String, Tenants), String> {
     // Missing files are replaced too, so that no users or bans of the previous data remain.
     let access = archive.read(ACCESS_ENTRY).map_err(at(path))?;
     let access = access.unwrap_or_else(|| access_file::encode(&Default::default()));
@@ -154,21 +156,44 @@ fn unpack(
         count(document.users.len(), "managed user"),
         count(document.rules.len(), "managed rule"),
     );
-    let mut tenants = document.tenant_names().map_err(at(path))?;
-    tenants.extend(merged.tenants);
-    Ok((content, tenants))
+    let mut known = document.tenant_names().map_err(at(path))?;
+    known.extend(merged.tenants);
+    let suffixes = document
+        .users
+        .keys()
+        .filter_map(|user| tenant::split_user(user));
+    let possible = suffixes
+        .map(|(name, _)| name.to_owned())
+        .filter(|name| !known.contains(name))
+        .collect();
+    Ok((content, Tenants { known, possible }))
 }
 
-fn tenant_advice(tenants: &BTreeSet<String>) -> String {
-    if tenants.is_empty() {
-        return String::new();
+/// Tenants of a backup.
+struct Tenants {
+    known: BTreeSet<String>,
+    /// Further endings of user names. Data from before cluster version 5 doesn't say whether they are tenants.
+    possible: BTreeSet<String>,
+}
+
+fn tenant_advice(tenants: &Tenants) -> String {
+    let list = |set: &BTreeSet<String>| Vec::from_iter(set.iter().map(String::as_str)).join(", ");
+    let mut text = String::new();
+    if !tenants.known.is_empty() {
+        text += &format!(
+            "Tenants in the backup: {}. Their clients are refused unless you start the broker with --config and a file that \
+             has them in [[tenants]].\n",
+            printable(&list(&tenants.known))
+        );
     }
-    let list = Vec::from_iter(tenants.iter().map(String::as_str)).join(", ");
-    format!(
-        "Tenants in the backup: {}. Their clients are refused unless you start the broker with --config and a file that \
-         has them in [[tenants]].\n",
-        printable(&list)
-    )
+    if !tenants.possible.is_empty() {
+        text += &format!(
+            "User names also end with: {}. If these are tenants, add them to [[tenants]] before you start the broker, or \
+             their users share all topics.\n",
+            printable(&list(&tenants.possible))
+        );
+    }
+    text
 }
 
 fn origin(archive: &Archive) -> String {

@@ -38,6 +38,7 @@ fn a_restore_without_the_configuration_refuses_the_users_of_tenants() {
         printed.contains("Tenants in the backup: acme, zenith."),
         "{printed}"
     );
+    assert!(printed.contains("also end with: example."), "{printed}");
 
     let broker = Daemon::prepared(elsewhere, LISTENER);
     expect_refusal(&broker, "ops@acme");
