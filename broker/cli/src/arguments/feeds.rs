@@ -84,10 +84,10 @@ pub enum StreamsCommand {
         topic: Option<String>,
         /// First message: a time ago such as 1h, `last` for the last one of each topic, offset:N, a date, an RFC 3339
         /// time, or microseconds since 1970 [default: earliest]
-        #[arg(long, value_name = "START")]
+        #[arg(long, value_name = "START", allow_hyphen_values = true)]
         since: Option<String>,
         /// Only messages before a time ago, offset:N, a date, an RFC 3339 time, or microseconds since 1970
-        #[arg(long, value_name = "END")]
+        #[arg(long, value_name = "END", allow_hyphen_values = true)]
         until: Option<String>,
     },
 }
