@@ -318,18 +318,22 @@ fn a_node_can_be_removed_during_an_update() {
     expect_replicas(&nodes[0], 3);
     connect_client(nodes[2].listener(0)).0.disconnect();
     let status = own_status(&nodes[2]);
-    let name = status["name"].as_str().expect("a name");
-    cluster_command(&nodes[1], &["remove", name]);
+    let node_id = status["id"].as_str().expect("an ID");
+    cluster_command(&nodes[1], &["remove", node_id]);
     expect_session(nodes[1].listener(0));
 }
 
 #[test]
 fn a_single_broker_with_new_data_only_joins_updated_clusters() {
     for (binary, is_updated) in [(reference_binary(), false), (current_binary(), true)] {
-        let mut single = Daemon::with("");
+        let mut single = Daemon::with("streams = [{ name = 'log', topics = ['r'] }]\n");
         single
             .client("publisher")
             .publish_retained("r", b"1", Qos::AtLeastOnce);
+        single.crash();
+        // As after a restore, the stream gets a gap in its offsets, which needs the newest format.
+        single.write("dunlin-data/outdated", "");
+        single.start_again();
         single.crash();
         let ((directory, token), port) = (create_cluster(&binary), free_port());
         let founder = start(&binary, directory, &node(port, ""));
