@@ -203,14 +203,17 @@ fn a_shared_message_goes_to_a_member_that_may_read_it() {
 #[test]
 fn a_queued_shared_message_moves_on_if_its_member_loses_access() {
     let ann = "user ann\ntopic read plant/#\n";
-    let mut daemon = start(&format!("{BOTH}{ann}"), &with_acl());
+    // Until the reload, only Eve may get the message. Ann is offline by then, so it has no other reason to move.
+    let rules = format!("{BOTH}user ann\ntopic read office/#\n");
+    let mut daemon = start(&rules, &with_acl());
     subscribe(&daemon, "eve", "$share/g/+/1").disconnect();
-    connect(&daemon, "writer").publish("plant/1", b"", Qos::AtLeastOnce);
     subscribe(&daemon, "ann", "$share/g/+/1").disconnect();
+    connect(&daemon, "writer").publish("plant/1", b"", Qos::AtLeastOnce);
+    let denied = daemon.metric("deliveries_denied_total");
     reload(&mut daemon, &format!("{OFFICE}{ann}"));
     // SUBACK is sent once the message has moved on disk, too.
     let mut eve = connect(&daemon, "eve");
-    daemon.expect_metric("deliveries_denied_total", 1);
+    daemon.expect_metric("deliveries_denied_total", denied + 1);
     eve.subscribe("office/2", Qos::AtLeastOnce);
     daemon.crash();
     daemon.start_again();
