@@ -56,7 +56,8 @@ export function declare({ kind, has, refresh }, feed) {
   function ask(error) {
     const { changes, confirm } = error.details ?? {};
     fill(question, confirm && [
-      h("ul", changes.map((change) => h("li", `${change.name}: ${change.old} → ${change.new}`))),
+      h("ul", changes.map((/** @type {Record<string, string>} */ change) =>
+        h("li", `${change.name}: ${change.old} → ${change.new}`))),
       h("label.check", { "data-id": confirm }, h("input", { type: "checkbox", name: "confirm", value: confirm }),
         "Delete messages beyond the new limits"),
     ]);
