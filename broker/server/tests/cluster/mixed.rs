@@ -350,7 +350,7 @@ fn a_single_broker_with_new_data_only_joins_updated_clusters() {
         } else {
             single.launch_again();
             let line = single.expect_log("cannot join the cluster");
-            assert!(line.contains("versions 5 to 5"), "{line}");
+            assert!(line.contains("needs version 5"), "{line}");
         }
     }
 }
