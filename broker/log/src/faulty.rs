@@ -1,8 +1,9 @@
-//! A simulated disk that loses unsynced data, fails and fills up like a real one.
+//! A simulated disk that loses unsynced data, damages synced data, fails and fills up like a real one.
 //!
 //! Disk operations are numbered, and random choices depend only on a seed. The same calls therefore always fail in the
 //! same way.
 
+mod damage;
 mod fault;
 mod state;
 
@@ -15,7 +16,11 @@ use crate::disk::{Disk, DiskFile, SyncPoint};
 use crate::memory::{MemoryDisk, read_from};
 use state::{DiskState, File, FileChange};
 
+pub use damage::FileDamage;
 pub use fault::{SimulatedCrash, SimulatedSyncFailure, is_simulated_fault};
+
+/// Error number of a read from a bad sector.
+const EIO: i32 = 5;
 
 /// Disk with faults, for tests. Clones share the same files.
 #[derive(Clone)]
@@ -32,8 +37,12 @@ impl FaultyDisk {
 
     /// Creates a disk with a synced copy of `content`.
     pub fn with_content(content: &MemoryDisk, seed: u64) -> Self {
+        FaultyDisk::with_state(DiskState::with_content(content, seed))
+    }
+
+    fn with_state(state: DiskState) -> Self {
         FaultyDisk {
-            state: Arc::new(Mutex::new(DiskState::with_content(content, seed))),
+            state: Arc::new(Mutex::new(state)),
         }
     }
 
@@ -59,6 +68,39 @@ impl FaultyDisk {
     /// changes. Each call makes a new random choice.
     pub fn after_power_loss(&self) -> MemoryDisk {
         self.state.lock().after_power_loss()
+    }
+
+    /// Like [`FaultyDisk::after_power_loss`], but returns the same disk in the next boot, with its unreadable parts.
+    pub fn rebooted(&self, seed: u64) -> Self {
+        let mut state = self.state.lock();
+        let content = state.after_power_loss();
+        FaultyDisk::with_state(state.successor(&content, seed))
+    }
+
+    /// Returns an independent disk that reads like this one, and has no scheduled faults.
+    pub fn snapshot(&self) -> Self {
+        let state = self.state.lock();
+        FaultyDisk::with_state(state.successor(&state.content(), 0))
+    }
+
+    /// Copies all files to a new disk.
+    pub fn copy(&self, seed: u64) -> Self {
+        FaultyDisk::with_content(&self.state.lock().content(), seed)
+    }
+
+    /// Returns the content of a file, including unreadable parts. This doesn't count as a disk operation.
+    pub fn content(&self, name: &str) -> Option<Vec<u8>> {
+        let state = self.state.lock();
+        let file = *state.names.get(name)?;
+        Some(state.files[file].content.clone())
+    }
+
+    /// Damages a file.
+    ///
+    /// # Panics
+    /// The file doesn't exist.
+    pub fn damage(&self, name: &str, damage: &FileDamage) {
+        self.state.lock().damage(name, damage);
     }
 
     /// Makes sync number `sync` (counted from 0) fail. The data may be lost after a power loss, although it can still
@@ -172,7 +214,12 @@ impl DiskFile for Handle {
     fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<usize> {
         let mut state = self.disk.state.lock();
         state.step()?;
-        Ok(read_from(&state.files[self.file].content, offset, into))
+        let file = &state.files[self.file];
+        let end = file.len().min(offset + into.len() as u64);
+        if file.unreadable.overlap(offset..end) {
+            return Err(io::Error::from_raw_os_error(EIO));
+        }
+        Ok(read_from(&file.content, offset, into))
     }
 
     /// If the simulated disk crashes or is full, a part of the bytes may be written.

@@ -65,7 +65,9 @@ pub use cursor::LogCursor;
 pub use directory::{Directory, DirectoryError, create_private_directory};
 pub use disk::{Disk, DiskFile, SyncPoint};
 pub use error::{CommitError, OpenError};
-pub use faulty::{FaultyDisk, SimulatedCrash, SimulatedSyncFailure, is_simulated_fault};
+pub use faulty::{
+    FaultyDisk, FileDamage, SimulatedCrash, SimulatedSyncFailure, is_simulated_fault,
+};
 pub use format::{MAX_RECORD_BYTES, file_name as segment_name, is_segment};
 pub use log::Log;
 pub use memory::MemoryDisk;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 
+use super::damage::{BadRanges, FileDamage};
 use super::fault::{SimulatedCrash, SimulatedSyncFailure};
 use crate::disk::SyncPoint;
 use crate::format::mix;
@@ -35,6 +36,7 @@ pub(super) struct File {
     pub synced: Vec<u8>,
     /// Changes to the file since it was last synced, in order.
     pub changes: Vec<FileChange>,
+    pub unreadable: BadRanges,
 }
 
 #[derive(Clone)]
@@ -68,6 +70,42 @@ impl DiskState {
             synced_names: names.clone(),
             names,
             name_changes: Vec::new(),
+        }
+    }
+
+    /// Creates a disk with `content`, whose files keep their other properties from this disk.
+    pub fn successor(&self, content: &MemoryDisk, seed: u64) -> Self {
+        let mut next = DiskState::with_content(content, seed);
+        for (name, &file) in &next.names {
+            if let Some(&before) = self.names.get(name).or(self.synced_names.get(name)) {
+                next.files[file].unreadable = self.files[before].unreadable.clone();
+            }
+        }
+        next
+    }
+
+    /// Returns the files as the process sees them.
+    pub fn content(&self) -> MemoryDisk {
+        let disk = MemoryDisk::default();
+        for (name, &file) in &self.names {
+            disk.put(name, self.files[file].content.clone());
+        }
+        disk
+    }
+
+    pub fn damage(&mut self, name: &str, damage: &FileDamage) {
+        let file = &mut self.files[self.names[name]];
+        // A later sync of earlier writes would undo the damage.
+        file.sync();
+        damage.apply(&mut file.content);
+        damage.apply(&mut file.synced);
+        if let FileDamage::Unreadable(range) = damage {
+            file.unreadable.add(range.clone());
+        }
+        if *damage == FileDamage::Missing {
+            self.names.remove(name);
+            self.synced_names.remove(name);
+            self.name_changes.retain(|(changed, _)| changed != name);
         }
     }
 
@@ -149,6 +187,10 @@ impl File {
     }
 
     pub fn change(&mut self, change: FileChange) {
+        self.unreadable.remove(match &change {
+            FileChange::Write { offset, bytes } => *offset..offset + bytes.len() as u64,
+            FileChange::Length(bytes) => *bytes..u64::MAX,
+        });
         change.apply(&mut self.content);
         self.changes.push(change);
     }

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 
-use dunlin_log::{Disk, DiskFile, FaultyDisk, MemoryDisk, SyncPoint, Urgency, is_simulated_fault};
+use dunlin_log::{
+    Disk, DiskFile, FaultyDisk, FileDamage, MemoryDisk, SyncPoint, Urgency, is_simulated_fault,
+};
 
 use super::{open, options};
 
@@ -173,4 +175,44 @@ fn a_full_disk_accepts_partial_writes() {
     file.write_at(0, &ONE).unwrap();
     disk.remove("file").unwrap();
     assert_eq!(disk.free_bytes().unwrap(), 1500);
+}
+
+#[test]
+fn damage_is_visible_at_once_and_after_a_power_loss() {
+    let misplaced = FileDamage::Misplaced {
+        offset: 2,
+        bytes: vec![7, 8, 9],
+    };
+    for (damage, expected) in [
+        (
+            FileDamage::FlippedBit { offset: 1, bit: 2 },
+            Some(vec![1, 5, 1, 1]),
+        ),
+        (FileDamage::Zeroed(1..3), Some(vec![1, 0, 0, 1])),
+        (misplaced, Some(vec![1, 1, 7, 8])),
+        (FileDamage::Truncated(1), Some(vec![1])),
+        (FileDamage::Missing, None),
+    ] {
+        let disk = FaultyDisk::new(1);
+        let file = disk.create("file").unwrap();
+        disk.sync_names(SyncPoint::Created).unwrap();
+        file.write_at(0, &[1; 4]).unwrap();
+        disk.damage("file", &damage);
+        file.sync(SyncPoint::Batch).unwrap();
+        assert_eq!(disk.content("file"), expected, "{damage:?}");
+        assert_eq!(disk.rebooted(2).content("file"), expected, "{damage:?}");
+    }
+}
+
+#[test]
+fn unreadable_bytes_stay_so_until_they_are_written() {
+    let disk = half_synced(1);
+    disk.damage("file", &FileDamage::Unreadable(512..1024));
+    let file = disk.rebooted(2).open("file").unwrap();
+    assert_eq!(file.read_at(0, &mut [0; 512]).unwrap(), 512);
+    for offset in [512, 768] {
+        assert!(file.read_at(0, &mut [0; 1024]).is_err());
+        file.write_at(offset, &[3; 256]).unwrap();
+    }
+    assert_eq!(file.read_at(0, &mut [0; 1024]).unwrap(), 1024);
 }
