@@ -23,6 +23,9 @@ use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 use crate::checker::Retain;
 use crate::wake::WakeFlag;
 
+/// Expiry interval of persistent sessions. No run is that long, so only a wrong clock could end them.
+const SESSION_EXPIRY_SECS: u32 = 7 * 24 * 3600;
+
 /// An event that a simulated client reports.
 #[derive(Debug, PartialEq, Eq)]
 pub enum ClientEvent {
@@ -82,6 +85,8 @@ pub struct Client {
     has_session: bool,
     /// Number of bytes that follow the number in each published message.
     pub padding_bytes: usize,
+    /// Expiry interval of published messages.
+    pub message_expiry: Option<Duration>,
 }
 
 /// Client state of a persistent session between two connections.
@@ -113,7 +118,11 @@ impl Client {
             keep_alive: 0,
             will,
             clean_start: saved.is_none(),
-            session_expiry: if saved.is_some() { u32::MAX } else { 0 },
+            session_expiry: if saved.is_some() {
+                SESSION_EXPIRY_SECS
+            } else {
+                0
+            },
             ..Options::default()
         };
         let SavedSession {
@@ -141,6 +150,7 @@ impl Client {
             requests: HashMap::new(),
             has_session,
             padding_bytes: 0,
+            message_expiry: None,
         }
     }
 
@@ -194,7 +204,7 @@ impl Client {
             publisher: SessionId::SERVER,
             qos,
             retain: retain != Retain::No,
-            expires: None,
+            expires: self.message_expiry.map(|interval| now.wall + interval),
             topic,
             forwarded: &[],
             provenance: &[],

@@ -24,6 +24,7 @@ use crate::time::SimTime;
 use crate::violation::{Violation, ViolationKind};
 use copies::Copies;
 pub use copies::Damage;
+pub use machine::LogId;
 use machine::MachineState;
 pub use node::SimulatedNode;
 use planned_stop::PlannedStop;

@@ -29,6 +29,8 @@ pub struct Settings {
     pub padding_bytes: usize,
     /// Whether all nodes declare a queue and a stream.
     pub has_feeds: bool,
+    /// Age at which messages expire. No run is that long, so only a wrong clock could make them expire.
+    pub max_age: Option<Duration>,
 }
 
 impl Settings {
@@ -61,6 +63,7 @@ impl Settings {
             load_time_per_mib: Duration::from_millis(load_millis),
             padding_bytes,
             has_feeds,
+            max_age: None,
         }
     }
 

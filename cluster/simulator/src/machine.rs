@@ -1,6 +1,7 @@
 //! A simulated machine: its disks, and the child processes of its node.
 
 mod disks;
+mod hardware;
 pub mod host;
 mod loader;
 pub mod receiving;
@@ -17,6 +18,7 @@ use parking_lot::Mutex;
 use crate::environment::{Environment, Step};
 use crate::incidents::MachineIndex;
 pub use disks::{DISK_RESERVE_BYTES, DataDirectory};
+pub use hardware::{ClockError, Hardware, SyncWait};
 pub use loader::Loader;
 use replicas::Transfer;
 
@@ -26,6 +28,7 @@ pub struct Machine {
     pub index: MachineIndex,
     pub environment: Rc<Environment>,
     pub data: Rc<RefCell<DataDirectory>>,
+    pub hardware: Rc<Hardware>,
     pub children: Rc<RefCell<Children>>,
     pub transfers: Rc<RefCell<Transfers>>,
 }
@@ -56,6 +59,7 @@ impl Machine {
             index,
             environment: environment.clone(),
             data: Rc::new(RefCell::new(DataDirectory::new(info, environment))),
+            hardware: Rc::default(),
             children: Rc::default(),
             transfers: Rc::default(),
         }

@@ -1,6 +1,7 @@
 //! A simulated process, which runs the real broker and cluster code with its own clocks.
 
 mod broker;
+mod clock;
 mod copier;
 mod feeds;
 mod moves;
@@ -26,7 +27,7 @@ use dunlin_node::{Metadata, Node};
 use dunlin_peer::exit_notice::ExitSecret;
 use dunlin_router::Router;
 use dunlin_store::Preload;
-use dunlin_time::{Clock, ManualClock, Now, WallTime};
+use dunlin_time::Now;
 use dunlin_topic::TopicName;
 use tokio::io::DuplexStream;
 use tokio::runtime::{Builder, EnterGuard, Runtime};
@@ -34,16 +35,15 @@ use tokio::task::{LocalSet, yield_now};
 
 use crate::bug::Bug;
 use crate::feed_log::QueueReport;
-use crate::machine::{DISK_RESERVE_BYTES, Machine};
+use crate::machine::{DISK_RESERVE_BYTES, Machine, SyncWait};
 use crate::time::SimTime;
 use crate::wake::WakeFlag;
 use broker::{Broker, BrokerParts};
 pub use broker::{Exit, Role};
+pub use clock::START_TIME;
 use server::PIPE_BYTES;
 use status::Status;
 
-/// Wall-clock time at the start of the simulation.
-const START_TIME: WallTime = WallTime(1_000_000_000_000);
 /// Interval at which a process handles due sessions and compacts its store, as in the server.
 const HOUSEKEEPING_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -71,7 +71,8 @@ pub struct Process {
     broker: Rc<Broker>,
     /// The metadata log, until it has stopped.
     metadata: Option<Metadata>,
-    manual_clock: &'static ManualClock,
+    store_sync: SyncWait,
+    metadata_sync: SyncWait,
     /// Start time of the process as an [`Instant`], which the Raft code needs.
     epoch: Instant,
     /// Simulated time at which the process started, plus the time for which its clocks were stopped.
@@ -97,15 +98,12 @@ impl Process {
             clock_rate,
         } = options;
         let now = machine.environment.now.get();
-        // Leaks a few bytes per process, because clocks need a static lifetime.
-        let manual_clock: &'static ManualClock =
-            Box::leak(Box::new(ManualClock::at(START_TIME + now)));
-        let clock = Clock::manual(manual_clock);
+        let disks = machine.data.borrow().of(id).clone();
         let BrokerParts {
             broker,
             metadata,
             confirmations,
-        } = Broker::open(machine, (id, role), &secret, preload, clock)?;
+        } = Broker::open(machine, (id, role), &secret, preload)?;
         let (broker, status) = (Rc::new(broker), Rc::<Status>::default());
         let runtime = Builder::new_current_thread()
             .enable_time()
@@ -138,7 +136,8 @@ impl Process {
             secret,
             broker,
             metadata: Some(metadata),
-            manual_clock,
+            store_sync: SyncWait::new(&disks.store),
+            metadata_sync: SyncWait::new(&disks.metadata),
             epoch: machine.environment.epoch + now,
             started_at: now,
             clock_rate,
@@ -149,9 +148,12 @@ impl Process {
         })
     }
 
-    /// Returns the current time of the process's clocks.
+    /// Returns the time for the clients of the process. Their wall-clock time stands still, whatever the machine's does.
     pub fn now(&self) -> Now {
-        self.manual_clock.now()
+        Now {
+            wall: START_TIME,
+            ..self.broker.clocks.manual.now()
+        }
     }
 
     /// Makes tokio return the time of this process instead of the real time, until the result is dropped.
@@ -202,6 +204,12 @@ impl Process {
         let sessions = self.router.list_sessions(usize::MAX).into_iter();
         let stored = sessions.filter(|session| session.is_stored());
         stored.map(|session| session.client_id.clone()).collect()
+    }
+
+    /// Returns the number and length of each file of the process's store.
+    pub fn extents(&self) -> Vec<(u64, u64)> {
+        let store = self.broker.store.as_ref();
+        store.map_or_else(Vec::new, |store| store.log().extents())
     }
 
     /// Returns whether a connected client has messages in a backlog.
@@ -256,9 +264,9 @@ impl Process {
 
     /// Moves the system clock forward. The monotonic clocks don't change.
     pub fn step_system_clock(&self, duration: Duration) {
-        let before = Clock::manual(self.manual_clock).read().system_ms;
-        self.manual_clock
-            .set_system_clock(before + duration.as_millis() as u64);
+        self.broker
+            .clocks
+            .step_system_clock(duration.as_millis() as i64);
     }
 
     /// Returns whether the node has started and accepts clients.
@@ -296,10 +304,11 @@ impl Process {
     pub fn run(&mut self, now: SimTime, commits: bool) -> io::Result<Option<Exit>> {
         let passed = (now - self.started_at) * self.clock_rate / 1_000;
         let before = std::mem::replace(&mut self.passed, passed);
-        // `manual_clock` has a resolution of one millisecond.
+        // The clocks have a resolution of one millisecond.
         let millis = passed.as_millis() - before.as_millis();
-        self.manual_clock
-            .advance(Duration::from_millis(millis as u64));
+        self.broker
+            .clocks
+            .advance(&self.broker.machine, Duration::from_millis(millis as u64));
         self.check_disk()?;
         let is_housekeeping_due = passed >= self.housekeeping_at;
         if is_housekeeping_due {
@@ -311,10 +320,14 @@ impl Process {
             broker,
             metadata,
             exit,
+            store_sync,
+            metadata_sync,
             ..
         } = self;
         let (waker, instant) = (Waker::from(woken.clone()), self.epoch + passed);
-        let store = broker.store.as_ref().filter(|_| commits);
+        let hardware = &*broker.machine.hardware;
+        let mut may_commit = || commits && store_sync.is_over(hardware, now);
+        let store = broker.store.as_ref().filter(|_| may_commit());
         self.runtime.block_on(async {
             // The first poll moves tokio's clock. Due timers fire when this task yields below.
             let mut must_yield = passed > before;
@@ -328,6 +341,12 @@ impl Process {
                     .router
                     .run_due_timers(broker.router.now(), &mut dispatch);
                 dispatch.flush();
+                if let Some(store) = &broker.store
+                    && broker.has_started.get()
+                    && broker.machine.environment.settings.max_age.is_some()
+                {
+                    broker.clocks.save(store);
+                }
                 // Compaction fails while the followers lack its last step, which it repeats later.
                 while store.is_some_and(|store| store.compact().unwrap_or(false)) {}
             }
@@ -340,10 +359,11 @@ impl Process {
                         return exit.map(Some);
                     }
                 }
-                if commits {
+                if may_commit() {
                     broker.run_store()?;
                 }
                 if let Some(running) = metadata
+                    && metadata_sync.is_over(hardware, now)
                     && !running.turn(instant)?
                 {
                     *metadata = None;

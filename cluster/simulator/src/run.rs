@@ -1,10 +1,14 @@
 //! A simulation run: starts a cluster, connects clients, injects faults, and repairs them.
 
 mod clients;
+mod damage;
 mod device;
 mod faults;
 mod feed_clients;
 mod full_disks;
+mod hardware;
+mod integrity;
+mod mix;
 mod stores;
 mod watchers;
 mod world;
@@ -67,6 +71,8 @@ const SETTLE_TIME: Duration = Duration::from_secs(5);
 impl Plan {
     /// Seed from which runs also have a declared queue and a stream, with their clients.
     pub const FIRST_SEED_WITH_FEEDS: u64 = 1_000_000;
+    /// Seed from which each run has its own mix of faults, including damaged files, slow disks and wrong clocks.
+    pub const FIRST_MIXED_SEED: u64 = 2_000_000;
 
     pub fn new(seed: u64) -> Self {
         Plan {
@@ -118,15 +124,20 @@ impl Run {
             }),
             bulk_bytes_per_second: rng.pick(&[2 << 20, 10 << 20, 1 << 30]),
         };
-        let settings = Settings::random(&mut rng, plan.seed >= Plan::FIRST_SEED_WITH_FEEDS);
+        let mut settings = Settings::random(&mut rng, plan.seed >= Plan::FIRST_SEED_WITH_FEEDS);
+        let mut mix = mix::BASIC_FAULTS.to_vec();
+        if plan.seed >= Plan::FIRST_MIXED_SEED {
+            mix = mix::random_mix(&mut rng);
+            settings.max_age = Some(Duration::from_secs(3600));
+        }
         let mut cluster = Cluster::new(
             machines,
             Environment::new(plan.seed, settings, conditions, plan.bug),
         );
         cluster.verbose = plan.verbose;
-        cluster.log(|| format!("{machines} machines, {settings:?}, {conditions:?}"));
+        cluster.log(|| format!("{machines} machines, {settings:?}, {conditions:?}, {mix:?}"));
         let max_members = machines - usize::from(rng.one_in(3));
-        let faults = Faults::new(plan.seed, has_faults, rng.one_in(2));
+        let faults = Faults::new(plan.seed, mix, has_faults, rng.one_in(2));
         let mut world = World {
             cluster,
             rng,
@@ -183,6 +194,7 @@ impl Run {
                 world.max_members += 1;
             }
             world.join_machines();
+            self.faults.prepare(world);
             if self.faults.may_inject(world) && world.rng.one_in(12) {
                 self.faults.inject(world);
             }
@@ -198,7 +210,22 @@ impl Run {
         self.world.checker.check(!has_faults)?;
         self.world.checker.check_shared(!has_faults)?;
         self.check_retained()?;
-        self.check_feeds()
+        self.check_feeds()?;
+        self.check_copies()
+    }
+
+    /// Checks that all current copies of all logs are intact, or become so without help.
+    fn check_copies(&mut self) -> Result<(), Violation> {
+        let end = self.world.cluster.now + RECOVERY_TIMEOUT;
+        for log in integrity::all_logs(&self.world.cluster) {
+            while let Err(problem) = integrity::check(&self.world.cluster, log) {
+                if self.world.cluster.now > end {
+                    return Err(ViolationKind::NotRepaired.because(problem));
+                }
+                self.run_for(Duration::from_millis(370))?;
+            }
+        }
+        Ok(())
     }
 
     /// Checks the queue and the stream. Their consumers get time for the jobs that have piled up during the faults.
@@ -353,6 +380,7 @@ impl Run {
         if let Err(violation) = world.full_disks.check_reports(&world.cluster) {
             world.violations.add(violation);
         }
+        self.faults.damage.observe(world);
         self.stores.check(world);
         self.clients.forget_closed();
         self.check_retained_wills();

@@ -69,6 +69,8 @@ pub enum ViolationKind {
     FailoverLate,
     /// A node received a part of a store that it already had on its disk.
     NeedlessCopy,
+    /// A current copy of a log is still damaged long after the last fault, or differs from another one.
+    NotRepaired,
     /// An acknowledged message of the queue was not finished by a worker, and is no dead letter.
     JobLost,
     /// A worker got a message before the previous one with its key was finished.
@@ -114,6 +116,7 @@ impl ViolationKind {
             Self::RefusedDuringStop => "refused-during-stop",
             Self::FailoverLate => "failover-late",
             Self::NeedlessCopy => "needless-copy",
+            Self::NotRepaired => "not-repaired",
             Self::JobLost => "job-lost",
             Self::JobReordered => "job-reordered",
             Self::DeadLettersWrong => "dead-letters-wrong",

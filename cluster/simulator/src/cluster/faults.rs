@@ -1,10 +1,15 @@
 //! Faults of the simulated machines and their network, and their repairs.
 
+use std::collections::BTreeSet;
+use std::time::Duration;
+
 use super::Cluster;
+use super::machine::LogId;
 use super::node::Phase;
 use super::planned_stop::PlannedStop;
 use crate::bug::Bug;
 use crate::incidents::{IncidentKind, MachineIndex, NodeIndex};
+use crate::machine::ClockError;
 use crate::time::SimTime;
 
 impl Cluster {
@@ -78,6 +83,55 @@ impl Cluster {
             self.record_fault(index);
         }
         self.log(|| format!("disk of machine {index} stuck: {is_slow}"));
+    }
+
+    /// Sets the time that each sync takes on a machine.
+    pub fn set_sync_time(&mut self, index: MachineIndex, time: Duration) {
+        let state = &mut self.machines[index];
+        state.machine.hardware.sync_time.set(time);
+        state.update_health(self.now);
+        if !time.is_zero() {
+            self.record_fault(index);
+        }
+        self.log(|| format!("syncs on machine {index} take {time:?}"));
+    }
+
+    /// Sets the system clock of a machine. Its nodes may take a step for a suspension, and wait for a new lease.
+    pub fn set_clock_error(&mut self, index: MachineIndex, error: ClockError) {
+        let state = &mut self.machines[index];
+        state.machine.hardware.clock_error.set(error);
+        state.update_health(self.now);
+        self.record_fault(index);
+        self.log(|| format!("system clock of machine {index} set: {error:?}"));
+    }
+
+    /// Records that a machine's copy of a log was damaged. The fault lasts until [`Cluster::record_repair`].
+    pub fn record_damage(&mut self, index: MachineIndex, log: LogId) {
+        self.machines[index].damaged.insert(log);
+        self.machines[index].update_health(self.now);
+        self.record_fault(index);
+    }
+
+    pub fn record_repair(&mut self, log: LogId) {
+        for state in &mut self.machines {
+            if state.damaged.remove(&log) {
+                state.update_health(self.now);
+            }
+        }
+        self.log(|| format!("{log} is intact again"));
+    }
+
+    pub fn damaged_logs(&self) -> BTreeSet<LogId> {
+        let logs = self.machines.iter().flat_map(|state| &state.damaged);
+        logs.copied().collect()
+    }
+
+    /// Cuts the power of a machine, also if its node is stopped.
+    pub fn cut_power(&mut self, index: MachineIndex) {
+        if self.machines[index].is_member() {
+            self.record_fault(index);
+            self.end_processes(index, true);
+        }
     }
 
     /// Stalls the streams with which a machine replicates its stores, as if the disks of all other nodes hung.

@@ -1,10 +1,12 @@
 //! The faults of a simulated machine, and its membership in the cluster.
 
+use std::collections::BTreeSet;
+use std::fmt;
 use std::io;
 use std::pin::Pin;
 
 use dunlin_log::{MemoryDisk, is_simulated_fault};
-use dunlin_meta::NodeId;
+use dunlin_meta::{NodeId, StoreId};
 use dunlin_node::ProposeError;
 
 use crate::incidents::MachineIndex;
@@ -24,13 +26,31 @@ pub struct MachineState {
     pub(super) capacity: Option<u64>,
     /// Whether the disk is stuck, so that no changes of MQTT sessions are written.
     pub(super) is_slow: bool,
+    /// Logs that were damaged on this machine, until all their current copies are intact.
+    pub damaged: BTreeSet<LogId>,
     /// Time until which the machine's replication streams are stalled.
     pub(super) stalled_until: SimTime,
-    /// Since when the machine has had no fault and no process has started. `SimTime::MAX` while its disk is stuck or full.
+    /// Since when the machine has had no fault and no process has started. `SimTime::MAX` while its disk has a fault.
     pub healthy_since: SimTime,
     pub(super) membership: Membership,
     /// The member that had this machine's name and was lost with its disk.
     pub(super) predecessor: Option<Predecessor>,
+}
+
+/// A log of which several machines have a copy.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum LogId {
+    Metadata,
+    Store(StoreId),
+}
+
+impl fmt::Display for LogId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            LogId::Metadata => f.write_str("the metadata log"),
+            LogId::Store(store) => write!(f, "store {store}"),
+        }
+    }
 }
 
 pub(super) enum Membership {
@@ -61,6 +81,7 @@ impl MachineState {
             suspended_since: None,
             capacity: None,
             is_slow: false,
+            damaged: BTreeSet::new(),
             stalled_until: SimTime::ZERO,
             healthy_since: SimTime::ZERO,
             membership: Membership::NotMember,
@@ -74,7 +95,10 @@ impl MachineState {
 
     /// Records that a fault of the machine has begun or ended.
     pub(super) fn update_health(&mut self, now: SimTime) {
-        let has_disk_fault = self.is_slow || self.capacity.is_some();
+        let has_disk_fault = self.is_slow
+            || self.capacity.is_some()
+            || !self.damaged.is_empty()
+            || !self.machine.hardware.sync_time.get().is_zero();
         self.healthy_since = if has_disk_fault {
             SimTime::MAX
         } else {

@@ -134,7 +134,8 @@ impl Cluster {
                 .filter(|it| **it == id || self.copies.lost.contains(it));
             voters.len() >= 3 && 2 * lost.count() < voters.len()
         });
-        if keeps_majority && self.machines[index].is_member() {
+        // The machine may have the only intact copy of damaged data.
+        if keeps_majority && self.machines[index].is_member() && self.damaged_logs().is_empty() {
             self.copies.damage_without(id)
         } else {
             Damage::Fatal

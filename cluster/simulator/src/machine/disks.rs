@@ -26,6 +26,7 @@ pub struct NodeDisks {
 
 /// All data on a machine. Each log has its own disk, and `own.store` determines the free space of the machine. Moves of
 /// a log between the fields are atomic and durable.
+#[derive(Clone)]
 pub struct DataDirectory {
     pub own: NodeDisks,
     /// Set while a failover instance serves the store of the machine's node.
@@ -60,17 +61,30 @@ impl DataDirectory {
 
     /// Prepares the disks for the next process of the node. With `power_lost`, unsynced data is lost.
     pub fn restart(&mut self, power_lost: bool, environment: &Environment) {
-        let instances = self.instances.values_mut().map(|(_, disks)| disks);
-        let nodes = instances.chain([&mut self.own]);
-        let disks = nodes.flat_map(|disks| [&mut disks.metadata, &mut disks.store]);
-        for disk in disks.chain(self.replicas.values_mut()) {
+        for disk in self.disks() {
             if power_lost {
-                *disk = FaultyDisk::with_content(&disk.after_power_loss(), environment.random())
+                *disk = disk.rebooted(environment.random())
             } else {
                 disk.restart()
             }
         }
         self.plant_bug(environment.bug);
+    }
+
+    /// Copies all files to new disks.
+    pub fn copy(&self, environment: &Environment) -> Self {
+        let mut copy = self.clone();
+        for disk in copy.disks() {
+            *disk = disk.copy(environment.random());
+        }
+        copy
+    }
+
+    fn disks(&mut self) -> impl Iterator<Item = &mut FaultyDisk> {
+        let instances = self.instances.values_mut().map(|(_, disks)| disks);
+        let nodes = instances.chain([&mut self.own]);
+        let disks = nodes.flat_map(|disks| [&mut disks.metadata, &mut disks.store]);
+        disks.chain(self.replicas.values_mut())
     }
 
     /// Injects `bug` into the disks, if it is one that affects their syncs.

@@ -41,16 +41,13 @@ impl ReplicaDisk {
     }
 
     /// Remembers the content of a file that is about to shrink.
-    fn discard(&self, name: &str) -> io::Result<()> {
-        let file = self.disk.open(name)?;
-        let mut content = vec![0; file.len()? as usize];
-        file.read_at(0, &mut content)?;
+    fn discard(&self, name: &str) {
+        let content = self.disk.content(name).unwrap_or_default();
         self.transfer
             .lock()
             .discarded
             .entry(name.into())
             .or_insert(content);
-        Ok(())
     }
 }
 
@@ -68,7 +65,7 @@ impl Disk for ReplicaDisk {
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        self.discard(name)?;
+        self.discard(name);
         self.disk.remove(name)
     }
 
@@ -96,8 +93,9 @@ impl ReplicaFile {
             Some(content) => content.get(offset as usize..).unwrap_or_default(),
             None => {
                 overwritten.resize(self.file.len()?.saturating_sub(offset) as usize, 0);
-                self.file.read_at(offset, &mut overwritten)?;
-                &overwritten
+                // The replica doesn't have what it cannot read.
+                let read = self.file.read_at(offset, &mut overwritten).unwrap_or(0);
+                &overwritten[..read]
             }
         };
         let repeated = before.iter().zip(bytes).take_while(|(old, new)| old == new);
@@ -128,7 +126,7 @@ impl DiskFile for ReplicaFile {
     }
 
     fn set_len(&self, bytes: u64) -> io::Result<()> {
-        self.replica.discard(&self.name)?;
+        self.replica.discard(&self.name);
         self.file.set_len(bytes)
     }
 

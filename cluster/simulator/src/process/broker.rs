@@ -24,9 +24,9 @@ use dunlin_peer::{Identity, MIN_SECRET_BYTES, derive_authority};
 use dunlin_router::ports::{NoStore, Store};
 use dunlin_router::{Dispatch, Router, Settings};
 use dunlin_store::{DiskStore, NextStep, Pager, PagerOptions, Preload};
-use dunlin_time::Clock;
 use tokio::sync::Notify;
 
+use super::clock::ProcessClock;
 use super::server::Server;
 use crate::bug::Bug;
 use crate::machine::host::SimulatedHost;
@@ -81,6 +81,7 @@ pub enum Exit {
 pub struct Broker {
     pub role: Role,
     pub machine: Machine,
+    pub clocks: ProcessClock,
     pub node: Arc<Node>,
     pub router: Arc<Router>,
     /// The session store. A copier has none.
@@ -113,7 +114,6 @@ impl Broker {
         (id, role): (NodeId, Role),
         secret: &ExitSecret,
         preload: Preload,
-        clock: Clock,
     ) -> io::Result<BrokerParts> {
         let (environment, process) = (&machine.environment, process_number(secret));
         let disks = machine.data.borrow().of(id).clone();
@@ -125,6 +125,7 @@ impl Broker {
         };
         let is_copier = matches!(role, Role::Copier(_));
         let open = || {
+            let clock = ProcessClock::resume(machine, None).get();
             DiskStore::open_preloaded(Arc::new(disks.store), options, preload, clock, &mut |_| ())
         };
         let store = (!is_copier)
@@ -132,6 +133,8 @@ impl Broker {
             .transpose()
             .map_err(io::Error::other)?
             .map(Arc::new);
+        let clocks = ProcessClock::resume(machine, store.as_deref());
+        let clock = clocks.get();
         let port: Arc<dyn Store> = match &store {
             Some(store) => store.clone(),
             None => Arc::new(NoStore),
@@ -202,6 +205,7 @@ impl Broker {
         let broker = Broker {
             role,
             machine: machine.clone(),
+            clocks,
             coordinator: FailoverCoordinator::new(
                 node.clone(),
                 SimulatedHost::new(machine.clone()),

@@ -27,7 +27,7 @@ pub async fn start(broker: &Broker) {
     if !environment.settings.has_feeds {
         return;
     }
-    feeds.declare(catalog(environment.bug));
+    feeds.declare(catalog(environment.settings.max_age, environment.bug));
     let placement = ClusterPlacement(broker.node.clone());
     spawn_local(supervise(feeds.clone(), broker.router.clone(), placement));
     if broker.role == Role::Node {
@@ -36,13 +36,14 @@ pub async fn start(broker: &Broker) {
     }
 }
 
-fn catalog(bug: Option<Bug>) -> Catalog {
+fn catalog(max_age: Option<Duration>, bug: Option<Bug>) -> Catalog {
     let mut queue = QueueSettings {
         key: Some(Key::Topic),
         ack_timeout: Duration::from_secs(1),
         max_deliveries: MAX_DELIVERIES,
         retry_delay: Duration::from_millis(50),
         max_retry_delay: Duration::from_millis(200),
+        max_age,
         ..QueueSettings::default()
     };
     let mut retention = Settings::DEFAULT_RETENTION;

@@ -2,10 +2,14 @@
 
 use std::time::Duration;
 
+use crate::cluster::LogId;
 use crate::environment::Step;
 use crate::incidents::MachineIndex;
-use crate::machine::DISK_RESERVE_BYTES;
+use crate::machine::{ClockError, DISK_RESERVE_BYTES};
 use crate::rng::Rng;
+use crate::run::damage::DiskDamage;
+use crate::run::hardware;
+use crate::run::mix::{DamageKind, Fault};
 use crate::run::world::World;
 use crate::time::SimTime;
 
@@ -21,6 +25,9 @@ pub struct Faults {
     pub are_enabled: bool,
     /// Whether a fault may begin before the cluster has recovered from the previous one.
     pub may_overlap: bool,
+    /// The kinds of faults in this run.
+    mix: Vec<Fault>,
+    pub damage: DiskDamage,
     /// Active faults, with the time at which they are repaired.
     repairs: Vec<(SimTime, Repair)>,
     /// Faults that are aimed at a step in the move of a store, with their time and their machine.
@@ -44,15 +51,21 @@ enum Repair {
     Promote,
     Resume(MachineIndex),
     RestoreDiskSpeed(MachineIndex),
+    RestoreSyncTime(MachineIndex),
+    CorrectClock(MachineIndex),
+    /// Damages the disk of a machine after its planned stop, and starts it.
+    StartDamaged(MachineIndex, DamageKind),
     FreeDiskSpace(MachineIndex),
     Heal,
 }
 
 impl Faults {
-    pub fn new(seed: u64, are_enabled: bool, may_overlap: bool) -> Self {
+    pub fn new(seed: u64, mix: Vec<Fault>, are_enabled: bool, may_overlap: bool) -> Self {
         Faults {
             are_enabled,
             may_overlap,
+            mix,
+            damage: DiskDamage::default(),
             repairs: Vec::new(),
             aimed: Vec::new(),
             lose_while_catching_up: None,
@@ -73,19 +86,19 @@ impl Faults {
     /// Injects a random fault.
     pub fn inject(&mut self, world: &mut World) {
         let (node, other) = (world.random_machine(), world.random_machine());
-        match world.rng.below(17) {
-            0 | 1 => self.crash(world, node),
-            2 => {
+        match world.rng.pick(&self.mix) {
+            Fault::Crash => self.crash(world, node),
+            Fault::FailedWrite => {
                 world.checker.counts.add("disk failures");
                 world.cluster.crash_at_write(node);
                 self.schedule_repair(world, Repair::Start(node));
             }
-            3 => {
+            Fault::PlannedStop => {
                 world.checker.counts.add("planned shutdowns");
                 world.cluster.stop(node);
                 self.schedule_repair(world, Repair::Start(node));
             }
-            4 | 9 => {
+            Fault::Suspension => {
                 let stops_clock = world.rng.one_in(2);
                 world.checker.counts.add(if stops_clock {
                     "suspended machines"
@@ -95,7 +108,7 @@ impl Faults {
                 world.cluster.pause(node, stops_clock);
                 self.schedule_repair(world, Repair::Resume(node));
             }
-            5 => {
+            Fault::BlockedPair => {
                 world.checker.counts.add("blocked node pairs");
                 // Blocks one or both directions between two nodes, which stay connected to all other nodes.
                 world
@@ -107,7 +120,7 @@ impl Faults {
                 }
                 self.schedule_repair(world, Repair::Heal);
             }
-            6 | 7 | 10 => {
+            Fault::Partition => {
                 world.checker.counts.add("network partitions");
                 let machines = world.cluster.machines.iter();
                 let sides: Vec<_> = machines.map(|_| world.rng.one_in(2)).collect();
@@ -115,12 +128,12 @@ impl Faults {
                 world.cluster.partition(&sides, is_one_way);
                 self.schedule_repair(world, Repair::Heal);
             }
-            8 => {
+            Fault::StuckDisk => {
                 world.checker.counts.add("stuck disks");
                 world.cluster.set_slow(node, true);
                 self.schedule_repair(world, Repair::RestoreDiskSpeed(node));
             }
-            11 => {
+            Fault::FullDisk => {
                 world.checker.counts.add("full disks");
                 // A node refuses new messages once it uses its reserve, and stops when a write fails.
                 let reserve = DISK_RESERVE_BYTES / 2;
@@ -128,10 +141,26 @@ impl Faults {
                 world.cluster.set_free_space(node, Some(free_bytes));
                 self.schedule_repair(world, Repair::FreeDiskSpace(node));
             }
-            12 => self.lose_machine(world, node),
-            13 => self.pause_follower(world, node),
-            14 | 15 => self.stall_replication(world, node),
-            _ => {
+            Fault::LostMachine => self.lose_machine(world, node),
+            Fault::SuspendedFollower => self.pause_follower(world, node),
+            Fault::StalledReplication => self.stall_replication(world, node),
+            Fault::Damage(kind) => self.damage_disk(world, node, kind),
+            Fault::SlowDisk => {
+                for machine in hardware::slow_down_disks(world, node) {
+                    self.schedule_repair(world, Repair::RestoreSyncTime(machine));
+                }
+            }
+            fault @ (Fault::ClockStep | Fault::ClockDrift) => {
+                // The next process cannot tell the step from the time for which the machine was off.
+                if world.rng.one_in(3) {
+                    self.kill(world, node, true);
+                }
+                for machine in hardware::set_wrong_clocks(world, node, fault) {
+                    self.schedule_repair(world, Repair::CorrectClock(machine));
+                }
+            }
+            Fault::PowerLossEverywhere => self.cut_all_power(world),
+            Fault::BrokenLink => {
                 world.checker.counts.add("broken links");
                 world
                     .cluster
@@ -298,6 +327,54 @@ impl Faults {
         }
     }
 
+    /// Damages the disk of a machine while it runs, or after one of the ways in which it can stop.
+    fn damage_disk(&mut self, world: &mut World, machine: MachineIndex, kind: DamageKind) {
+        let may_run = kind != DamageKind::RolledBackDirectory;
+        let power_lost = world.rng.one_in(2);
+        match world.rng.below(if may_run { 8 } else { 4 }) {
+            0 => {
+                world.cluster.stop(machine);
+                return self.schedule_repair(world, Repair::StartDamaged(machine, kind));
+            }
+            1 => self.cut_all_power(world),
+            2 => self.kill(world, machine, power_lost),
+            3 => {
+                // The node returns before a failover.
+                world.cluster.crash(machine, power_lost);
+                self.repairs
+                    .push((world.cluster.now, Repair::Start(machine)));
+            }
+            _ => {}
+        }
+        // The crash of the owner makes the cluster need a damaged copy before a scrub has found it.
+        if let Some(LogId::Store(store)) = self.damage.inject(world, machine, kind)
+            && let Some(&owner) = world.cluster.machines_with(store).last()
+            && world.rng.one_in(2)
+        {
+            self.kill(world, owner, power_lost);
+        }
+    }
+
+    fn cut_all_power(&mut self, world: &mut World) {
+        world.checker.counts.add("power losses on all machines");
+        for machine in 0..world.cluster.machines.len() {
+            world.cluster.cut_power(machine);
+            let millis = world.rng.pick(&[100, 100, 500, 4_000]);
+            let at =
+                world.cluster.now + Duration::from_millis(millis + world.rng.below(2 * millis));
+            self.repairs.push((at, Repair::Start(machine)));
+        }
+    }
+
+    /// Sometimes copies a data directory, if the run rolls them back.
+    pub fn prepare(&mut self, world: &mut World) {
+        let rollback = Fault::Damage(DamageKind::RolledBackDirectory);
+        if self.are_enabled && self.mix.contains(&rollback) && world.rng.one_in(6) {
+            let machine = world.random_machine();
+            self.damage.back_up(&world.cluster, machine);
+        }
+    }
+
     fn schedule_repair(&mut self, world: &mut World, repair: Repair) {
         let millis = world.rng.pick(if self.may_overlap {
             &[10, 500, 3_000, 8_000, 20_000]
@@ -329,12 +406,15 @@ impl Faults {
 
     fn repair(&mut self, world: &mut World, repair: Repair) {
         match repair {
-            Repair::Start(node) => {
+            Repair::Start(node) | Repair::StartDamaged(node, _) => {
                 let process = world.cluster.nodes[node].process.as_ref();
                 if self.are_enabled && process.is_some_and(|process| process.is_stopping()) {
                     // The next process starts as soon as the planned shutdown is complete.
                     self.repairs.push((world.cluster.now, repair));
                     return;
+                }
+                if let Repair::StartDamaged(_, kind) = repair {
+                    self.damage.inject(world, node, kind);
                 }
                 world.cluster.start(node);
                 if self.are_enabled && self.may_overlap && world.rng.one_in(3) {
@@ -357,6 +437,10 @@ impl Faults {
             }
             Repair::Resume(node) => world.cluster.resume(node),
             Repair::RestoreDiskSpeed(node) => world.cluster.set_slow(node, false),
+            Repair::RestoreSyncTime(node) => world.cluster.set_sync_time(node, Duration::ZERO),
+            Repair::CorrectClock(node) => {
+                world.cluster.set_clock_error(node, ClockError::default())
+            }
             Repair::FreeDiskSpace(node) => {
                 world.cluster.set_free_space(node, None);
                 world.cluster.start(node);

@@ -1,0 +1,266 @@
+//! Damages the logs on simulated machines. Another intact copy of the damaged data always exists, so all guarantees hold.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+
+use dunlin_log::{Disk, FaultyDisk, FileDamage, is_segment};
+
+use crate::cluster::{Cluster, LogId};
+use crate::incidents::MachineIndex;
+use crate::machine::DataDirectory;
+use crate::rng::Rng;
+use crate::run::integrity::{self, all_logs, copy_on, holders};
+use crate::run::mix::DamageKind;
+use crate::run::world::World;
+use crate::time::SimTime;
+
+const SECTOR_BYTES: u64 = 512;
+const BLOCK_BYTES: u64 = 4096;
+/// Interval at which damaged logs are checked, so that they can be damaged again after their repair.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+pub struct DiskDamage {
+    /// Earlier copies of the data directories, to which machines are rolled back.
+    backups: BTreeMap<MachineIndex, DataDirectory>,
+    /// Number of voters when nodes last ran, or 0 if they disagreed.
+    voters: usize,
+    next_check: SimTime,
+}
+
+/// A byte in a file of a log.
+struct Place {
+    name: String,
+    offset: u64,
+    /// Content of the file without its preallocated space.
+    content: Vec<u8>,
+}
+
+impl DiskDamage {
+    /// Copies the data directory of a machine, for a later rollback.
+    pub fn back_up(&mut self, cluster: &Cluster, machine: MachineIndex) {
+        let state = &cluster.machines[machine];
+        if state.is_member() && state.damaged.is_empty() {
+            let backup = state.machine.data.borrow().copy(&cluster.environment);
+            self.backups.insert(machine, backup);
+            cluster.log(|| format!("data directory of machine {machine} copied"));
+        }
+    }
+
+    /// Damages a log on a machine, if there is one that the cluster must be able to repair. Returns that log.
+    pub fn inject(
+        &mut self,
+        world: &mut World,
+        machine: MachineIndex,
+        kind: DamageKind,
+    ) -> Option<LogId> {
+        let World {
+            cluster,
+            rng,
+            checker,
+            ..
+        } = world;
+        if !cluster.machines[machine].is_member() || has_lost_member(cluster) {
+            return None;
+        }
+        let mut logs = all_logs(cluster);
+        logs.retain(|log| copy_on(cluster, machine, *log).is_some());
+        if kind == DamageKind::RolledBackDirectory {
+            self.roll_back(cluster, machine, &logs)?;
+            checker.counts.add(kind.name());
+            return cluster.store_of(machine).map(LogId::Store);
+        }
+        logs.retain(|log| has_other_copy(cluster, self.voters, machine, *log));
+        let log = (!logs.is_empty()).then(|| rng.pick(&logs))?;
+        let are_equal = integrity::check(cluster, log).is_ok();
+        let is_running = cluster.nodes[machine].is_started();
+        // A running node would go on to acknowledge the data that no other copy has yet.
+        if is_running && !are_equal {
+            return None;
+        }
+        let place = Place::random(&copy_on(cluster, machine, log)?, rng)?;
+        damage(cluster, (machine, log), &place, place.damage(kind, rng));
+        checker.counts.add(kind.name());
+        checker.counts.add(match log {
+            LogId::Metadata => "damaged metadata logs",
+            LogId::Store(store) if cluster.store_of(machine) == Some(store) => "damaged stores",
+            LogId::Store(_) => "damaged replicas",
+        });
+        if is_running {
+            checker.counts.add("damaged logs of running machines");
+        }
+        let other = rng.pick(&holders(cluster, log));
+        if are_equal && kind.is_local() && log != LogId::Metadata && other != machine {
+            let second = Place::random(&copy_on(cluster, other, log)?, rng)?;
+            if second.is_apart_from(&place) {
+                damage(cluster, (other, log), &second, second.damage(kind, rng));
+                checker.counts.add("damaged second copies");
+            }
+        }
+        Some(log)
+    }
+
+    /// Replaces the data directory of a stopped machine, which has these logs, with an earlier copy.
+    fn roll_back(
+        &mut self,
+        cluster: &mut Cluster,
+        machine: MachineIndex,
+        logs: &[LogId],
+    ) -> Option<()> {
+        let node = &cluster.nodes[machine];
+        if node.is_started()
+            || !logs
+                .iter()
+                .all(|log| has_other_copy(cluster, self.voters, machine, *log))
+        {
+            return None;
+        }
+        let backup = self.backups.remove(&machine)?;
+        if backup.own.info.id != node.id() {
+            return None;
+        }
+        cluster.machines[machine].machine.data.replace(backup);
+        cluster.log(|| format!("data directory of machine {machine} rolled back"));
+        for log in logs {
+            cluster.record_damage(machine, *log);
+        }
+        Some(())
+    }
+
+    /// Counts the voters, and ends the faults of the logs that are intact again.
+    pub fn observe(&mut self, world: &mut World) {
+        let cluster = &mut world.cluster;
+        if cluster.nodes.iter().any(|node| node.is_running()) {
+            self.voters = cluster.voters().map_or(0, |voters| voters.len());
+        }
+        if cluster.now < self.next_check {
+            return;
+        }
+        self.next_check = cluster.now + CHECK_INTERVAL;
+        for log in cluster.damaged_logs() {
+            let is_deleted = !all_logs(cluster).contains(&log);
+            // Without a follower, the damaged copy may be the outdated replica on which the store would fall back.
+            let has_copies = holders(cluster, log).len() > 1;
+            if is_deleted || has_copies && integrity::check(cluster, log).is_ok() {
+                cluster.record_repair(log);
+                world.checker.counts.add("damaged logs repaired");
+            }
+        }
+    }
+}
+
+/// Returns whether the cluster still counts on a machine that is destroyed.
+fn has_lost_member(cluster: &Cluster) -> bool {
+    let mut members = cluster
+        .state()
+        .into_iter()
+        .flat_map(|state| state.members());
+    members.any(|member| cluster.copies.lost.contains(&member.node.id))
+}
+
+/// Returns whether the cluster has all acknowledged data of a log without the copy on a machine.
+fn has_other_copy(cluster: &Cluster, voters: usize, machine: MachineIndex, log: LogId) -> bool {
+    if cluster.damaged_logs().contains(&log) {
+        return false;
+    }
+    let holders = holders(cluster, log);
+    let others = holders.iter().filter(|holder| **holder != machine);
+    match log {
+        // The other voters must be a majority.
+        LogId::Metadata => voters >= 3 && others.count() >= 2,
+        // A machine that replaces a lost one may be the owner of a store before it has the data.
+        LogId::Store(_) => {
+            holders.len() > 1 || others.count() == 1 && integrity::check(cluster, log).is_ok()
+        }
+    }
+}
+
+fn damage(
+    cluster: &mut Cluster,
+    (machine, log): (MachineIndex, LogId),
+    place: &Place,
+    damage: FileDamage,
+) {
+    let disk = copy_on(cluster, machine, log).expect("the place is in this copy");
+    disk.damage(&place.name, &damage);
+    cluster.record_damage(machine, log);
+    cluster.log(|| {
+        let damage = format!("{damage:?}");
+        let bytes = place.content.len();
+        format!(
+            "{log} damaged on machine {machine}, {} of {bytes} bytes: {damage:.50}",
+            place.name
+        )
+    });
+}
+
+impl Place {
+    /// Chooses a place, often a header or the end of the log. Returns `None` if it has chosen a file without data.
+    fn random(disk: &FaultyDisk, rng: &mut Rng) -> Option<Self> {
+        let names = disk.snapshot().list().ok()?;
+        let newest = names.iter().rfind(|name| is_segment(name))?;
+        let any = &names[rng.below(names.len() as u64) as usize];
+        let name = rng.pick(&[newest, any, any]).clone();
+        let mut content = disk.content(&name)?;
+        content.truncate(content.iter().rposition(|byte| *byte != 0)? + 1);
+        let bytes = content.len() as u64;
+        let margin = rng.below(bytes.min(64));
+        let offset = match rng.below(4) {
+            0 => margin,
+            1 => bytes - 1 - margin,
+            _ => rng.below(bytes),
+        };
+        Some(Place {
+            name,
+            offset,
+            content,
+        })
+    }
+
+    /// Returns whether two places are in different blocks of segments, so that each copy has what the other one lacks.
+    fn is_apart_from(&self, other: &Place) -> bool {
+        let is_same_block =
+            self.name == other.name && self.offset / BLOCK_BYTES == other.offset / BLOCK_BYTES;
+        is_segment(&self.name) && is_segment(&other.name) && !is_same_block
+    }
+
+    /// Returns the data in the sector or block of this size that contains an offset.
+    fn block(&self, offset: u64, size: u64) -> Range<u64> {
+        let start = offset - offset % size;
+        start..(start + size).min(self.content.len() as u64)
+    }
+
+    fn damage(&self, kind: DamageKind, rng: &mut Rng) -> FileDamage {
+        let offset = self.offset;
+        let size = rng.pick(&[SECTOR_BYTES, BLOCK_BYTES]);
+        let block = self.block(offset, size);
+        match kind {
+            DamageKind::FlippedBit => FileDamage::FlippedBit {
+                offset,
+                bit: rng.below(8) as u8,
+            },
+            DamageKind::ZeroedBlock => FileDamage::Zeroed(block),
+            DamageKind::MisplacedBlock => {
+                // Data of the same file is the hardest to recognize, because its batches have the right tag.
+                let mut source = self.block(rng.below(self.content.len() as u64), size).start;
+                if source == block.start {
+                    source += SECTOR_BYTES;
+                }
+                let data = self.content.iter().cycle().skip(source as usize);
+                let bytes = data
+                    .take((block.end - block.start) as usize)
+                    .copied()
+                    .collect();
+                FileDamage::Misplaced {
+                    offset: block.start,
+                    bytes,
+                }
+            }
+            DamageKind::UnreadableBlock => FileDamage::Unreadable(block),
+            DamageKind::TruncatedFile => FileDamage::Truncated(rng.pick(&[offset, block.start])),
+            DamageKind::MissingFile => FileDamage::Missing,
+            DamageKind::RolledBackDirectory => unreachable!("a rollback has no place"),
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! Finds the copies of each log, and checks that they are intact.
+
+use dunlin_log::{FaultyDisk, inspect, segment_name};
+use dunlin_meta::StoreId;
+
+use crate::cluster::{Cluster, LogId};
+use crate::incidents::MachineIndex;
+use crate::process::Process;
+
+/// Returns the metadata log and the logs of all stores.
+pub fn all_logs(cluster: &Cluster) -> Vec<LogId> {
+    let stores = cluster.state().into_iter().flat_map(|state| state.stores());
+    let logs = stores.map(|(store, _)| LogId::Store(store));
+    logs.chain([LogId::Metadata]).collect()
+}
+
+/// Returns the machines that must have a current copy of a log.
+pub fn holders(cluster: &Cluster, log: LogId) -> Vec<MachineIndex> {
+    match log {
+        LogId::Store(store) => cluster.machines_with(store),
+        LogId::Metadata => (0..cluster.machines.len())
+            .filter(|machine| cluster.machines[*machine].is_member())
+            .collect(),
+    }
+}
+
+/// Returns the disk with a machine's copy of a log, which may be outdated.
+pub fn copy_on(cluster: &Cluster, machine: MachineIndex, log: LogId) -> Option<FaultyDisk> {
+    let data = cluster.machines[machine].machine.data.borrow();
+    let LogId::Store(store) = log else {
+        return Some(data.own.metadata.clone());
+    };
+    match data.instances.values().find(|(id, _)| *id == store) {
+        Some((_, disks)) => Some(disks.store.clone()),
+        None if cluster.store_of(machine) == Some(store) => Some(data.own.store.clone()),
+        None => data.replicas.get(&store).cloned(),
+    }
+}
+
+/// Checks that all current copies of a log are valid and complete.
+///
+/// # Errors
+/// Describes a copy that is damaged, or that cannot be checked now.
+pub fn check(cluster: &Cluster, log: LogId) -> Result<(), String> {
+    // The store of a removed node is deleted once it is empty.
+    if let LogId::Store(store) = log
+        && all_logs(cluster).contains(&log)
+    {
+        compare_copies(cluster, store)?;
+    }
+    for machine in holders(cluster, log) {
+        let is_ready = cluster.nodes[machine]
+            .running()
+            .is_some_and(Process::is_ready);
+        if log == LogId::Metadata && !is_ready {
+            return Err(format!("node {machine} is not ready"));
+        }
+        let disk = copy_on(cluster, machine, log).ok_or("a copy is missing")?;
+        // Reading the disk itself would count towards a scheduled crash.
+        verify(&disk.snapshot())
+            .map_err(|error| format!("{log} is damaged on machine {machine}: {error}"))?;
+    }
+    Ok(())
+}
+
+/// Checks that all current copies of a store have the same bytes in each file that its owner uses.
+fn compare_copies(cluster: &Cluster, store: StoreId) -> Result<(), String> {
+    let owner = cluster.owner_of(store).filter(|_| cluster.is_served(store));
+    let Some(owner) = owner.and_then(|owner| cluster.nodes[owner].running()) else {
+        return Err(format!("store {store} is not served"));
+    };
+    // The newest file is the most likely one to differ.
+    for (segment, bytes) in owner.extents().into_iter().rev() {
+        let name = segment_name(segment);
+        let mut previous = None;
+        for machine in cluster.machines_with(store) {
+            let disk = copy_on(cluster, machine, LogId::Store(store));
+            let mut content = disk
+                .and_then(|disk| disk.content(&name))
+                .unwrap_or_default();
+            content.truncate(bytes as usize);
+            if (content.len() as u64) < bytes {
+                return Err(format!(
+                    "{name} of store {store} is incomplete on machine {machine}"
+                ));
+            }
+            if previous.is_some_and(|previous| previous != content) {
+                return Err(format!("the copies of {name} of store {store} differ"));
+            }
+            previous = Some(content);
+        }
+    }
+    Ok(())
+}
+
+fn verify(disk: &FaultyDisk) -> Result<(), dunlin_log::OpenError> {
+    inspect(disk, &mut |_, _| Ok(()), &mut |_| ()).map(drop)
+}

@@ -1,0 +1,103 @@
+//! The kinds of faults, and the mix of them in one run.
+
+use crate::rng::Rng;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fault {
+    Crash,
+    FailedWrite,
+    PlannedStop,
+    Suspension,
+    BlockedPair,
+    Partition,
+    StuckDisk,
+    FullDisk,
+    LostMachine,
+    SuspendedFollower,
+    StalledReplication,
+    BrokenLink,
+    Damage(DamageKind),
+    SlowDisk,
+    ClockStep,
+    ClockDrift,
+    PowerLossEverywhere,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DamageKind {
+    FlippedBit,
+    ZeroedBlock,
+    MisplacedBlock,
+    UnreadableBlock,
+    TruncatedFile,
+    MissingFile,
+    RolledBackDirectory,
+}
+
+impl DamageKind {
+    /// Returns the name in the statistics.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::FlippedBit => "damage: flipped bits",
+            Self::ZeroedBlock => "damage: zeroed blocks",
+            Self::MisplacedBlock => "damage: misplaced blocks",
+            Self::UnreadableBlock => "damage: unreadable blocks",
+            Self::TruncatedFile => "damage: truncated files",
+            Self::MissingFile => "damage: missing files",
+            Self::RolledBackDirectory => "damage: directories rolled back",
+        }
+    }
+
+    /// Returns whether the damage stays within one block.
+    pub fn is_local(self) -> bool {
+        matches!(
+            self,
+            Self::FlippedBit | Self::ZeroedBlock | Self::MisplacedBlock | Self::UnreadableBlock
+        )
+    }
+}
+
+/// The faults of all seeds without a mix of their own. Repeated ones are more frequent. Any change gives these seeds other runs.
+pub const BASIC_FAULTS: [Fault; 17] = [
+    Fault::Crash,
+    Fault::Crash,
+    Fault::FailedWrite,
+    Fault::PlannedStop,
+    Fault::Suspension,
+    Fault::BlockedPair,
+    Fault::Partition,
+    Fault::Partition,
+    Fault::StuckDisk,
+    Fault::Suspension,
+    Fault::Partition,
+    Fault::FullDisk,
+    Fault::LostMachine,
+    Fault::SuspendedFollower,
+    Fault::StalledReplication,
+    Fault::StalledReplication,
+    Fault::BrokenLink,
+];
+
+const HARDWARE_FAULTS: [Fault; 11] = [
+    Fault::Damage(DamageKind::FlippedBit),
+    Fault::Damage(DamageKind::ZeroedBlock),
+    Fault::Damage(DamageKind::MisplacedBlock),
+    Fault::Damage(DamageKind::UnreadableBlock),
+    Fault::Damage(DamageKind::TruncatedFile),
+    Fault::Damage(DamageKind::MissingFile),
+    Fault::Damage(DamageKind::RolledBackDirectory),
+    Fault::SlowDisk,
+    Fault::ClockStep,
+    Fault::ClockDrift,
+    Fault::PowerLossEverywhere,
+];
+
+/// Chooses the faults of a run. With few kinds, a run repeats and combines them in ways that are rare among all kinds.
+pub fn random_mix(rng: &mut Rng) -> Vec<Fault> {
+    let mut mix = vec![rng.pick(&HARDWARE_FAULTS)];
+    for faults in [&HARDWARE_FAULTS[..], &BASIC_FAULTS] {
+        let rarity = rng.pick(&[2, 4, 8]);
+        mix.extend(faults.iter().filter(|_| rng.one_in(rarity)));
+    }
+    mix
+}
