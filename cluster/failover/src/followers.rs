@@ -277,9 +277,8 @@ impl Followers {
         } = *situation;
         let state = &view.state;
         let machine = state.failover_parent(view.me).unwrap_or(view.me);
-        let nodes = state.members().map(|member| member.node.id);
-        let nodes = nodes.filter(|node| *node != machine && state.failover_parent(*node).is_none());
-        let mut nodes: Vec<_> = nodes.collect();
+        let nodes = state.nodes().map(|member| member.node.id);
+        let mut nodes: Vec<_> = nodes.filter(|node| *node != machine).collect();
         nodes.sort_by_cached_key(|node| {
             let place =
                 |list: &[NodeId]| list.iter().position(|it| it == node).unwrap_or(usize::MAX);

@@ -14,10 +14,8 @@ const SAME_MACHINE: i64 = 1 << 30;
 /// distribution, and never because a node is down, since moving a replica copies the whole store.
 pub(crate) fn changes(view: &ClusterView, followers: usize) -> Vec<(StoreId, Vec<NodeId>)> {
     let state = &view.state;
-    let members = state
-        .members()
-        .filter(|it| state.failover_parent(it.node.id).is_none());
-    let ready: Vec<_> = members
+    let ready: Vec<_> = state
+        .nodes()
         .filter(|it| it.status == MemberStatus::Ready)
         .map(|it| it.node.id)
         .filter(|node| !state.is_leaving(*node))

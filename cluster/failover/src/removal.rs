@@ -69,7 +69,7 @@ pub fn removal_obstacles(view: &ClusterView, leaving: NodeId) -> Vec<RemovalObst
     if obstacles.is_empty() {
         return obstacles;
     }
-    for Member { node, .. } in nodes(state) {
+    for Member { node, .. } in state.nodes() {
         let condition = view.conditions.get(&node.id);
         if !is_up(state, node.id) {
             obstacles.push(RemovalObstacle::NodeDown(node.name.clone()));
@@ -90,7 +90,9 @@ pub(crate) async fn complete_removals(node: Arc<Node>) {
         };
         removable_since.retain(|id, _| is_removable(id));
         // One node at a time, because each removal moves stores and changes the voters.
-        if let Some(id) = nodes(&view.state)
+        if let Some(id) = view
+            .state
+            .nodes()
             .map(|member| member.node.id)
             .find(is_removable)
         {
@@ -117,7 +119,7 @@ fn missing_copies(
     if !is_own && !is_current(leaving) && store.outdated_on(leaving).is_none() {
         return None;
     }
-    let all = nodes(state).map(|member| member.node.id);
+    let all = state.nodes().map(|member| member.node.id);
     let remaining: Vec<_> = all
         .filter(|node| *node != leaving && !state.is_leaving(*node))
         .collect();
@@ -134,12 +136,6 @@ fn missing_copies(
         current,
         needed,
     })
-}
-
-/// Returns the members that aren't failover instances.
-fn nodes(state: &ClusterState) -> impl Iterator<Item = &Member> {
-    let members = state.members();
-    members.filter(|member| state.failover_parent(member.node.id).is_none())
 }
 
 fn is_up(state: &ClusterState, node: NodeId) -> bool {

@@ -126,6 +126,12 @@ impl ClusterState {
         self.members.failover_parents.get(&node).copied()
     }
 
+    /// Returns the members that aren't failover instances.
+    pub fn nodes(&self) -> impl Iterator<Item = &Member> {
+        self.members()
+            .filter(|member| self.failover_parent(member.node.id).is_none())
+    }
+
     /// Returns the member that a session store was created for, or the node that replaced this member. Another node may
     /// serve the store at the moment. `None` if the member was removed and not replaced.
     pub fn preferred_owner(&self, store: StoreId) -> Option<&Member> {

@@ -186,9 +186,7 @@ impl Batch<'_> {
         let view = self.target.node.view().await;
         let state = view.ok_or(MoveError::Unavailable)?.state;
         // The last node of a cluster can't get a replica.
-        let members = state.members();
-        let nodes = members.filter(|member| state.failover_parent(member.node.id).is_none());
-        if nodes.count() < 2 {
+        if state.nodes().count() < 2 {
             return Ok(());
         }
         let source = state.member(self.from).ok();

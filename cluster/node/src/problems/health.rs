@@ -188,8 +188,8 @@ impl<'a> ClusterHealth<'a> {
         let ClusterView {
             state, conditions, ..
         } = self.view;
-        let members = state.members();
-        let nodes = members.filter(|member| state.failover_parent(member.node.id).is_none());
-        nodes.filter_map(|member| Some((member, conditions.get(&member.node.id)?)))
+        state
+            .nodes()
+            .filter_map(|member| Some((member, conditions.get(&member.node.id)?)))
     }
 }

@@ -122,9 +122,7 @@ fn loss(deleted: &DeletedStore) -> ClusterProblem {
 /// Reports stores that should have a replica, but whose only reachable current copy is that of their owner.
 fn missing_replicas(health: ClusterHealth<'_>) -> Vec<ClusterProblem> {
     let state = &health.view.state;
-    let members = state.members();
-    let nodes = members.filter(|member| state.failover_parent(member.node.id).is_none());
-    if nodes.count() < 2 {
+    if state.nodes().count() < 2 {
         return Vec::new();
     }
     let is_present = |node: &NodeId| {
