@@ -94,6 +94,10 @@ pub(crate) struct Followers {
 
 impl Followers {
     pub fn new(settings: ReplicationSettings) -> Self {
+        debug_assert!(
+            settings.copies >= 1 && settings.min_copies >= 1,
+            "the owner counts as a copy"
+        );
         Followers {
             settings,
             peers: BTreeMap::new(),
@@ -134,6 +138,7 @@ impl Followers {
             ..
         } = *situation;
         let state = &view.state;
+        debug_assert_eq!(store.owner, view.me, "only the owner chooses followers");
         let returning = state
             .preferred_owner(id)
             .map(|it| it.node.id)
@@ -217,6 +222,15 @@ impl Followers {
         let is_dropped =
             |node: &NodeId| store.followers.contains(node) && !followers.contains(node);
         streams.retain(|node| !is_dropped(node) || self.working(&[*node]) == 1);
+        debug_assert!(followers.len() <= wanted, "more followers than wanted");
+        debug_assert!(
+            followers.len() >= needed.min(store.followers.len()),
+            "a follower that min_copies needs was dropped"
+        );
+        debug_assert!(
+            !streams.contains(&machine),
+            "a replica is on the disk of its owner"
+        );
         Plan {
             streams,
             followers,

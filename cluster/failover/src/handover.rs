@@ -126,6 +126,11 @@ pub(crate) fn handover_target(
         .into_iter()
         .flat_map(|store| store.followers.iter().copied());
     let follower = followers.find(|follower| ready.iter().any(|it| it.node.id == *follower));
+    debug_assert_ne!(
+        follower,
+        Some(machine),
+        "a store is handed to another machine"
+    );
     Ok((store, follower.ok_or(NoReplica)?))
 }
 

@@ -162,8 +162,15 @@ impl<R: Fn(NodeId, NodeId) -> i64> Layout<R> {
 
     /// Moves a replica, and returns its previous node.
     fn put(&mut self, (store, place): Slot, to: NodeId) -> NodeId {
+        debug_assert!(place > 0, "only replicas move");
+        debug_assert!(
+            !self.copies[store].contains(&to),
+            "a node has at most one copy of a store"
+        );
         let from = std::mem::replace(&mut self.copies[store][place], to);
-        *self.replicas_on.entry(from).or_default() -= 1;
+        let count = self.replicas_on.entry(from).or_default();
+        debug_assert!(*count > 0, "each replica is counted");
+        *count -= 1;
         *self.replicas_on.entry(to).or_default() += 1;
         from
     }

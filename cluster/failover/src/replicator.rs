@@ -46,7 +46,7 @@ pub async fn replicate(
             events,
         },
         syncs: settings.syncs,
-        copies: u16::try_from(settings.copies).unwrap_or(u16::MAX),
+        copies: u16::try_from(settings.copies).expect("the configuration limits cluster.copies"),
         followers: Followers::new(settings),
         streams: BTreeMap::new(),
         is_holding: false,
@@ -184,6 +184,10 @@ impl Replicator {
             .iter()
             .filter(|node| !store.followers.contains(node))
         {
+            debug_assert!(
+                self.sources.replication.requires(*node),
+                "commits wait for a follower before it is named"
+            );
             tracing::info!(%node, "replication active: the other node has a complete replica of this node's data");
         }
         for node in store

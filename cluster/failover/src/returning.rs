@@ -40,6 +40,11 @@ impl Returning {
     /// Returns the next step. `truncations` is [`ReplicaStreams::truncations`](dunlin_replication::ReplicaStreams::truncations), and
     /// `loads` the number of [`ReturnStep::Load`] steps that are complete.
     pub fn poll(&mut self, view: &ClusterView, truncations: u64, loads: u64) -> ReturnStep {
+        debug_assert!(loads <= self.requested_loads, "a load was not requested");
+        debug_assert!(
+            self.truncations_at_load <= Some(truncations),
+            "the number of truncations only grows"
+        );
         let is_unchanged = self.truncations_at_load == Some(truncations);
         match view.state.store(self.record.store) {
             Some(store) if store.owner == view.me && store.incarnation > self.record.since => {

@@ -173,6 +173,14 @@ fn share(
     from: StoreId,
     is_overdue: bool,
 ) -> u64 {
+    debug_assert!(
+        stores.permanent.contains(&own),
+        "only permanent stores take sessions"
+    );
+    debug_assert!(
+        !stores.permanent.contains(&from),
+        "only abandoned stores are shared out"
+    );
     let count = |store: &StoreId| counts.get(store).copied().unwrap_or(0);
     let all = stores
         .permanent
@@ -180,7 +188,7 @@ fn share(
         .chain([&from])
         .map(count)
         .sum::<u64>();
-    let even = all.div_ceil(stores.permanent.len().max(1) as u64);
+    let even = all.div_ceil(stores.permanent.len() as u64);
     let share = even.saturating_sub(count(&own));
     // A tenth of a batch hardly disturbs the balance while the other stores make progress.
     share

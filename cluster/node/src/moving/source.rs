@@ -129,6 +129,15 @@ impl Source<'_> {
         departing: DepartingSession,
         connection: Option<ParkedConnection>,
     ) {
+        debug_assert!(
+            !self.has_exported,
+            "all sessions are held before the export"
+        );
+        debug_assert!(
+            self.held.iter().all(|held| held.client != client),
+            "a session is held once"
+        );
+        debug_assert_eq!(*guard.client_id, *departing.session().client_id);
         let bytes = departing.session().queued_bytes();
         self.queued_bytes = self.queued_bytes.saturating_add(bytes);
         self.held.push(Held {
@@ -329,6 +338,10 @@ impl Source<'_> {
                 held.departing.cancel(dispatch).await;
                 continue;
             }
+            debug_assert!(
+                self.has_exported,
+                "a session is only deleted after its export"
+            );
             let damaged = self.feeds.get(&position).map_or(0, FeedExport::damaged);
             if damaged > 0 {
                 let client_id = &*held.guard.client_id;

@@ -121,6 +121,7 @@ impl Target {
             }
             Err(error) => (Err(error), HashSet::new()),
         };
+        debug_assert!(assigned.len() <= count, "only offered sessions move");
         batch.finish(self, &assigned).await;
         moves
             .arrived
@@ -339,6 +340,10 @@ impl Batch<'_> {
             } else {
                 continue;
             }
+            debug_assert!(
+                self.listed.contains(&copy.offer.client),
+                "the metadata log lists each copy"
+            );
             clients.push(copy.offer.client);
         }
         timeout(STEP_TIMEOUT, router.commit_now(router.last_recorded())).await?;
@@ -394,6 +399,11 @@ impl Batch<'_> {
             copy.arriving.discard(&mut target.dispatch.borrow_mut());
             guards.push(copy.offer.guard);
         }
+        debug_assert_eq!(
+            self.copies.len(),
+            assigned.len(),
+            "each assigned session has a copy"
+        );
         if self.has_shared_subscriptions() {
             self.collect_passed_on().await;
         }
