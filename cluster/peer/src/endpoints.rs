@@ -26,7 +26,7 @@ use tokio::sync::{oneshot, watch};
 use crate::endpoints::addresses::ConnectError;
 use crate::endpoints::connection::{
     CONNECTION_COUNT, CONTROL, HANDSHAKE_TIMEOUT, LARGE, MAX_CONNECTION_NUMBER, MAX_PAYLOAD_BYTES,
-    SocketCidGenerator, WORKER, random_cid, transport_config,
+    PATH_HANDSHAKE_TIMEOUT, REGISTRATION, SocketCidGenerator, WORKER, random_cid, transport_config,
 };
 use crate::endpoints::quic_socket::QuicSocket;
 use crate::endpoints::tls::SERVER_NAME;
@@ -201,7 +201,7 @@ impl Endpoints {
         number: u8,
     ) -> Result<Connection, ConnectionError> {
         let config = self.server_configs[usize::from(number)].clone();
-        with_timeout(incoming.accept_with(config)?).await
+        with_timeout(incoming.accept_with(config)?, number).await
     }
 }
 
@@ -251,8 +251,14 @@ pub(crate) async fn connect_to_worker(
     config.transport_config(transport_config(number));
     config.initial_dst_cid_provider(Arc::new(move || random_cid(number, worker)));
     let connecting = endpoint.connect_with(config, address, SERVER_NAME);
-    match with_timeout(connecting.map_err(ConnectError::failed)?).await {
+    match with_timeout(connecting.map_err(ConnectError::failed)?, number).await {
         Ok(connection) => Ok(connection),
+        // The control connection has shown that the address and the packet size work.
+        Err(ConnectionError::TimedOut) if !matches!(number, CONTROL | REGISTRATION) => {
+            Err(ConnectError::failed(
+                "peer responds, but did not complete a handshake in time: check both nodes for overload, and the network for packet loss",
+            ))
+        }
         Err(ConnectionError::TimedOut) => {
             Err(ConnectError::Failed(probe::diagnose_timeout(address).await))
         }
@@ -263,8 +269,15 @@ pub(crate) async fn connect_to_worker(
     }
 }
 
-async fn with_timeout(connecting: quinn::Connecting) -> Result<Connection, ConnectionError> {
-    let connecting = tokio::time::timeout(HANDSHAKE_TIMEOUT, connecting);
+async fn with_timeout(
+    connecting: quinn::Connecting,
+    number: u8,
+) -> Result<Connection, ConnectionError> {
+    let limit = match number {
+        WORKER | LARGE => PATH_HANDSHAKE_TIMEOUT,
+        _ => HANDSHAKE_TIMEOUT,
+    };
+    let connecting = tokio::time::timeout(limit, connecting);
     connecting.await.unwrap_or(Err(ConnectionError::TimedOut))
 }
 

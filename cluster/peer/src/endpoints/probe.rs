@@ -8,9 +8,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use tokio::net::UdpSocket;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
-use crate::endpoints::connection::{HANDSHAKE_TIMEOUT, initial_dst_cid};
+use crate::endpoints::connection::initial_dst_cid;
 
 /// How long to wait for a response before the next test packet. Nodes ignore packets that arrive too soon after their
 /// last stateless reset.
@@ -23,36 +23,58 @@ const SMALL_BYTES: usize = 64;
 const LARGE_BYTES: usize = 1_200;
 /// First byte of a QUIC packet of an established connection (RFC 9000, 17.3).
 const SHORT_HEADER: u8 = 0x40;
+/// Time that all test packets together only exceed if the timers of this process are late.
+const MAX_DIAGNOSIS_TIME: Duration = Duration::from_secs(3);
+
+const OVERLOADED_PEER: &str = "packets from another port are answered: the node is overloaded, or the network drops \
+                               packets from the port of cluster.address";
+const NO_RESPONSE: &str =
+    "is the machine up and not overloaded, and does the network let UDP through to that port?";
 
 /// Explains why the handshake with `address` timed out, and what to do about it.
 pub(crate) async fn diagnose_timeout(address: SocketAddr) -> String {
-    let answered = match probe(address, SMALL_BYTES).await {
+    match find_cause(address).await {
+        Ok(cause) => format!("no response in time: {cause}"),
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
-            return "no node listens at this address: is the node running, and is this its cluster.address?".into();
+            "no node listens at this address: is the node running, and is this its cluster.address?"
+                .into()
         }
-        small => (small.is_ok(), probe(address, LARGE_BYTES).await.is_ok()),
-    };
-    let reason = match answered {
-        (_, true) => {
-            "packets from another port are answered: the node is overloaded, or the network drops packets from the \
-             port of cluster.address"
-        }
-        (true, false) => {
-            "small packets are answered: the network drops UDP packets of 1,200 bytes. It has to carry at least 1,280"
-        }
-        (false, false) => "is the machine up, and does the network let UDP through to that port?",
-    };
-    let seconds = HANDSHAKE_TIMEOUT.as_secs();
-    format!("no response within {seconds} s: {reason}")
+        Err(error) => format!("no response in time: {error}: {NO_RESPONSE}"),
+    }
 }
 
-async fn probe(address: SocketAddr, bytes: usize) -> io::Result<()> {
+async fn find_cause(address: SocketAddr) -> io::Result<&'static str> {
+    let start = Instant::now();
+    let large = connect(address).await?;
+    if is_answered(&large, LARGE_BYTES).await? {
+        return Ok(OVERLOADED_PEER);
+    }
+    let small = connect(address).await?;
+    let is_small_answered = is_answered(&small, SMALL_BYTES).await?;
+    // A node that was only late has also answered the earlier, large packets by now.
+    if is_small_answered && is_answered(&large, LARGE_BYTES).await? {
+        return Ok(OVERLOADED_PEER);
+    }
+    Ok(if start.elapsed() > MAX_DIAGNOSIS_TIME {
+        "this node is overloaded: check its CPUs"
+    } else if is_small_answered {
+        "small packets are answered: the network drops UDP packets of 1,200 bytes. It has to carry at least 1,280"
+    } else {
+        NO_RESPONSE
+    })
+}
+
+async fn connect(address: SocketAddr) -> io::Result<UdpSocket> {
     let any: IpAddr = match address {
         SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
         SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
     };
     let socket = UdpSocket::bind((any, 0)).await?;
     socket.connect(address).await?;
+    Ok(socket)
+}
+
+async fn is_answered(socket: &UdpSocket, bytes: usize) -> io::Result<bool> {
     let mut packet = vec![0; bytes];
     packet[0] = SHORT_HEADER;
     for _ in 0..PROBES_PER_SIZE {
@@ -60,8 +82,32 @@ async fn probe(address: SocketAddr, bytes: usize) -> io::Result<()> {
         packet[1..9].copy_from_slice(&initial_dst_cid(0));
         socket.send(&packet).await?;
         if let Ok(answered) = timeout(PROBE_INTERVAL, socket.recv(&mut [0; LARGE_BYTES])).await {
-            return answered.map(drop);
+            return answered.map(|_| true);
         }
     }
-    Err(io::ErrorKind::TimedOut.into())
+    Ok(false)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn late_responses_are_not_blamed_on_the_network() -> io::Result<()> {
+        let peer = UdpSocket::bind("127.0.0.1:0").await?;
+        let respond_late = async {
+            let mut packet = [0; LARGE_BYTES];
+            let (_, first) = peer.recv_from(&mut packet).await?;
+            let mut last = first;
+            while last == first {
+                (_, last) = peer.recv_from(&mut packet).await?;
+            }
+            peer.send_to(&[0], first).await?;
+            peer.send_to(&[0], last).await
+        };
+        let address = peer.local_addr()?;
+        let (cause, _) = tokio::try_join!(find_cause(address), respond_late)?;
+        assert_eq!(cause, OVERLOADED_PEER);
+        Ok(())
+    }
 }

@@ -42,8 +42,11 @@ pub(crate) async fn dial(
         let connection = connect(local, peer, number, address).await;
         begin(connection.map_err(|error| error.to_string())?, number).await
     };
-    let (messages_0, messages_1, bulk, relays) =
-        tokio::try_join!(next(0), next(1), next(BULK), next(STREAMS))?;
+    let others = async { tokio::try_join!(next(0), next(1), next(BULK), next(STREAMS)) };
+    let (messages_0, messages_1, bulk, relays) = tokio::select! {
+        others = others => others?,
+        _ = control.connection.closed() => return Err(LinkError::from_connection(&control.connection)),
+    };
     Ok(vec![messages_0, messages_1, bulk, control, relays])
 }
 

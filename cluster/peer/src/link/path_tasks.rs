@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::endpoints::addresses::ConnectError;
 use crate::endpoints::close_reason::{CloseReason, LinkError};
-use crate::endpoints::connection::{HANDSHAKE_TIMEOUT, LARGE, WORKER};
+use crate::endpoints::connection::{LARGE, PATH_HANDSHAKE_TIMEOUT, WORKER};
 use crate::endpoints::{PathEndpoint, connect_to_worker};
 use crate::link::dial::tls_for;
 use crate::link::frame_io::{read_frames, write_frames};
@@ -49,7 +49,7 @@ pub(crate) async fn accept(
     handler: Arc<dyn PathHandler>,
 ) -> Result<(), LinkError> {
     let (link, connection) = (part.hello.link, part.connection.clone());
-    let paths = timeout(HANDSHAKE_TIMEOUT, peer.paths.wait_for_link(link)).await;
+    let paths = timeout(PATH_HANDSHAKE_TIMEOUT, peer.paths.wait_for_link(link)).await;
     let added = paths.ok().and_then(|paths| {
         let task = PathTask::new(peer, paths.clone());
         Some((paths.add(&connection, None)?, task, paths))
