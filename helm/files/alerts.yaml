@@ -20,6 +20,15 @@ groups:
           description: >-
             The node rejects messages above QoS 0 until there is space. See "Enlarge disks" in the manual
             (operate/kubernetes-changes.md).
+      - alert: DunlinDiskStalled
+        expr: dunlin_disk_stalled{$pods} == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The disk of {{ $labels.pod }} is stalled"
+          description: >-
+            Writes or syncs keep taking more than a second. Check the volume and its I/O limits. See "Slow disks" in the
+            manual (operate/slow-disks.md).
       - alert: DunlinMemoryFull
         expr: dunlin_short_of_memory{$pods} == 1
         for: 2m

@@ -5,11 +5,13 @@ use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
 
 use crate::disk::{Disk, DiskFile, SyncPoint};
+use crate::latency::timed;
 
 /// Name of the file that is locked while a process uses the directory.
 const LOCK: &str = "lock";
@@ -82,7 +84,8 @@ impl Directory {
             .write(true)
             .create_new(create)
             .mode(0o600);
-        Ok(Box::new(OpenFile(options.open(self.path.join(name))?)))
+        let path = self.path.join(name);
+        Ok(Box::new(OpenFile(options.open(&path)?, path.into())))
     }
 }
 
@@ -126,7 +129,7 @@ impl Disk for Directory {
 
     fn sync_names(&self, _: SyncPoint) -> io::Result<()> {
         assert_may_wait();
-        self.names.sync_all()
+        timed(&self.path().into(), || self.names.sync_all())
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
@@ -135,7 +138,7 @@ impl Disk for Directory {
     }
 }
 
-struct OpenFile(File);
+struct OpenFile(File, Arc<Path>);
 
 impl DiskFile for OpenFile {
     fn len(&self) -> io::Result<u64> {
@@ -147,18 +150,19 @@ impl DiskFile for OpenFile {
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.0.write_all_at(bytes, offset)
+        timed(&self.1, || self.0.write_all_at(bytes, offset))
     }
 
     fn set_len(&self, bytes: u64) -> io::Result<()> {
-        self.0.set_len(bytes)
+        timed(&self.1, || self.0.set_len(bytes))
     }
 
     fn reserve(&self, bytes: u64) -> io::Result<()> {
         loop {
             // Allocating space also extends the file. Most writes then don't change its length, which makes syncing
             // them cheaper.
-            match rustix::fs::fallocate(&self.0, FallocateFlags::empty(), 0, bytes) {
+            let allocate = || rustix::fs::fallocate(&self.0, FallocateFlags::empty(), 0, bytes);
+            match timed(&self.1, allocate) {
                 Err(Errno::INTR) => {}
                 // Some file systems cannot allocate space in advance. They may report a full disk later, when data is
                 // written.
@@ -170,7 +174,7 @@ impl DiskFile for OpenFile {
 
     fn sync(&self, _: SyncPoint) -> io::Result<()> {
         assert_may_wait();
-        self.0.sync_data()
+        timed(&self.1, || self.0.sync_data())
     }
 }
 

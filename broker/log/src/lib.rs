@@ -27,7 +27,7 @@
 //! [`LogCursor`] reads a replica while it grows, so that little remains to be read when it is opened.
 //!
 //! All I/O goes through [`Disk`]: [`Directory`] uses the file system, [`MemoryDisk`] and [`FaultyDisk`] are for tests.
-//! Only [`Log::run`] reads a clock.
+//! Only [`Log::run`] and [`Directory`], which times its operations for the [`StallDetector`], read a clock.
 //!
 //! Start reading in `log.rs`. `format.rs` documents the file format, and `recovery.rs` reads it.
 #![forbid(unsafe_code)]
@@ -39,6 +39,7 @@ mod disk;
 mod error;
 mod faulty;
 mod format;
+mod latency;
 mod log;
 mod memory;
 mod options;
@@ -54,6 +55,7 @@ mod schedule;
 mod segment;
 mod segments;
 mod space;
+mod stall;
 mod stats;
 mod trim;
 mod watermark;
@@ -69,6 +71,7 @@ pub use faulty::{
     FaultyDisk, FileDamage, SimulatedCrash, SimulatedSyncFailure, is_simulated_fault,
 };
 pub use format::{MAX_RECORD_BYTES, file_name as segment_name, is_segment};
+pub use latency::{SLOW_OPERATION, slow_file};
 pub use log::Log;
 pub use memory::MemoryDisk;
 pub use options::{CommitStage, Durability, MAX_SEGMENT_BYTES, Options};
@@ -79,6 +82,7 @@ pub use repairs::{RepairState, Repairs};
 pub use replace::replace_file;
 pub use replica::LogReplica;
 pub use replicator::{LogOffset, Replicator};
+pub use stall::{DiskSample, DiskState, StallDetector};
 pub use stats::LogStats;
 pub use trim::trim_replica;
 pub use watermark::Watermark;

@@ -20,6 +20,7 @@ use dunlin_subsystems::backup::{LocalStore, is_backup_request};
 use dunlin_subsystems::bridges::{self, Bridges};
 use dunlin_subsystems::clients::bans;
 use dunlin_subsystems::cluster::{self, Cluster, Failover};
+use dunlin_subsystems::disk_watch::DiskWatch;
 use dunlin_subsystems::feeds::{Declarations, wait_for_feeds};
 use dunlin_subsystems::housekeeping::system_topics::SystemTopics;
 use dunlin_subsystems::internal_connections::ConnectorFactory;
@@ -124,6 +125,7 @@ pub async fn start(
         topic_history,
     } = start_core(&loaded, &startup, preload).await?;
     let failover = Failover::start(&cluster, &router, &loaded);
+    let disk = DiskWatch::start(config, cluster.disk_reporter()).map_err(Error::StoreThreads)?;
     let limits = AcceptLimits::from_config(config);
     let admissions = Admissions::new(limits.admission);
     if let Some(path) = bans::restore(config, &admissions) {
@@ -237,6 +239,7 @@ pub async fn start(
         dispatch,
         admissions,
         storage,
+        disk,
         recovery_time,
         listeners,
         bridges: remote_systems,

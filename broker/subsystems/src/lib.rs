@@ -10,6 +10,7 @@
 //!  wiring                                       converts the configuration into the settings of other crates
 //!  plugins  process  logging                    plugins · worker threads, memory and signals · log
 //!  topic_history  message_limits                recent values of topics · limits for the API's and plugins' messages
+//!  disk_watch                                   detects a stalled disk
 //!  births                                       birth certificates of Sparkplug B
 //!  local_nodes  local_token                     files through which commands find the brokers of this machine
 //!  version
@@ -27,6 +28,7 @@ pub mod clients;
 pub mod cluster;
 #[cfg(feature = "cluster")]
 pub mod cluster;
+pub mod disk_watch;
 pub mod feeds;
 pub mod housekeeping;
 pub mod internal_connections;

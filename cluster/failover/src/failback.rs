@@ -36,7 +36,8 @@ impl Failback {
             .and_then(|store| view.state.preferred_owner(store));
         let condition = owner.and_then(|owner| view.conditions.get(&owner.node.id));
         let is_loading = condition.is_some_and(|condition| !condition.unready_reason.is_empty());
-        if is_loading || !can_end {
+        let is_too_slow = owner.is_some_and(|owner| view.is_too_slow(owner.node.id));
+        if is_loading || is_too_slow || !can_end {
             self.superfluous_since = None;
             return false;
         }

@@ -183,6 +183,13 @@ impl Followers {
             }
             let may_try =
                 (is_named || is_reachable && !is_full) && peer.retry_at.is_none_or(|at| at <= now);
+            if view.is_too_slow(node) {
+                // A replica that still works stays current until another node has caught up.
+                if is_named && may_try {
+                    streams.insert(node);
+                }
+                continue;
+            }
             let is_placed = store.placement.contains(&node);
             if may_try && !has_copy && !is_placed {
                 peer.absent_since = None;
@@ -413,6 +420,19 @@ mod tests {
             (owner.plan(61), owner.store.followers),
             (vec![2], vec![id(2)])
         );
+    }
+
+    #[test]
+    fn a_stalled_follower_is_replaced_unless_most_nodes_are_stalled() {
+        let mut owner = Owner::new(1, 1 << 30);
+        owner.view.stalled = [id(1), id(2)].into();
+        assert_eq!(owner.plan(0), [2]);
+        owner.view.stalled = [id(2)].into();
+        assert_eq!(owner.plan(1), [2, 3]);
+        assert_eq!(owner.store.followers, [id(2)]);
+        owner.record(3, &RETURN, 2);
+        assert_eq!(owner.plan(2), [3]);
+        assert_eq!(owner.store.followers, [id(3)]);
     }
 
     #[test]

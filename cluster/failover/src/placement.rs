@@ -40,7 +40,8 @@ pub(crate) fn changes(view: &ClusterView, followers: usize) -> Vec<(StoreId, Vec
     });
     let (ids, copies): (Vec<_>, Vec<_>) = stores.unzip();
     let has_room = |node: &NodeId| view.conditions.get(node).is_some_and(|it| !it.is_disk_full);
-    let targets: Vec<_> = ready.iter().copied().filter(has_room).collect();
+    let mut targets: Vec<_> = ready.iter().copied().filter(has_room).collect();
+    targets.retain(|node| !view.is_too_slow(*node));
     let mut layout = Layout::new(copies, |one, other| shared_risk(view, one, other));
     layout.fill(followers, &targets);
     while layout.improve(&ready, &targets) {}

@@ -57,6 +57,7 @@ pub(crate) fn view_of(state: &ClusterState, node: u64) -> ClusterView {
         hears_leader: true,
         conditions: Default::default(),
         memory: Default::default(),
+        stalled: Default::default(),
         term: 1,
         voters: Vec::new(),
         applied: Default::default(),

@@ -12,6 +12,7 @@ pub(crate) mod lease;
 pub(crate) mod proposals;
 pub(crate) mod reachability;
 pub(crate) mod reports;
+pub(crate) mod slow_disks;
 pub(crate) mod snapshots;
 pub(crate) mod state_machine;
 pub(crate) mod view;

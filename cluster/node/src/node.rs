@@ -1,6 +1,7 @@
 //! Public interface of a node.
 
 pub(crate) mod builder;
+mod disk;
 pub(crate) mod enrolment;
 pub(crate) mod inbox;
 mod port;
@@ -14,7 +15,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, SystemTime};
 
 use dunlin_connection::SessionRequest;
-use dunlin_log::Disk;
+use dunlin_log::{Disk, DiskState};
 use dunlin_meta::{AccessDocument, Command, Incarnation, NodeId, StoreId, UnixTime};
 use dunlin_peer::exit_notice::ExitSecret;
 use dunlin_peer::{JoinToken, LinkStream, PeerStatus, REMOVED_MESSAGE, Transport};
@@ -83,6 +84,12 @@ pub struct Node {
     has_ended: AtomicBool,
     /// Whether the node is about to stop and sends its clients to other nodes.
     is_draining: AtomicBool,
+    /// State of the disk at the last report.
+    disk: Mutex<DiskState>,
+    /// Start of the last lease after which a report of the disk has disconnected the clients.
+    closed_lease: AtomicU64,
+    /// Last result of [`Node::status_view`].
+    status_view: Mutex<Option<ClusterView>>,
 }
 
 /// Membership and state.
@@ -142,7 +149,7 @@ impl Node {
 
     /// Returns all current problems of the cluster that this node knows.
     pub async fn problems(&self) -> Vec<ClusterProblem> {
-        let Some(view) = self.view().await else {
+        let Some(view) = self.status_view().await else {
             return Vec::new();
         };
         let (_, authority_expiry) = self.certificate_expiries();

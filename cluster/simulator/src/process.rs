@@ -3,6 +3,7 @@
 mod broker;
 mod clock;
 mod copier;
+mod disk_watch;
 mod feeds;
 mod moves;
 mod replicator;
@@ -41,6 +42,7 @@ use crate::wake::WakeFlag;
 use broker::{Broker, BrokerParts};
 pub use broker::{Exit, Role};
 pub use clock::START_TIME;
+use disk_watch::DiskWatch;
 use server::PIPE_BYTES;
 use status::Status;
 
@@ -83,6 +85,7 @@ pub struct Process {
     /// Value of `passed` from which the next housekeeping is due.
     housekeeping_at: Duration,
     status: Rc<Status>,
+    disk_watch: DiskWatch,
     /// Result of the main task.
     exit: Rc<Cell<Option<io::Result<Exit>>>>,
 }
@@ -144,6 +147,7 @@ impl Process {
             passed: Duration::ZERO,
             housekeeping_at: Duration::ZERO,
             status,
+            disk_watch: DiskWatch::new(),
             exit,
         })
     }
@@ -310,6 +314,7 @@ impl Process {
             .clocks
             .advance(&self.broker.machine, Duration::from_millis(millis as u64));
         self.check_disk()?;
+        self.disk_watch.poll(&self.node, !commits, passed);
         let is_housekeeping_due = passed >= self.housekeeping_at;
         if is_housekeeping_due {
             self.housekeeping_at = passed + HOUSEKEEPING_INTERVAL / 2;

@@ -12,6 +12,7 @@ use dunlin_connection::{Admissions, Traces, stored_tenants};
 use dunlin_router::{Dispatch, MemoryPressure, Router, ServiceState};
 use dunlin_subsystems::bridges::Bridges;
 use dunlin_subsystems::cluster::{Alternatives, Cluster};
+use dunlin_subsystems::disk_watch::DiskWatch;
 use dunlin_subsystems::feeds::Declarations;
 use dunlin_subsystems::listeners::Listeners;
 use dunlin_subsystems::managed_access::store::AccessStore;
@@ -45,6 +46,8 @@ pub struct Admin {
     pub storage: Storage,
     /// Time spent reading the store at startup.
     pub recovery_time: Duration,
+    /// Speed of the disk of `data_dir`.
+    pub disk: DiskWatch,
     /// Open MQTT listeners.
     pub listeners: Rc<RefCell<Listeners>>,
     /// Bridges to other brokers, and webhooks.
@@ -158,6 +161,8 @@ impl Admin {
             Some(pressure.as_str())
         } else if has_alternative && self.router.is_storage_low() {
             Some("the disk of data_dir is full")
+        } else if has_alternative && self.disk.is_stalled() {
+            Some("the disk of data_dir is stalled")
         } else if self.router.service_state(self.router.now().monotonic) == ServiceState::Paused {
             Some("paused until the lease is renewed")
         } else {

@@ -92,6 +92,11 @@ pub fn gauges(admin: &Admin) -> Vec<MetricSample> {
             router.is_storage_low().into(),
         ),
         MetricSample::new(
+            "disk_stalled",
+            "1 while writes or syncs in data_dir keep taking more than a second.",
+            admin.disk.is_stalled().into(),
+        ),
+        MetricSample::new(
             "configuration_rejected",
             "1 while the broker uses an earlier configuration, because it has refused the current one.",
             admin.config.rejection().is_some().into(),

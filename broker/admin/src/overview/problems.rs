@@ -18,6 +18,8 @@ use crate::queue_state::{BACK_PRESSURE_TEXT, ClientQueueState, effect_of_full};
 
 /// Kind of the problem that a node is down or unreachable.
 pub const NODE_UNREACHABLE: &str = "node_unreachable";
+/// Kind of the problem that the disk of a node is stalled.
+const DISK_STALLED: &str = "disk_stalled";
 /// Maximum number of nearly full queues that are reported individually. The others are only counted.
 const MAX_NAMED: usize = 3;
 /// A certificate is reported as a problem if it expires within this time.
@@ -41,6 +43,18 @@ pub async fn current(admin: &Admin, sessions: &[Arc<Session>]) -> Vec<Problem> {
             problem.title = format!("{} on {}", problem.title, node_label(&admin.name));
         }
         problems.extend(nodes(&status));
+    } else if admin.disk.is_stalled() {
+        let text = "Slow writes or syncs delay acknowledgements. Check the disk and other programs that use it.";
+        problems.insert(
+            0,
+            Problem::new(
+                DISK_STALLED,
+                &admin.name,
+                "Disk stalled",
+                text,
+                &["settings"],
+            ),
+        );
     }
     let certificates = admin.certificates();
     problems.extend(certificates.iter().filter_map(|(listener, file, end)| {
@@ -128,7 +142,10 @@ fn nodes(status: &Cluster) -> Vec<Problem> {
         } else {
             name.to_owned()
         };
-        let is_lost = !is_running(&node.status) && !is_instance;
+        // A node that is down because of its disk needs no restart.
+        let is_stalled =
+            troubles().any(|trouble| trouble.kind == "stall" && trouble.subject == name);
+        let is_lost = !is_running(&node.status) && !is_instance && !is_stalled;
         if let Some(error) = node.error.as_deref().or(is_lost.then_some("No response")) {
             let end = if error.ends_with(['.', '?']) { "" } else { "." };
             let state = if node.status == "down" {
@@ -171,7 +188,10 @@ fn nodes(status: &Cluster) -> Vec<Problem> {
     let troubles =
         troubles().filter(|it| !["disk", "configuration", "voters"].contains(&&*it.kind));
     let troubles = troubles.map(|it| {
-        let kind = format!("cluster_{}", it.kind);
+        let kind = match &*it.kind {
+            "stall" => DISK_STALLED.into(),
+            kind => format!("cluster_{kind}"),
+        };
         let title = format!("Cluster: {}", it.title);
         Problem::new(&kind, &it.subject, title, &it.text, &["cluster"])
     });

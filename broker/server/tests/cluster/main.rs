@@ -9,6 +9,9 @@ mod bridges;
 mod error_messages;
 mod failover;
 mod failures;
+#[path = "../faults/faulty.rs"]
+#[allow(dead_code, reason = "the tests in `faults` use the rest")]
+mod faulty;
 mod feeds;
 mod full_disk;
 mod handover;
@@ -38,6 +41,7 @@ mod replication;
 mod secret;
 mod sessions;
 mod shared;
+mod slow_disk;
 mod slow_link;
 mod status;
 mod stored;

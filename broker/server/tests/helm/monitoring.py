@@ -21,6 +21,7 @@ PROMETHEUS = Path(sys.executable).parents[2] / "prometheus/usr/bin"
 ALERTS = [
     ("DunlinNodesMissing", 'up{pod="dunlin-2"}', "1 0x60", None),
     ("DunlinDiskFull", 'dunlin_short_of_storage{pod="dunlin-1"}', "0 1x60", "dunlin-1"),
+    ("DunlinDiskStalled", 'dunlin_disk_stalled{pod="dunlin-1"}', "0 1x60", "dunlin-1"),
     ("DunlinMemoryFull", 'dunlin_short_of_memory{pod="dunlin-1"}', "0 1x60", "dunlin-1"),
     ("DunlinMemoryShort", 'dunlin_memory_pressure{pod="dunlin-1"}', "2x60", "dunlin-1"),
     ("DunlinMessagesDropped", 'dunlin_messages_dropped_queue_full_total{pod="dunlin-1"}', "0+3x60", "dunlin-1"),

@@ -32,6 +32,7 @@ use super::problems::report_condition;
 use super::replication::receive_replica;
 use super::view::{ClusterWait, OwnCondition};
 use super::{removal, start, waiting};
+use crate::disk_watch::DiskWatch;
 use crate::process::instance_channel::LOADED;
 use crate::process::machine;
 use crate::process::signals::Signals;
@@ -113,6 +114,8 @@ async fn copy(
         config.clone(),
         record.log_directory(&config.data_dir)?,
     );
+    let reporter = node.clone();
+    let _watch = DiskWatch::start(config, move |disk| reporter.report_disk(disk))?;
     // If the parent process has exited, `run` ends the copier.
     let report = |wait| drop(send(parent, &CopierReport::Waiting(wait)));
     tokio::select! {

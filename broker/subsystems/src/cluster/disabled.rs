@@ -20,6 +20,7 @@ use dunlin_config::{Config, LoadedConfig};
 use dunlin_connection::{PreAuthenticated, SessionLocator};
 use dunlin_feeds::{Feeds, SingleNode, supervise};
 use dunlin_journal::FormatVersion;
+use dunlin_log::DiskState;
 use dunlin_net::ByteStream;
 use dunlin_router::{Dispatch, Router};
 use dunlin_store::Preload;
@@ -148,6 +149,10 @@ impl Cluster {
     pub fn publish_file_digests(&self, _: &Config) {}
 
     pub fn report_condition(&self, _: OwnCondition) {}
+
+    pub fn disk_reporter(&self) -> impl Fn(DiskState) + Send + use<> {
+        |_| ()
+    }
 
     pub async fn problem_titles(&self) -> Vec<String> {
         Vec::new()

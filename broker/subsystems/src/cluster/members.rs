@@ -22,7 +22,7 @@ impl Member {
 
 /// Returns all other nodes of the cluster, including those that are down.
 pub async fn other_members(node: &Node) -> Vec<Member> {
-    let Some(view) = node.view().await else {
+    let Some(view) = node.status_view().await else {
         return Vec::new();
     };
     let members = view.state.members().map(|member| &member.node);

@@ -11,6 +11,7 @@ use dunlin_connection::{PreAuthenticated, SessionLocator};
 use dunlin_failover::Failback;
 use dunlin_feeds::{Feeds, SingleNode, supervise};
 use dunlin_journal::FormatVersion;
+use dunlin_log::DiskState;
 use dunlin_net::ByteStream;
 use dunlin_node::{
     ClusterHealth, ClusterPlacement, ClusterSessionLocator, HoldingSessionLocator, Node,
@@ -204,6 +205,16 @@ impl Cluster {
         }
     }
 
+    /// Returns a function that reports the state of this broker's disk to the other nodes.
+    pub fn disk_reporter(&self) -> impl Fn(DiskState) + Send + use<> {
+        let node = self.0.as_ref().map(Arc::downgrade).unwrap_or_default();
+        move |disk| {
+            if let Some(node) = node.upgrade() {
+                node.report_disk(disk);
+            }
+        }
+    }
+
     /// Returns short descriptions of the cluster's current problems.
     pub async fn problem_titles(&self) -> Vec<String> {
         match &self.0 {
@@ -224,7 +235,7 @@ impl Cluster {
         let Some(node) = &self.0 else {
             return Alternatives::default();
         };
-        let (view, peers) = (node.view().await, &node.peers());
+        let (view, peers) = (node.status_view().await, &node.peers());
         view.map_or_else(Alternatives::default, |view| {
             let health = ClusterHealth { view: &view, peers };
             Alternatives {

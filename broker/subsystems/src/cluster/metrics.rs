@@ -23,7 +23,7 @@ const COUNTER: MetricType = MetricType::COUNTER;
 
 /// Returns the cluster metrics. The label `node` is the name of another node, so it has few values.
 pub async fn families(node: &Node, router: &Router) -> Vec<MetricFamily> {
-    let Some(view) = node.view().await else {
+    let Some(view) = node.status_view().await else {
         return Vec::new();
     };
     let (own, authority) = node.certificate_expiries();

@@ -9,7 +9,7 @@ use crate::version;
 
 /// Describes this node and the other nodes of the cluster. Returns `None` if the broker is stopping.
 pub async fn describe_nodes(node: &Node, router: &Router) -> Option<ClusterNodes> {
-    let view = node.view().await?;
+    let view = node.status_view().await?;
     let peers = node.peers();
     let health = ClusterHealth {
         view: &view,

@@ -15,7 +15,7 @@ use crate::version;
 /// stopping. The numbers of sessions are `None` unless `counts_sessions` is set, which visits all
 /// persistent sessions of the cluster.
 pub async fn status(node: &Node, counts_sessions: bool) -> Option<Cluster> {
-    let view = node.view().await?;
+    let view = node.status_view().await?;
     let peers = node.peers();
     let health = ClusterHealth {
         view: &view,

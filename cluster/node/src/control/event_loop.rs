@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
+use dunlin_log::DiskState;
 use dunlin_meta::{ClusterState, Command, Member, MemberStatus, NodeId};
 use dunlin_peer::{Channel, Transport};
 
@@ -25,6 +26,7 @@ use crate::metadata::handle::MetadataEvent;
 use crate::metadata::leader::LeaderTasks;
 use crate::metadata::lease::Lease;
 use crate::metadata::reachability::Reachability;
+use crate::metadata::slow_disks::SlowDisks;
 use crate::metadata::view::ClusterView;
 
 /// Maximum time for which a stopping node waits until the metadata log has marked it as down.
@@ -54,6 +56,7 @@ pub struct Metadata {
     exits: Exits,
     leader_tasks: LeaderTasks,
     reachability: Reachability,
+    slow_disks: SlowDisks,
     lease: Lease,
     events: Receiver<MetadataEvent>,
     /// Raft leader at the last check, to detect changes.
@@ -90,6 +93,7 @@ impl Metadata {
             transport,
             leader_tasks: LeaderTasks::default(),
             reachability: Reachability::default(),
+            slow_disks: SlowDisks::default(),
             lease: Lease::new(lease),
             events,
             leader: None,
@@ -201,6 +205,7 @@ impl Metadata {
 
     fn tick(&mut self, now: Instant) {
         self.consensus.tick();
+        self.check_disks(now);
         let LocalMember {
             state_machine,
             proposals,
@@ -208,7 +213,7 @@ impl Metadata {
         } = &mut self.member;
         let state = state_machine.state();
         self.leader_tasks
-            .tick(&mut self.consensus, state, proposals, now);
+            .tick(&mut self.consensus, state, proposals, &self.slow_disks, now);
         if let Some(leader) = self.leader {
             let others = live_peers(state, proposals.node_id()).collect();
             let leases = state.members().map(|member| state.lease(member.node.id));
@@ -233,7 +238,6 @@ impl Metadata {
     fn handle(&mut self, event: MetadataEvent, now: Instant) {
         match event {
             MetadataEvent::Frame(from, Channel::Control, frame) => {
-                self.leader_tasks.record_heard(from, now);
                 if let Err(error) = self.receive_control(from, &frame, now) {
                     tracing::warn!(node = %from, %error, "ignoring a cluster control message from another node that cannot be decoded: update the older of the two nodes");
                 }
@@ -251,6 +255,7 @@ impl Metadata {
             }
             MetadataEvent::Disconnected(node) => {
                 self.reachability.disconnected(node);
+                self.slow_disks.record(node, DiskState::default(), now);
                 self.member.effects.wills.peer_disconnected(node);
                 self.peer_info.disconnected(node);
                 self.conditions.disconnected(node);
@@ -263,6 +268,9 @@ impl Metadata {
             MetadataEvent::SetDigests(digests) => self.member.digests = digests,
             MetadataEvent::SetCondition(condition) => {
                 self.conditions.record(self.member.node_id(), condition);
+            }
+            MetadataEvent::SetDisk(disk) => {
+                self.slow_disks.record(self.member.node_id(), disk, now)
             }
             MetadataEvent::SetMemory(memory) => {
                 let state = self.member.state_machine.state();
@@ -324,6 +332,7 @@ impl Metadata {
                 || self.leader_contact.latest.is_some_and(is_recent),
             conditions: self.conditions.by_node.clone(),
             memory: self.conditions.memory.clone(),
+            stalled: self.slow_disks.stalled(),
             state: self.cached_state.clone(),
             leader: self.consensus.leader(),
             term: self.consensus.term(),

@@ -79,6 +79,14 @@ fn control_frames_have_the_bytes_of_version_1() {
             },
             "3d 07 05 ac 02",
         ),
+        // Since version 5.
+        (
+            ControlFrame::Disk {
+                is_slow: true,
+                is_stalled: false,
+            },
+            "51 01 00",
+        ),
     ]);
 }
 

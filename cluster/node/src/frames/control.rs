@@ -85,6 +85,8 @@ pub(crate) enum ControlFrame {
     LeaderSilence { term: u64, silent_ms: u64 },
     /// Current memory use of the sender.
     Memory { memory: NodeMemory },
+    /// [State](dunlin_log::DiskState) of the sender's disk, repeated until the disk is healthy.
+    Disk { is_slow: bool, is_stalled: bool },
 }
 
 /// Large frames that can be delayed: snapshots of the metadata, and retained messages.
@@ -139,6 +141,7 @@ wire_enum! {
         40 Condition { condition } since 2
         60 LeaderSilence { term silent_ms } since 4
         61 Memory { memory } since 4
+        81 Disk { is_slow is_stalled } since 5
     }
     BulkFrame {
         1 SnapshotChunk { chunk }

@@ -1,7 +1,7 @@
 //! Data for forwarding messages to other nodes, shared by all threads that publish.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU16, Ordering};
 
 use dunlin_meta::{Interest, NodeId, StoreId};
 use dunlin_time::Clock;
@@ -23,7 +23,7 @@ pub(crate) struct RoutingTable {
     pub groups: RemoteGroups,
     /// Publishers with messages in the queues for other nodes.
     pub queued: Arc<QueuedClients>,
-    is_version_4: AtomicBool,
+    version: AtomicU16,
 }
 
 impl RoutingTable {
@@ -35,19 +35,25 @@ impl RoutingTable {
             routes: SubscriptionIndex::new(),
             groups: RemoteGroups::new(clock),
             queued,
-            is_version_4: AtomicBool::new(false),
+            version: AtomicU16::new(0),
         }
     }
 
     /// Sets the cluster version, which decides what frames other nodes understand.
     pub fn set_version(&self, version: u16) {
-        self.is_version_4.store(version >= 4, Ordering::Relaxed);
+        self.version.store(version, Ordering::Relaxed);
+    }
+
+    /// Returns the cluster version.
+    #[inline]
+    pub fn version(&self) -> u16 {
+        self.version.load(Ordering::Relaxed)
     }
 
     /// Returns whether all nodes know pauses of publishers and the provenance of messages.
     #[inline]
     pub fn is_version_4(&self) -> bool {
-        self.is_version_4.load(Ordering::Relaxed)
+        self.version() >= 4
     }
 
     /// Sets the highest QoS with which sessions in another node's store subscribe to a filter. An

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::mpsc::Sender;
 
 use bytes::Bytes;
+use dunlin_log::DiskState;
 use dunlin_meta::{Command, Epoch, NodeId, Refusal};
 use dunlin_peer::Channel;
 use tokio::sync::oneshot;
@@ -25,6 +26,8 @@ pub(crate) enum MetadataEvent {
     SetCondition(NodeCondition),
     /// Reports the memory use of this node to the other nodes.
     SetMemory(NodeMemory),
+    /// Records the state of this node's disk.
+    SetDisk(DiskState),
     Command(Command, Option<Reply>),
     /// Commands that must be in one log entry. The reply contains the result of the first command.
     CommandBatch(Vec<Command>, Reply),

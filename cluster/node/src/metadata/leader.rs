@@ -9,6 +9,7 @@ use crate::metadata::consensus::Consensus;
 use crate::metadata::expiry::{Expired, LeaseExpiry, down_timeout};
 use crate::metadata::lease::CONFIGURABLE_SINCE_VERSION;
 use crate::metadata::proposals::Proposals;
+use crate::metadata::slow_disks::SlowDisks;
 use crate::metadata::voters::choose_voters;
 
 /// Time between two calls of [`LeaderTasks::tick`] above which the process or its disk has stalled.
@@ -88,6 +89,7 @@ impl LeaderTasks {
         consensus: &mut Consensus,
         state: &ClusterState,
         proposals: &mut Proposals,
+        slow_disks: &SlowDisks,
         now: Instant,
     ) {
         let before = self.last_tick.replace(now);
@@ -107,7 +109,7 @@ impl LeaderTasks {
         let leader_since = *self.leader_since.get_or_insert(now);
         let me = proposals.node_id();
         for expired in self.expiry.take_expired(state, me, leader_since, now) {
-            mark_down(expired, consensus, state, proposals);
+            mark_down(expired, consensus, state, proposals, slow_disks);
         }
         self.leaving
             .retain(|_, since| now.saturating_duration_since(*since) < REMOVAL_TIMEOUT);
@@ -136,6 +138,7 @@ fn mark_down(
     consensus: &mut Consensus,
     state: &ClusterState,
     proposals: &mut Proposals,
+    slow_disks: &SlowDisks,
 ) {
     if state.version() >= CONFIGURABLE_SINCE_VERSION {
         let lease_ms = lease.as_millis() as u64;
@@ -150,8 +153,12 @@ fn mark_down(
     } else {
         return;
     }
-    let timeout = down_timeout(lease);
-    tracing::warn!(%node, "no contact to node for {timeout:?}, marking it as down");
+    if slow_disks.is_excluded(node) {
+        tracing::warn!(%node, "the disk of a node is too slow, marking the node as down");
+    } else {
+        let timeout = down_timeout(lease);
+        tracing::warn!(%node, "no contact to node for {timeout:?}, marking it as down");
+    }
 }
 
 /// Returns the nodes that a proposal removes from the cluster with [`Command::Remove`].

@@ -25,6 +25,8 @@ pub(crate) struct Proposals {
     pub epoch: Epoch,
     /// Whether the metadata log has marked this process as up.
     pub is_up: bool,
+    /// Whether the cluster continues without this node until its disk has recovered.
+    pub is_too_slow: bool,
     /// Whether the node is stopping, so that it must not be marked as up again.
     pub is_leaving: bool,
     /// Whether another node served this node's session store when this process started. This
@@ -66,6 +68,7 @@ impl Proposals {
             process,
             epoch: Epoch::default(),
             is_up: false,
+            is_too_slow: false,
             is_leaving: false,
             is_failed_over: false,
             is_partitioned: false,
@@ -205,7 +208,8 @@ impl Proposals {
     /// Returns the encoded proposal to send now, if it was not sent yet or must be repeated. If
     /// this node is down and may come up, this is the proposal to mark it as up.
     pub fn next_to_send(&mut self, now: Instant) -> Option<Vec<u8>> {
-        let stays_down = self.is_leaving || self.is_failed_over || self.is_partitioned;
+        let stays_down =
+            self.is_leaving || self.is_failed_over || self.is_partitioned || self.is_too_slow;
         let comes_up = !self.is_up && !stays_down;
         if comes_up && self.in_flight.is_none() {
             let proposal = Proposal::Up {

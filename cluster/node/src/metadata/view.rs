@@ -23,6 +23,8 @@ pub struct ClusterView {
     pub conditions: BTreeMap<NodeId, NodeCondition>,
     /// Last reported memory use of this node, and of other members with a link.
     pub memory: BTreeMap<NodeId, NodeMemory>,
+    /// Members whose disk is stalled.
+    pub stalled: BTreeSet<NodeId>,
     pub term: u64,
     /// Voters in the current Raft configuration.
     pub voters: Vec<NodeId>,
@@ -50,6 +52,15 @@ pub struct ClusterView {
 }
 
 impl ClusterView {
+    /// Returns whether a node should keep no replicas, because its disk is stalled and those of most nodes are not.
+    pub fn is_too_slow(&self, node: NodeId) -> bool {
+        let stalled = self
+            .state
+            .nodes()
+            .filter(|member| self.stalled.contains(&member.node.id));
+        self.stalled.contains(&node) && 2 * stalled.count() < self.state.nodes().count()
+    }
+
     /// Returns whether two nodes run on the same machine, or `None` if one has not reported its
     /// machine.
     pub fn share_machine(&self, one: NodeId, other: NodeId) -> Option<bool> {

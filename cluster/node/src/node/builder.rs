@@ -214,6 +214,9 @@ impl NodeBuilder {
             thread: Mutex::default(),
             has_ended: AtomicBool::new(false),
             is_draining: AtomicBool::new(false),
+            disk: Mutex::default(),
+            closed_lease: Default::default(),
+            status_view: Mutex::default(),
         });
         router.join_cluster(node.clone());
         // Until this node has a lease, it must not publish stored wills or let sessions expire. It doesn't know the

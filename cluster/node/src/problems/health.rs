@@ -97,7 +97,7 @@ impl<'a> ClusterHealth<'a> {
         (!reason.is_empty()).then_some(reason)
     }
 
-    /// Returns whether another node accepts clients and has free disk space.
+    /// Returns whether another node accepts clients and has a disk that is neither full nor stalled.
     pub fn has_other_node_with_room(self) -> bool {
         let has_room = |node| {
             self.view
@@ -105,7 +105,8 @@ impl<'a> ClusterHealth<'a> {
                 .get(&node)
                 .is_none_or(|it| !it.is_disk_full)
         };
-        self.other_ready_nodes().any(has_room)
+        self.other_ready_nodes()
+            .any(|node| has_room(node) && !self.view.stalled.contains(&node))
     }
 
     /// Returns whether another node accepts clients and has reported enough memory for new sessions.

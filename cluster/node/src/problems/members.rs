@@ -11,6 +11,7 @@ pub(super) fn find(health: ClusterHealth<'_>) -> Vec<ClusterProblem> {
     let mut problems = majority(health);
     problems.extend(health.unavailable_stores().into_iter().map(sessions));
     problems.extend(health.view.deleted_stores.iter().map(loss));
+    problems.extend(stalls(health));
     problems.extend(reported(health));
     problems.extend(missing_replicas(health));
     problems.extend(machines(health));
@@ -146,6 +147,26 @@ fn missing_replicas(health: ClusterHealth<'_>) -> Vec<ClusterProblem> {
         Some(problem(ClusterProblemKind::Replica, &subject, text))
     });
     missing.collect()
+}
+
+fn stalls(health: ClusterHealth<'_>) -> impl Iterator<Item = ClusterProblem> {
+    let view = health.view;
+    let stalled = view
+        .stalled
+        .iter()
+        .filter_map(|node| view.state.member(*node).ok());
+    stalled.map(|member| {
+        let name = &member.node.name;
+        let effect = if member.status == MemberStatus::Down {
+            "the node is down, and returns by itself when the disk is fast"
+        } else {
+            "slow writes or syncs delay acknowledgements"
+        };
+        let text = format!(
+            "the disk of {name} is stalled: {effect}. Check the disk and other programs that use it"
+        );
+        problem(ClusterProblemKind::Stall, name, text)
+    })
 }
 
 /// Reports full disks and rejected configurations.

@@ -30,6 +30,7 @@ impl ClusterProblem {
             ClusterProblemKind::Replica => format!("{subject} has no replica"),
             ClusterProblemKind::Routes => format!("{subject} has different subscriptions"),
             ClusterProblemKind::Sessions => format!("the sessions of {subject} are unavailable"),
+            ClusterProblemKind::Stall => format!("the disk of {subject} is stalled"),
             ClusterProblemKind::Voters => format!("voter {subject} is unreachable"),
         }
     }
@@ -67,6 +68,7 @@ impl ClusterProblem {
             ClusterProblemKind::Sessions => {
                 format!("the sessions of {subject} are on a reachable node again, or were removed")
             }
+            ClusterProblemKind::Stall => format!("{subject} no longer reports a stalled disk"),
             ClusterProblemKind::Voters => {
                 format!("{subject} is reachable again, or no longer a voter")
             }
@@ -103,13 +105,15 @@ pub enum ClusterProblemKind {
     Routes,
     /// Neither the owner of persistent sessions nor a replica is reachable.
     Sessions,
+    /// The disk of a node is stalled.
+    Stall,
     /// A voter is unreachable.
     Voters,
 }
 
 impl ClusterProblemKind {
     /// All categories of problems, sorted by name.
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 15] = [
         Self::Authority,
         Self::Clock,
         Self::Configuration,
@@ -123,6 +127,7 @@ impl ClusterProblemKind {
         Self::Replica,
         Self::Routes,
         Self::Sessions,
+        Self::Stall,
         Self::Voters,
     ];
 
@@ -142,6 +147,7 @@ impl ClusterProblemKind {
             Self::Replica => "replica",
             Self::Routes => "routes",
             Self::Sessions => "sessions",
+            Self::Stall => "stall",
             Self::Voters => "voters",
         }
     }

@@ -190,6 +190,26 @@ fn both_nodes_detect_a_broken_path() {
 }
 
 #[test]
+fn a_link_is_established_although_a_handshake_takes_long() {
+    let cluster = Cluster::new(1);
+    let [a, b] = [1, 2].map(|number| cluster.node(number));
+    let mut first_seen = std::collections::HashMap::new();
+    let path = LossyPath::with_filter(&b, move |packet| {
+        // A long header has the connection ID at offset 6. The connection for streams has the number 4.
+        if packet[0] & 0x80 == 0 || packet[6] & 0b111 != 4 {
+            return true;
+        }
+        let since = first_seen
+            .entry(packet[6..14].to_vec())
+            .or_insert_with(Instant::now);
+        since.elapsed() > Duration::from_millis(3_500)
+    });
+    b.quic.set_peer(a.id, vec![]);
+    a.quic.set_peer(b.id, vec![path.address.clone()]);
+    assert_eq!(a.wait_connected(), b.id);
+}
+
+#[test]
 fn connection_timeouts_are_explained() {
     let cluster = Cluster::new(1);
     let (a, b) = (cluster.node(1), cluster.node(2));
@@ -267,6 +287,11 @@ struct LossyPath {
 
 impl LossyPath {
     fn to(node: &Node) -> Self {
+        Self::with_filter(node, |_| true)
+    }
+
+    /// Creates a path on which only packets that `passes` accepts reach the node.
+    fn with_filter(node: &Node, mut passes: impl FnMut(&[u8]) -> bool + Send + 'static) -> Self {
         let near = UdpSocket::bind("127.0.0.1:0").expect("a socket");
         let address = near.local_addr().expect("an address").to_string();
         let far = node.address;
@@ -277,6 +302,9 @@ impl LossyPath {
             let mut sockets: Vec<(std::net::SocketAddr, UdpSocket)> = Vec::new();
             let mut packet = vec![0; 1 << 16];
             while let Ok((length, from)) = near.recv_from(&mut packet) {
+                if !passes(&packet[..length]) {
+                    continue;
+                }
                 if !sockets.iter().any(|(caller, _)| *caller == from) {
                     let socket = UdpSocket::bind("127.0.0.1:0").expect("a socket");
                     socket.connect(far).expect("connected");

@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use dunlin_log::DiskState;
 use dunlin_meta::{DecodeError, NodeId};
 
 use super::Metadata;
@@ -17,7 +18,13 @@ impl Metadata {
         frame: &[u8],
         now: Instant,
     ) -> Result<(), DecodeError> {
-        match decode(frame)? {
+        let frame = decode(frame)?;
+        let is_excluded = self.slow_disks.is_excluded(from);
+        // Reports of the disk also arrive from a node whose metadata thread hangs.
+        if !is_excluded && !matches!(frame, ControlFrame::Disk { .. }) {
+            self.leader_tasks.record_heard(from, now);
+        }
+        match frame {
             ControlFrame::Raft { message } => match self.consensus.receive(from, &message) {
                 Ok(Received::Handled) => {
                     if self.consensus.leader() == Some(from) {
@@ -41,6 +48,18 @@ impl Metadata {
                 let state = self.member.state_machine.state();
                 self.member.reports.record(from, index, routes, state);
             }
+            ControlFrame::Disk {
+                is_slow,
+                is_stalled,
+            } => {
+                let disk = DiskState {
+                    is_slow,
+                    is_stalled,
+                };
+                self.slow_disks.record(from, disk, now);
+            }
+            // No lease may begin after the last recorded contact.
+            ControlFrame::Renew { .. } if is_excluded => {}
             ControlFrame::Renew { epoch, asked_at } => self.lease.request(from, epoch, asked_at),
             ControlFrame::LeaderSilence { term, silent_ms } => {
                 self.receive_leader_silence(from, term, silent_ms, now);

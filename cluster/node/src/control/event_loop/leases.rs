@@ -7,8 +7,29 @@ use dunlin_meta::wire::Versioned;
 
 use super::Metadata;
 use crate::frames::control::ControlFrame;
+use crate::metadata::slow_disks::REPORTED_SINCE_VERSION;
 
 impl Metadata {
+    /// Decides which nodes get no lease because of their disks, and gives up the leadership if this node is slow.
+    pub(super) fn check_disks(&mut self, now: Instant) {
+        let me = self.member.node_id();
+        let state = self.member.state_machine.state();
+        let voters = self.consensus.active_voters();
+        for node in self.slow_disks.update(state, &voters, now) {
+            self.leader_tasks.record_heard(node, now);
+        }
+        // Before cluster version 5, this node cannot know whether the other disks are faster.
+        if state.version() < REPORTED_SINCE_VERSION {
+            return;
+        }
+        self.member.proposals.is_too_slow = self.slow_disks.is_excluded(me);
+        if self.consensus.is_leader()
+            && let Some(voter) = self.slow_disks.better_leader(state, &voters, me)
+        {
+            self.consensus.transfer_leadership(voter);
+        }
+    }
+
     /// Requests this node's lease if that is due. On the leader, starts a round of heartbeats for all waiting requests.
     pub(super) fn request_lease(&mut self) {
         let (me, epoch) = (self.member.node_id(), self.member.proposals.epoch);

@@ -1,0 +1,76 @@
+//! Brokers whose syncs hang.
+
+use std::fs;
+
+use dunlin_codec::Qos;
+use dunlin_testkit::{Daemon, LISTENER, free_port};
+use tempfile::TempDir;
+
+use crate::failover::{WAIT, create_session, expect_even_replicas, instances, resume};
+use crate::faulty::{self, Fault};
+use crate::nodes::{ask_for_session, cluster_command, expect_voters, init_cluster, node};
+
+/// Starts a broker whose syncs hang while its file `hold` exists.
+fn start_faulty(directory: TempDir, settings: &str) -> Daemon {
+    let hold = directory.path().join("hold");
+    let program = faulty::dunlin(directory.path(), Fault::HoldSync, &hold);
+    Daemon::within(program, directory, settings)
+}
+
+fn expect_stall(broker: &mut Daemon) {
+    WAIT.until("the broker is not ready", || {
+        let (status, text) = broker.http("GET", "/readyz", "");
+        status == 503 && text.contains("the disk of data_dir is stalled")
+    });
+    broker.expect_log("the disk of data_dir is stalled");
+    assert_eq!(broker.metric("disk_stalled"), 1);
+}
+
+#[test]
+fn a_single_broker_reports_a_stall() {
+    let directory = TempDir::new().expect("a directory");
+    let mut broker = start_faulty(directory, &format!("cluster.lease = \"3s\"\n{LISTENER}"));
+    let mut client = broker.client("publisher");
+    broker.write("hold", "");
+    let publisher =
+        std::thread::spawn(move || client.publish_retained("t", b"1", Qos::AtLeastOnce));
+    expect_stall(&mut broker);
+    let (_, overview) = broker.http("GET", "/api/v1/overview", "");
+    assert!(overview.contains("disk_stalled"), "{overview}");
+    fs::remove_file(broker.file("hold")).expect("it exists");
+    publisher.join().expect("the message is acknowledged");
+}
+
+#[test]
+fn a_stalled_node_gives_up_its_sessions_and_returns() {
+    let (directory, token) = init_cluster();
+    let port = free_port();
+    let slow = start_faulty(directory, &node(port, "cluster.name = \"slow\"\n"));
+    let join = format!("cluster.join = [\"127.0.0.1:{port}\"]\ncluster.token = \"{token}\"\n");
+    let start = |name| Daemon::start(&node(0, &format!("{join}cluster.name = \"{name}\"\n")));
+    let mut nodes = [slow, start("one"), start("two")];
+    expect_voters(&nodes[0], 3);
+    expect_even_replicas(&nodes);
+    let [slow, one, two] = &mut nodes;
+    create_session(slow, "reader");
+    one.client("publisher")
+        .publish("t", b"before", Qos::AtLeastOnce);
+
+    slow.write("hold", "");
+    // A new session makes each node sync its metadata log.
+    let _ = ask_for_session(one, "other");
+    expect_stall(slow);
+    resume(two, "reader").expect_message("t", b"before");
+    one.client("publisher")
+        .publish_retained("state", b"during", Qos::AtLeastOnce);
+    WAIT.until("the status shows the stall", || {
+        cluster_command(one, &["status"]).contains("the disk of slow is stalled")
+    });
+
+    fs::remove_file(slow.file("hold")).expect("it exists");
+    WAIT.until("the sessions are back", || {
+        let status = cluster_command(one, &["status"]);
+        !status.contains("stalled") && instances(one).is_empty() && instances(two).is_empty()
+    });
+    resume(two, "reader");
+}
