@@ -26,7 +26,7 @@ use tokio::sync::{oneshot, watch};
 use crate::endpoints::addresses::ConnectError;
 use crate::endpoints::connection::{
     CONNECTION_COUNT, CONTROL, HANDSHAKE_TIMEOUT, LARGE, MAX_CONNECTION_NUMBER, MAX_PAYLOAD_BYTES,
-    PATH_HANDSHAKE_TIMEOUT, REGISTRATION, SocketCidGenerator, WORKER, random_cid, transport_config,
+    REGISTRATION, SocketCidGenerator, WORKER, random_cid, transport_config,
 };
 use crate::endpoints::quic_socket::QuicSocket;
 use crate::endpoints::tls::SERVER_NAME;
@@ -201,7 +201,7 @@ impl Endpoints {
         number: u8,
     ) -> Result<Connection, ConnectionError> {
         let config = self.server_configs[usize::from(number)].clone();
-        with_timeout(incoming.accept_with(config)?, number).await
+        with_timeout(incoming.accept_with(config)?).await
     }
 }
 
@@ -251,7 +251,7 @@ pub(crate) async fn connect_to_worker(
     config.transport_config(transport_config(number));
     config.initial_dst_cid_provider(Arc::new(move || random_cid(number, worker)));
     let connecting = endpoint.connect_with(config, address, SERVER_NAME);
-    match with_timeout(connecting.map_err(ConnectError::failed)?, number).await {
+    match with_timeout(connecting.map_err(ConnectError::failed)?).await {
         Ok(connection) => Ok(connection),
         // The control connection has shown that the address and the packet size work.
         Err(ConnectionError::TimedOut) if !matches!(number, CONTROL | REGISTRATION) => {
@@ -269,15 +269,8 @@ pub(crate) async fn connect_to_worker(
     }
 }
 
-async fn with_timeout(
-    connecting: quinn::Connecting,
-    number: u8,
-) -> Result<Connection, ConnectionError> {
-    let limit = match number {
-        WORKER | LARGE => PATH_HANDSHAKE_TIMEOUT,
-        _ => HANDSHAKE_TIMEOUT,
-    };
-    let connecting = tokio::time::timeout(limit, connecting);
+async fn with_timeout(connecting: quinn::Connecting) -> Result<Connection, ConnectionError> {
+    let connecting = tokio::time::timeout(HANDSHAKE_TIMEOUT, connecting);
     connecting.await.unwrap_or(Err(ConnectionError::TimedOut))
 }
 

@@ -38,10 +38,7 @@ pub(crate) const MAX_CONNECTION_NUMBER: u8 = 0b111;
 
 /// Time limit for each step of establishing a link. It is long, because a new attempt would only add work for an overloaded
 /// node. [`IDLE_TIMEOUT`] detects a peer that doesn't respond at all.
-pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Time limit for the handshake of a message path, without which messages use the link's other connections.
-/// Retransmitting a lost packet takes about a second.
-pub(crate) const PATH_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A link ends if nothing was received from the peer on the control connection for this long.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(4);

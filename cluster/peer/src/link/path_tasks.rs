@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::endpoints::addresses::ConnectError;
 use crate::endpoints::close_reason::{CloseReason, LinkError};
-use crate::endpoints::connection::{LARGE, PATH_HANDSHAKE_TIMEOUT, WORKER};
+use crate::endpoints::connection::{HANDSHAKE_TIMEOUT, LARGE, WORKER};
 use crate::endpoints::{PathEndpoint, connect_to_worker};
 use crate::link::dial::tls_for;
 use crate::link::frame_io::{read_frames, write_frames};
@@ -27,6 +27,8 @@ use crate::transport::{MessagePath, PathHandler, ReturnPath};
 
 /// How long a worker tries to connect from its own port before it also tries from the node's listening port.
 const OWN_PORT_TIMEOUT: Duration = Duration::from_millis(500);
+/// Time limit for connecting a path in advance. Later retransmissions would be too rare for a peer that is starting.
+const FIRST_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Starts the tasks of all paths on which this node sends to `peer`.
 pub(crate) fn open_all(local: &Arc<LocalNode>, peer: &Arc<Peer>, paths: &Arc<LinkPaths>) {
@@ -49,7 +51,7 @@ pub(crate) async fn accept(
     handler: Arc<dyn PathHandler>,
 ) -> Result<(), LinkError> {
     let (link, connection) = (part.hello.link, part.connection.clone());
-    let paths = timeout(PATH_HANDSHAKE_TIMEOUT, peer.paths.wait_for_link(link)).await;
+    let paths = timeout(HANDSHAKE_TIMEOUT, peer.paths.wait_for_link(link)).await;
     let added = paths.ok().and_then(|paths| {
         let task = PathTask::new(peer, paths.clone());
         Some((paths.add(&connection, None)?, task, paths))
@@ -150,7 +152,7 @@ impl OutgoingPath {
     /// Returns why the path failed, or `None` if the link ended before the path was connected.
     async fn run(self, endpoint: PathEndpoint) -> Option<String> {
         let connect = async {
-            if let Ok(part) = self.connect(&endpoint).await {
+            if let Ok(Ok(part)) = timeout(FIRST_ATTEMPT_TIMEOUT, self.connect(&endpoint)).await {
                 return Ok(part);
             }
             // The peer may have no running workers, for example during failback. That is no failure as long as there
