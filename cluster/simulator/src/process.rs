@@ -22,7 +22,7 @@ use std::task::{Context, Waker};
 use std::time::{Duration, Instant};
 
 use dunlin_connection::serve;
-use dunlin_log::Disk;
+use dunlin_log::{Disk, SLOW_OPERATION};
 use dunlin_meta::{ClusterState, NodeId};
 use dunlin_node::{Metadata, Node};
 use dunlin_peer::exit_notice::ExitSecret;
@@ -314,7 +314,8 @@ impl Process {
             .clocks
             .advance(&self.broker.machine, Duration::from_millis(millis as u64));
         self.check_disk()?;
-        self.disk_watch.poll(&self.node, !commits, passed);
+        let is_slow = !commits || self.broker.machine.hardware.sync_time.get() >= SLOW_OPERATION;
+        self.disk_watch.poll(&self.node, is_slow, passed);
         let is_housekeeping_due = passed >= self.housekeeping_at;
         if is_housekeeping_due {
             self.housekeeping_at = passed + HOUSEKEEPING_INTERVAL / 2;

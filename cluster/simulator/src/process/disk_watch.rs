@@ -10,8 +10,8 @@ const TOLERANCE: Duration = Duration::from_secs(3);
 
 pub struct DiskWatch {
     detector: StallDetector,
-    /// Last time at which the disk had no unfinished operation.
-    idle_at: Duration,
+    /// Last time at which the disk was fast.
+    fast_at: Duration,
     next_sample: Duration,
     /// Behaviour of the disk since the last sample.
     sample: DiskSample,
@@ -21,20 +21,20 @@ impl DiskWatch {
     pub fn new() -> Self {
         DiskWatch {
             detector: StallDetector::new(TOLERANCE),
-            idle_at: Duration::ZERO,
+            fast_at: Duration::ZERO,
             next_sample: Duration::ZERO,
             sample: DiskSample::Unknown,
         }
     }
 
     /// Takes a sample if one is due. `now` is the time since the start of the process.
-    pub fn poll(&mut self, node: &Node, is_blocked: bool, now: Duration) {
-        if !is_blocked {
-            self.idle_at = now;
+    pub fn poll(&mut self, node: &Node, is_slow: bool, now: Duration) {
+        if !is_slow {
+            self.fast_at = now;
             if self.sample == DiskSample::Unknown {
                 self.sample = DiskSample::Fast;
             }
-        } else if now - self.idle_at >= SLOW_OPERATION {
+        } else if now - self.fast_at >= SLOW_OPERATION {
             self.sample = DiskSample::Slow;
         }
         if now >= self.next_sample {
