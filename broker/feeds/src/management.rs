@@ -46,9 +46,7 @@ pub enum Reply {
 pub enum ManageError {
     #[error("no queue or stream has this name")]
     NotFound,
-    #[error(
-        "the node with the messages is down or still starting, or the cluster still has nodes of release 0.2"
-    )]
+    #[error("the node with the messages is down or still starting, or its disk is full or stalled")]
     Unavailable,
     #[error(
         "the node with the messages still declares it: remove it from the configuration of all nodes first"

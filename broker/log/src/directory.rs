@@ -12,6 +12,7 @@ use rustix::io::Errno;
 
 use crate::disk::{Disk, DiskFile, SyncPoint};
 use crate::latency::timed;
+use crate::reserve::with_reserve;
 
 /// Name of the file that is locked while a process uses the directory.
 const LOCK: &str = "lock";
@@ -64,7 +65,7 @@ impl Directory {
             .create(true)
             .truncate(false)
             .mode(0o600);
-        let lock = options.open(path.join(LOCK)).map_err(Cause::Open)?;
+        let lock = with_reserve(path, || options.open(path.join(LOCK))).map_err(Cause::Open)?;
         match lock.try_lock() {
             Ok(()) => Ok((names, lock)),
             Err(TryLockError::WouldBlock) => Err(Cause::InUse),
@@ -85,7 +86,8 @@ impl Directory {
             .create_new(create)
             .mode(0o600);
         let path = self.path.join(name);
-        Ok(Box::new(OpenFile(options.open(&path)?, path.into())))
+        let file = with_reserve(&path, || options.open(&path))?;
+        Ok(Box::new(OpenFile(file, path.into())))
     }
 }
 
@@ -96,7 +98,9 @@ impl Directory {
 /// The path or one of its parents is a file, or a directory cannot be created or synced.
 pub fn create_private_directory(path: &Path) -> io::Result<()> {
     let missing: Vec<_> = path.ancestors().take_while(|path| !path.exists()).collect();
-    DirBuilder::new().recursive(true).mode(0o700).create(path)?;
+    with_reserve(path, || {
+        DirBuilder::new().recursive(true).mode(0o700).create(path)
+    })?;
     for created in missing.into_iter().filter(|path| *path != Path::new("")) {
         let parent = created.parent().filter(|parent| *parent != Path::new(""));
         File::open(parent.unwrap_or(Path::new(".")))?.sync_all()?;
@@ -140,6 +144,13 @@ impl Disk for Directory {
 
 struct OpenFile(File, Arc<Path>);
 
+impl OpenFile {
+    /// Runs an operation that may need disk space, and measures its duration.
+    fn change(&self, operation: impl FnMut() -> io::Result<()>) -> io::Result<()> {
+        timed(&self.1, || with_reserve(&self.1, operation))
+    }
+}
+
 impl DiskFile for OpenFile {
     fn len(&self) -> io::Result<u64> {
         Ok(self.0.metadata()?.len())
@@ -150,26 +161,33 @@ impl DiskFile for OpenFile {
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        timed(&self.1, || self.0.write_all_at(bytes, offset))
+        self.change(|| self.0.write_all_at(bytes, offset))
     }
 
     fn set_len(&self, bytes: u64) -> io::Result<()> {
-        timed(&self.1, || self.0.set_len(bytes))
+        self.change(|| self.0.set_len(bytes))
     }
 
     fn reserve(&self, bytes: u64) -> io::Result<()> {
-        loop {
-            // Allocating space also extends the file. Most writes then don't change its length, which makes syncing
-            // them cheaper.
-            let allocate = || rustix::fs::fallocate(&self.0, FallocateFlags::empty(), 0, bytes);
-            match timed(&self.1, allocate) {
-                Err(Errno::INTR) => {}
-                // Some file systems cannot allocate space in advance. They may report a full disk later, when data is
-                // written.
-                Err(Errno::OPNOTSUPP) => return Ok(()),
-                result => return Ok(result?),
-            }
+        // XFS needs free space even for the part of a range that is already allocated.
+        let start = self.len()?;
+        if start >= bytes {
+            return Ok(());
         }
+        self.change(|| {
+            loop {
+                // Allocating space also extends the file. Most writes then don't change its length, which makes syncing
+                // them cheaper.
+                match rustix::fs::fallocate(&self.0, FallocateFlags::empty(), start, bytes - start)
+                {
+                    Err(Errno::INTR) => {}
+                    // Some file systems cannot allocate space in advance. They may report a full disk later, when data is
+                    // written.
+                    Err(Errno::OPNOTSUPP) => return Ok(()),
+                    result => return Ok(result?),
+                }
+            }
+        })
     }
 
     fn sync(&self, _: SyncPoint) -> io::Result<()> {

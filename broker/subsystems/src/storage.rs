@@ -3,6 +3,7 @@
 mod disk_budget;
 pub mod error;
 mod maintenance;
+mod reserve;
 pub mod restore;
 pub mod standby;
 pub mod version;
@@ -25,6 +26,7 @@ use dunlin_time::{Clock, ClockReading};
 
 use self::disk_budget::DiskBudget;
 use self::error::StorageError;
+use self::reserve::Reserve;
 use crate::wiring;
 
 /// Size in bytes of the files (segments) that make up the store's log. Disk space is reclaimed in whole segments.
@@ -244,6 +246,8 @@ impl StoreThreads {
         let (compacting, keep_running) = channel();
         self.compacting = Some(compacting);
         let memory = wiring::effective_limits(&loaded.config).memory_bytes;
+        let mut reserve = Reserve::new(loaded);
+        reserve.fill();
         let mut budget = DiskBudget::new(loaded, router.cluster().is_some());
         let mut options = move |disk: &DiskStore| {
             PagerOptions::for_memory(memory).with_disk(budget.measure(disk))
@@ -251,7 +255,7 @@ impl StoreThreads {
         let pager = Pager::new(disk.clone(), router.clone(), options(&disk));
         let compact = Builder::new()
             .name("compact".into())
-            .spawn(move || maintenance::run(&disk, pager, options, &keep_running))?;
+            .spawn(move || maintenance::run(&disk, pager, options, reserve, &keep_running))?;
         self.threads.push(compact);
         Ok(())
     }

@@ -7,7 +7,10 @@ use std::time::{Duration, Instant};
 
 use dunlin_codec::{Connect, Packet, Publish, Qos, ReasonCode, Version};
 use dunlin_testkit::durable::{END, Publisher, Subscriber, Until};
+use dunlin_testkit::fleet::Device;
+use dunlin_testkit::managed::{delete, succeed};
 use dunlin_testkit::{Client, Daemon, LISTENER, binary, id};
+use serde_json::json;
 use tempfile::TempDir;
 
 use crate::small_disk::SmallDisk;
@@ -27,6 +30,38 @@ fn no_space_is_left() {
 #[test]
 fn less_than_the_reserve_is_left() {
     test_full_disk("less than the reserve", 8 << 20, 6 << 20);
+}
+
+#[test]
+fn a_broker_that_starts_on_a_full_disk_delivers_and_deletes() {
+    let disk = SmallDisk::new(DISK);
+    let mut daemon = start(&disk, 8 << 20);
+    succeed(&daemon, "PUT", "streams/log", &json!({ "topics": ["t"] }));
+    let device = Device::new("away", "away").persistent();
+    let mut away = device.connect(&daemon);
+    away.subscribe("t", Qos::ExactlyOnce);
+    away.disconnect();
+    let mut publisher = daemon.client("publisher");
+    let payloads = [1, 2, 3].map(|byte| [byte; 10_000]);
+    for payload in &payloads {
+        publisher.publish("t", payload, Qos::ExactlyOnce);
+    }
+    daemon.crash();
+    disk.fill(0);
+    daemon.start_again();
+    // The other program also takes the space that the start has released.
+    disk.fill(0);
+
+    let mut away = device.connect(&daemon);
+    let mut reader = daemon.client("reader");
+    reader.subscribe("$stream/log@earliest", Qos::AtLeastOnce);
+    for payload in &payloads {
+        assert_eq!(away.receive().publish().payload, payload);
+        reader.expect_message("t", payload);
+    }
+    delete(&daemon, "streams/log");
+    daemon.expect_status("/readyz", 503);
+    until_ready(&disk, &daemon);
 }
 
 /// Tests a broker on a disk that is filled up to `left` free bytes. The setting `limits.disk_reserve` has `reserve`

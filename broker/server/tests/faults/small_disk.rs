@@ -59,7 +59,11 @@ impl SmallDisk {
 
     /// Fills the file system except for this number of bytes.
     pub fn fill(&self, but_for: u64) {
-        let mut ballast = File::create(self.ballast()).expect("a file");
+        let ballast = File::options()
+            .create(true)
+            .append(true)
+            .open(self.ballast());
+        let mut ballast = ballast.expect("a file");
         while but_for == 0 || self.free_bytes() > but_for {
             match ballast.write_all(&CHUNK) {
                 Ok(()) => {}

@@ -67,7 +67,10 @@ impl Pager {
         if !sparse.is_empty() {
             sparse.append(&mut small);
         }
-        sweep.sparse = sparse.into_iter().take(MAX_SPARSE_FILES).collect();
+        // The copies are written before the originals are removed, and must leave room for recording deliveries.
+        let fitting = log.free_bytes().unwrap_or(u64::MAX) / self.options.file_bytes as u64;
+        let count = fitting.min(MAX_SPARSE_FILES as u64) as usize;
+        sweep.sparse = sparse.into_iter().take(count).collect();
         sweep.search_from = (has_expired || !sweep.sparse.is_empty()).then_some(Unbounded);
     }
 

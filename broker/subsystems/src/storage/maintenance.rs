@@ -5,11 +5,13 @@ use std::time::{Duration, Instant};
 
 use dunlin_store::{DiskStore, NextStep, Pager, PagerOptions};
 
+use super::reserve::Reserve;
+
 /// Interval at which an idle store is checked for disk space to reclaim.
 const IDLE_INTERVAL: Duration = Duration::from_millis(100);
 /// Pause while a client waits for messages that are not in the log yet.
 const SHORT_PAUSE: Duration = Duration::from_millis(1);
-/// Interval at which the disk budget is measured.
+/// Interval at which the disk budget is measured and the reserve is restored.
 const OPTIONS_INTERVAL: Duration = Duration::from_secs(1);
 /// Minimum interval between log lines about failed reads.
 const ERROR_INTERVAL: Duration = Duration::from_secs(10);
@@ -20,12 +22,14 @@ pub fn run(
     disk: &DiskStore,
     mut pager: Pager,
     mut options: impl FnMut(&DiskStore) -> PagerOptions,
+    mut reserve: Reserve,
     keep_running: &Receiver<()>,
 ) {
     let (mut next_error_at, mut next_options_at) = (Instant::now(), Instant::now());
     while keep_running.try_recv() == Err(TryRecvError::Empty) {
         if Instant::now() >= next_options_at {
             next_options_at = Instant::now() + OPTIONS_INTERVAL;
+            reserve.fill();
             pager.set_options(options(disk));
         }
         let next = pager.step().unwrap_or_else(|error| {

@@ -74,7 +74,8 @@ pub fn archive_retired(data: &Path) -> io::Result<()> {
     }
     for entry in fs::read_dir(data)? {
         let name = entry?.file_name();
-        if !KEPT_ENTRIES.iter().any(|kept| name == *kept) {
+        let is_reserve = name.to_str().is_some_and(dunlin_log::is_reserve);
+        if !is_reserve && !KEPT_ENTRIES.iter().any(|kept| name == *kept) {
             fs::rename(data.join(&name), removed.join(&name))?;
         }
     }

@@ -1,0 +1,118 @@
+//! Disk space that a data directory holds back, so that it can record deliveries and be compacted on a full disk.
+//!
+//! The reserve consists of empty files with allocated blocks, which take no space in copies of the directory. A write
+//! that finds the disk full removes them one by one. This needs no coordination between the processes of a node, and
+//! leaves little for the program that fills the disk. Decision 083 explains the design.
+
+use std::fs::{self, OpenOptions};
+use std::io;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{FallocateFlags, fallocate, statvfs};
+
+use crate::disk::is_out_of_space;
+
+const FILE_PREFIX: &str = "disk-reserve-";
+const FILE_COUNT: u64 = 8;
+/// Size of the whole reserve. Compaction can rewrite a segment of the store in it, and leaves room for other writes.
+const MAX_BYTES: u64 = 32 << 20;
+/// On a small disk, the reserve takes this fraction of the size.
+const DISK_DIVISOR: u64 = 8;
+/// Unit of [`MetadataExt::blocks`].
+const BLOCK_BYTES: u64 = 512;
+
+/// Allocates the missing parts of a data directory's reserve, unless this could leave less than `min_free_bytes`.
+///
+/// # Errors
+/// The disk has failed, or its file system cannot allocate space in advance.
+pub fn fill_reserve(data: &Path, min_free_bytes: u64) -> io::Result<()> {
+    let space = statvfs(data)?;
+    let disk_bytes = space.f_blocks.saturating_mul(space.f_frsize);
+    let free_bytes = space.f_bavail.saturating_mul(space.f_frsize);
+    let reserve_bytes = MAX_BYTES.min(disk_bytes / DISK_DIVISOR);
+    if free_bytes < min_free_bytes.saturating_add(reserve_bytes) {
+        return Ok(());
+    }
+    let file_bytes = reserve_bytes / FILE_COUNT;
+    for path in files(data) {
+        if fs::metadata(&path).is_ok_and(|file| file.blocks() * BLOCK_BYTES >= file_bytes) {
+            continue;
+        }
+        let mut options = OpenOptions::new();
+        options.write(true).create(true).truncate(false).mode(0o600);
+        fallocate(
+            options.open(path)?,
+            FallocateFlags::KEEP_SIZE,
+            0,
+            file_bytes,
+        )?;
+    }
+    Ok(())
+}
+
+/// Returns whether a file name is that of a part of the reserve.
+pub fn is_reserve(name: &str) -> bool {
+    name.starts_with(FILE_PREFIX)
+}
+
+/// Calls `write` until the disk has room for it, or the reserve of the data directory that contains `path` is used up.
+pub(crate) fn with_reserve<T>(
+    path: &Path,
+    mut write: impl FnMut() -> io::Result<T>,
+) -> io::Result<T> {
+    for _ in 0..FILE_COUNT {
+        match write() {
+            Err(error) if is_out_of_space(&error) && release_file(path) => {}
+            result => return result,
+        }
+    }
+    write()
+}
+
+/// Removes one file of the reserve. Returns `false` if none is left.
+fn release_file(path: &Path) -> bool {
+    // Replicas, failover instances and the metadata log are in subdirectories.
+    let mut candidates = path.ancestors().flat_map(files);
+    candidates.any(|file| {
+        let is_empty = fs::symlink_metadata(&file).is_ok_and(|found| found.len() == 0);
+        is_empty && fs::remove_file(file).is_ok()
+    })
+}
+
+fn files(data: &Path) -> impl Iterator<Item = PathBuf> {
+    (0..FILE_COUNT).map(move |number| data.join(format!("{FILE_PREFIX}{number}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn count(data: &Path) -> u64 {
+        files(data).filter(|file| file.exists()).count() as u64
+    }
+
+    #[test]
+    fn a_write_takes_only_what_it_needs() {
+        let directory = tempfile::tempdir().unwrap();
+        let data = directory.path();
+        let write_leaving = |left, error: io::ErrorKind| {
+            with_reserve(&data.join("cluster/log"), || {
+                if count(data) == left {
+                    Ok(())
+                } else {
+                    Err(error.into())
+                }
+            })
+        };
+        fill_reserve(data, 0).unwrap();
+        write_leaving(6, io::ErrorKind::StorageFull).unwrap();
+        write_leaving(5, io::ErrorKind::Other).unwrap_err();
+        assert_eq!(count(data), 6);
+        write_leaving(7, io::ErrorKind::QuotaExceeded).unwrap_err();
+        fill_reserve(data, u64::MAX).unwrap();
+        assert_eq!(count(data), 0);
+        fill_reserve(data, 0).unwrap();
+        assert_eq!(count(data), FILE_COUNT);
+    }
+}

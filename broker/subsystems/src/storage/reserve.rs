@@ -1,0 +1,34 @@
+//! Restores the space that the data directory holds back for a full disk.
+
+use std::path::PathBuf;
+
+use dunlin_config::LoadedConfig;
+
+/// The reserve of a node's data directory.
+pub struct Reserve {
+    /// `None` in a failover instance, which uses the reserve of its node.
+    data_dir: Option<PathBuf>,
+    min_free_bytes: u64,
+    has_warned: bool,
+}
+
+impl Reserve {
+    pub fn new(loaded: &LoadedConfig) -> Self {
+        Reserve {
+            data_dir: (!loaded.is_failover).then(|| loaded.config.data_dir.clone()),
+            min_free_bytes: loaded.config.limits.disk_reserve.0,
+            has_warned: false,
+        }
+    }
+
+    /// Completes the reserve if the disk has room for it.
+    pub fn fill(&mut self) {
+        if let Some(data_dir) = &self.data_dir
+            && let Err(error) = dunlin_log::fill_reserve(data_dir, self.min_free_bytes)
+            && !self.has_warned
+        {
+            self.has_warned = true;
+            tracing::warn!(%error, "cannot reserve space in data_dir, so stored messages are not delivered while the disk is completely full");
+        }
+    }
+}
