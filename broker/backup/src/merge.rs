@@ -21,6 +21,7 @@ mod backlogs;
 mod output;
 mod scan;
 mod sessions;
+mod tenants;
 mod transit;
 
 use std::collections::{BTreeSet, HashMap};
@@ -68,6 +69,10 @@ pub struct MergeSummary {
     pub damaged: usize,
     /// Tenants that have sessions or retained messages, in any part.
     pub tenants: BTreeSet<String>,
+    /// Tenants that have messages in queues outside the tenants, in any part.
+    pub tenants_in_queues: BTreeSet<String>,
+    /// Whether a declared queue or stream takes messages of tenants.
+    pub has_tenant_feeds: bool,
 }
 
 /// A message of a source that the new store needs.
@@ -95,7 +100,11 @@ impl Merge<'_> {
         let scans = self.sources.iter().map(|it| Scan::read(it, progress));
         let scans = scans.collect::<Result<Vec<_>, _>>()?;
         let mut sessions = Sessions::select(&scans, self.locations);
-        let mut summary = MergeSummary::default();
+        let mut summary = MergeSummary {
+            tenants_in_queues: tenants::in_queues(self.sources, &scans, &sessions)?,
+            has_tenant_feeds: tenants::have_feeds(&sessions),
+            ..MergeSummary::default()
+        };
         let mut needed = self.needed_messages(&scans, &sessions, &mut summary);
         let mut arrivals = Arrivals::expect(&scans, &sessions);
         let mut output = Output::open(target)?;

@@ -21,7 +21,8 @@ pub fn find(admin: &Admin) -> Vec<Problem> {
 fn not_configured(name: &str) -> Problem {
     let text = format!(
         "The tenant {name} has users or data, but is not configured, so its clients are refused. Add [[tenants]] with \
-         name = \"{name}\" on all nodes. If the tenant is gone for good, delete its users, sessions, retained messages, queues and streams."
+         name = \"{name}\" on all nodes. If the tenant is gone for good, delete its users, sessions, retained messages, queues and streams. \
+         One that a restore has found only in queues is forgotten once you have added and removed it."
     );
     Problem::new(
         "tenant_not_configured",

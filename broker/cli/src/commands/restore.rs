@@ -1,6 +1,7 @@
 //! `dunlin restore`: verifies a backup, and merges its stores into one data directory.
 
-use std::collections::BTreeSet;
+mod tenants;
+
 use std::fs::File;
 use std::io;
 use std::os::fd::AsFd;
@@ -14,8 +15,8 @@ use dunlin_log::{Directory, Disk, replace_file};
 use dunlin_subsystems::managed_access::file as access_file;
 use dunlin_text::printable::printable;
 use dunlin_text::timestamps::{format_utc, unix_millis};
-use dunlin_topic::tenant;
 
+use self::tenants::{Tenants, record_tenants, tenant_advice};
 use super::backup::Draft;
 use super::cluster::config_of_stopped_broker;
 use super::output::{at, count, names, print};
@@ -109,18 +110,10 @@ fn unpack(
     // Missing files are replaced too, so that no users or bans of the previous data remain.
     let access = archive.read(ACCESS_ENTRY).map_err(at(path))?;
     let access = access.unwrap_or_else(|| access_file::encode(&Default::default()));
-    let document = access_file::decode(&access).map_err(at(&path.join(ACCESS_ENTRY)))?;
+    let mut document = access_file::decode(&access).map_err(at(&path.join(ACCESS_ENTRY)))?;
     let bans = archive.read(BANS_ENTRY).map_err(at(path))?;
-    let mut files = vec![
-        (ACCESS_ENTRY, access),
-        (BANS_ENTRY, bans.unwrap_or_else(|| b"[]".into())),
-    ];
-    files.extend((part != Part::WHOLE).then(|| (PART_FILE, format!("{part}\n").into())));
     let mut disk = None::<Arc<dyn Disk>>;
     if let Some(target) = target {
-        for (name, content) in files {
-            replace_file(&target.join(name), &content).map_err(at(target))?;
-        }
         disk = Some(Arc::new(
             Directory::open(target).map_err(|error| error.to_string())?,
         ));
@@ -139,6 +132,18 @@ fn unpack(
         bar.set(done, total);
     });
     let merged = merged.map_err(at(path))?;
+    let tenants =
+        record_tenants(&mut document, &merged, archive.manifest.began_at).map_err(at(path))?;
+    if let Some(target) = target {
+        let mut files = vec![
+            (ACCESS_ENTRY, access_file::encode(&document)),
+            (BANS_ENTRY, bans.unwrap_or_else(|| b"[]".into())),
+        ];
+        files.extend((part != Part::WHOLE).then(|| (PART_FILE, format!("{part}\n").into())));
+        for (name, content) in files {
+            replace_file(&target.join(name), &content).map_err(at(target))?;
+        }
+    }
     if merged.damaged > 0 {
         let messages = count(merged.damaged, "queued message");
         eprintln!("Warning: left out {messages}, which the broker's disk had damaged.");
@@ -156,44 +161,7 @@ fn unpack(
         count(document.users.len(), "managed user"),
         count(document.rules.len(), "managed rule"),
     );
-    let mut known = document.tenant_names().map_err(at(path))?;
-    known.extend(merged.tenants);
-    let suffixes = document
-        .users
-        .keys()
-        .filter_map(|user| tenant::split_user(user));
-    let possible = suffixes
-        .map(|(name, _)| name.to_owned())
-        .filter(|name| !known.contains(name))
-        .collect();
-    Ok((content, Tenants { known, possible }))
-}
-
-/// Tenants of a backup.
-struct Tenants {
-    known: BTreeSet<String>,
-    /// Further endings of user names. Data from before cluster version 5 doesn't say whether they are tenants.
-    possible: BTreeSet<String>,
-}
-
-fn tenant_advice(tenants: &Tenants) -> String {
-    let list = |set: &BTreeSet<String>| Vec::from_iter(set.iter().map(String::as_str)).join(", ");
-    let mut text = String::new();
-    if !tenants.known.is_empty() {
-        text += &format!(
-            "Tenants in the backup: {}. Their clients are refused unless you start the broker with --config and a file that \
-             has them in [[tenants]].\n",
-            printable(&list(&tenants.known))
-        );
-    }
-    if !tenants.possible.is_empty() {
-        text += &format!(
-            "User names also end with: {}. If these are tenants, add them to [[tenants]] before you start the broker, or \
-             their users share all topics.\n",
-            printable(&list(&tenants.possible))
-        );
-    }
-    text
+    Ok((content, tenants))
 }
 
 fn origin(archive: &Archive) -> String {

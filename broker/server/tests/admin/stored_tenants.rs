@@ -107,3 +107,30 @@ fn the_data_of_the_last_tenant_stays_closed() {
     client.subscribe("$stream/log@earliest", Qos::AtLeastOnce);
     client.expect_message("t", b"public");
 }
+
+#[test]
+fn a_restore_finds_a_tenant_that_only_has_messages_in_a_stream() {
+    let stream = "streams = [{ name = 'log', topics = ['$tenant/+/t'] }]\n";
+    let original = Daemon::with(&format!("{TENANTS}{stream}"));
+    log_in(&original, "ada@acme").publish("t", b"1", Qos::AtLeastOnce);
+    output(backup(&original, &["file"]));
+    let elsewhere = TempDir::new().expect("a directory");
+    let mut restore = dunlin(&elsewhere, &["restore"]);
+    restore.arg(original.file("file"));
+    assert!(output(restore).contains("Tenants in the backup: acme."));
+
+    let broker = Daemon::prepared(elsewhere, LISTENER);
+    // The tenant outlasts changes, although it has no managed users.
+    succeed(
+        &broker,
+        "POST",
+        "acl?confirm=true",
+        &rule("ops", "read", "#"),
+    );
+    expect_refusal(&broker, "ada@acme");
+    log_in(&broker, "pi@home");
+    reconfigure(&broker, TENANTS);
+    Wait::seconds(30).matching(|| get(&broker, "access"), |access| access["version"] == 3);
+    reconfigure(&broker, "");
+    log_in(&broker, "ada@acme");
+}

@@ -268,9 +268,11 @@ impl AccessStore {
 
     /// Returns the tenants of a document's users, unless the document has recorded exactly these.
     fn changed_tenants(&self, document: &Document) -> Option<TenantRecord> {
-        let tenants = document
-            .tenants
-            .updated(document.users.keys(), &self.tenancy.borrow());
+        let tenants = document.tenants.updated(
+            document.users.keys(),
+            self.document().users.keys(),
+            &self.tenancy.borrow(),
+        );
         (tenants != document.tenants).then_some(tenants)
     }
 

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// Maximum number of recorded names. Users, rules, queues and streams can take the other entries of the metadata log.
 const MAX_ENTRIES: usize = 5_000;
 
-/// Tenants that have managed users.
+/// Tenants that have managed users, or that a restore has found in queues.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 pub struct TenantRecord {
     pub names: BTreeSet<String>,
@@ -21,13 +21,30 @@ impl TenantRecord {
         self.names.is_empty()
     }
 
+    /// Adds tenants that a restore has found.
+    pub fn add(&mut self, names: BTreeSet<String>) {
+        self.names.extend(names);
+        *self = std::mem::take(self).limited();
+    }
+
     /// Returns the record for these managed users. A tenant that is no longer `configured` stays until its last user is gone.
+    /// One that has none of the `earlier_users` is from a restore, and stays until it is configured.
     pub(super) fn updated<'u>(
         &self,
         users: impl Iterator<Item = &'u String>,
+        earlier_users: impl Iterator<Item = &'u String>,
         configured: &Tenancy,
     ) -> Self {
-        let mut next = TenantRecord::default();
+        let mut next = TenantRecord {
+            names: &self.names - &configured.tenants,
+            users: BTreeMap::new(),
+        };
+        for user in earlier_users {
+            let listed = self.users.get(user).map(String::as_str);
+            if let Some(name) = listed.or_else(|| configured.of_user(user)) {
+                next.names.remove(name);
+            }
+        }
         for user in users {
             let earlier = self.users.get(user);
             let earlier = earlier.filter(|name| !configured.tenants.contains(*name));
@@ -40,18 +57,22 @@ impl TenantRecord {
                 next.names.insert(name.into());
             }
         }
-        if next.names.len() + next.users.len() > MAX_ENTRIES {
+        next.limited()
+    }
+
+    fn limited(mut self) -> Self {
+        if self.names.len() + self.users.len() > MAX_ENTRIES {
             tracing::warn!(
                 limit = MAX_ENTRIES,
                 "cannot record all tenants and their `users`, so only the configuration separates the others; name users USER@TENANT"
             );
-            next.names = next.names.into_iter().take(MAX_ENTRIES).collect();
-            next.users = next
+            self.names = self.names.into_iter().take(MAX_ENTRIES).collect();
+            self.users = self
                 .users
                 .into_iter()
-                .take(MAX_ENTRIES - next.names.len())
+                .take(MAX_ENTRIES - self.names.len())
                 .collect();
         }
-        next
+        self
     }
 }

@@ -1,0 +1,110 @@
+//! Tenants of a backup, which must stay separate even if the configuration is lost.
+
+use std::collections::BTreeSet;
+
+use dunlin_backup::MergeSummary;
+use dunlin_subsystems::managed_access::document::Document;
+use dunlin_subsystems::managed_access::error::DocumentError;
+use dunlin_text::printable::printable;
+use dunlin_topic::tenant;
+
+/// Tenants of a backup.
+pub struct Tenants {
+    pub known: BTreeSet<String>,
+    /// Further endings of user names. Nothing in the backup shows that they are tenants.
+    pub possible: BTreeSet<String>,
+}
+
+/// Finds the tenants of a backup, and adds those to `document` that a broker would not recognize by itself. `began_at` is
+/// the time of the backup.
+pub fn record_tenants(
+    document: &mut Document,
+    merged: &MergeSummary,
+    began_at: u64,
+) -> Result<Tenants, DocumentError> {
+    let mut known = document.tenant_names()?;
+    known.extend(merged.tenants.iter().cloned());
+    let mut unrecorded = &merged.tenants_in_queues - &known;
+    known.extend(unrecorded.iter().cloned());
+
+    let users = document
+        .users
+        .keys()
+        .filter_map(|user| tenant::split_user(user));
+    let endings: BTreeSet<_> = users.map(|(name, _)| name.to_owned()).collect();
+    let has_tenant_rules = document
+        .rules
+        .values()
+        .any(|rule| rule.topic.starts_with(tenant::PREFIX));
+    let had_tenants = !known.is_empty() || merged.has_tenant_feeds || has_tenant_rules;
+    if had_tenants && document.tenants.is_empty() {
+        // A broker with any tenant admits `USER@NAME` only into the tenant `NAME`, so this locks out no other user.
+        unrecorded.extend(endings.iter().cloned());
+        known.extend(endings.iter().cloned());
+    }
+    if !unrecorded.is_empty() && document.version == 0 {
+        // A cluster ignores documents without a version. All parts of the backup get the same origin.
+        document.version = 1;
+        document.head.origin = format!("{began_at:016x}");
+    }
+    document.tenants.add(unrecorded);
+    let possible = &endings - &known;
+    Ok(Tenants { known, possible })
+}
+
+/// Returns the lines that tell the operator which tenants to configure.
+pub fn tenant_advice(tenants: &Tenants) -> String {
+    let list = |set: &BTreeSet<String>| Vec::from_iter(set.iter().map(String::as_str)).join(", ");
+    let mut text = String::new();
+    if !tenants.known.is_empty() {
+        text += &format!(
+            "Tenants in the backup: {}. Their clients are refused unless you start the broker with --config and a file that \
+             has them in [[tenants]].\n",
+            printable(&list(&tenants.known))
+        );
+    }
+    if !tenants.possible.is_empty() {
+        text += &format!(
+            "User names also end with: {}. If these are tenants, add them to [[tenants]] before you start the broker, or \
+             their users share all topics.\n",
+            printable(&list(&tenants.possible))
+        );
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the tenants that are recorded for users from before cluster version 5.
+    fn recorded(merged: &MergeSummary, rule_topic: &str) -> Vec<String> {
+        let document = serde_json::json!({
+            "version": 3,
+            "head": { "origin": "1f", "requires_logins": true, "last_rule": 1 },
+            "users": { "ada@acme": "HASH", "bob@example.org": "HASH" },
+            "rules": { "1": { "clients": "all", "access": "read", "topic": rule_topic } },
+        });
+        let mut document: Document = serde_json::from_value(document).unwrap();
+        let tenants = record_tenants(&mut document, merged, 1).unwrap();
+        assert_ne!(
+            tenants.known.contains("acme"),
+            tenants.possible.contains("acme")
+        );
+        Vec::from_iter(document.tenants.names)
+    }
+
+    #[test]
+    fn user_names_reveal_tenants_if_the_broker_had_any() {
+        let mut merged = MergeSummary::default();
+        assert!(recorded(&merged, "#").is_empty());
+        assert_eq!(recorded(&merged, "$tenant/#"), ["acme"]);
+        merged.has_tenant_feeds = true;
+        assert_eq!(recorded(&merged, "#"), ["acme"]);
+        merged.has_tenant_feeds = false;
+        merged.tenants_in_queues.insert("zenith".into());
+        assert_eq!(recorded(&merged, "#"), ["acme", "zenith"]);
+        merged.tenants.insert("zenith".into());
+        assert_eq!(recorded(&merged, "#"), ["acme"]);
+    }
+}
