@@ -63,6 +63,9 @@ responses! {
         pub ban: Ban,
         /// Nodes that didn't reply. They fetch the ban later.
         pub missing: Vec<String>,
+    } optional {
+        /// Notes about users to whom the ban doesn't apply.
+        pub warnings: Option<Vec<String>>,
     }
 
     /// Result of lifting a ban.

@@ -59,6 +59,8 @@ struct Sources {
     password_file: Option<(PathBuf, Arc<PasswordAuthenticator>)>,
     /// ACL file, which is the first authorizer.
     acl_file: Option<Arc<AclFile>>,
+    /// Rules of the ACL file together with the managed ones, if there are any of these.
+    combined_rules: Option<Arc<AclFile>>,
     /// Password hashes of the managed users, if the policy uses any.
     managed_users: Option<Arc<PasswordAuthenticator>>,
     uses_managed_users: bool,

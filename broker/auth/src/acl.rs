@@ -167,6 +167,12 @@ impl AclFile {
         self.table.own_rules(Some(user)).is_some()
     }
 
+    /// Returns whether the file or the managed rules have `topic` rules for this user.
+    pub(crate) fn names_user(&self, user: &str) -> bool {
+        let mut managed = self.managed.iter();
+        self.has_rules_for(user) || managed.any(|table| table.own_rules(Some(user)).is_some())
+    }
+
     /// Returns these rules followed by managed rules.
     pub(crate) fn with_managed(self, managed: Arc<RuleTable>) -> Self {
         let managed = Some(managed);

@@ -1,6 +1,7 @@
 //! Limits for the number of client connections: in total, per listener and per address.
 
 pub(crate) mod bans;
+mod short_names;
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -8,13 +9,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 
-use dunlin_auth::network_of;
+use dunlin_auth::{AccessPolicy, network_of};
 use dunlin_metrics::Counter;
+use dunlin_time::WallTime;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
 use crate::admission::bans::BanList;
+use crate::admission::short_names::ShortNames;
 use crate::rate::recent::RecentRates;
 use crate::rate::shared::SharedRates;
 
@@ -41,6 +44,7 @@ pub struct Admissions {
     /// Notified when a connection with a slot ends, so that a waiting connection can take its place.
     slot_freed: Notify,
     bans: BanList,
+    short_names: ShortNames,
     recent_rates: RecentRates,
     shared_rates: SharedRates,
 }
@@ -114,11 +118,18 @@ impl Admissions {
             waiting: Slots::with_limit(Some(MAX_WAITING)),
             slot_freed: Notify::new(),
             bans: BanList::default(),
+            short_names: ShortNames::default(),
             recent_rates: RecentRates::default(),
             shared_rates: SharedRates::default(),
         };
         admissions.set_limits(limits);
         Arc::new(admissions)
+    }
+
+    /// Logs once if a rule or ban has the short name of a tenant's user, and therefore doesn't apply.
+    pub fn check_short_name(&self, access: &AccessPolicy, tenant: &str, user: &str, now: WallTime) {
+        self.short_names
+            .check(access, &self.bans, tenant, user, now);
     }
 
     /// Changes the connection limits. Existing connections stay open even if they exceed the new limits.
@@ -247,6 +258,11 @@ impl ListenerAdmissions {
 }
 
 impl Admission {
+    /// Returns the state that all listeners share.
+    pub(crate) fn shared(&self) -> &Admissions {
+        &self.listener.all
+    }
+
     /// Returns whether the connection counts towards the limits. If not, it waits for a free slot or is about to be
     /// refused.
     pub fn has_slot(&self) -> bool {

@@ -75,6 +75,9 @@ async fn create(call: &Call, rule: RuleRecord) -> Answer<RuleCreated> {
     change::base(call, scope.rule_obstacle()).await?;
     let check = |base: &Document| require_confirmation(call, scope.first_rule_effect(base));
     let (base, change) = change::commit(call, &edit, check).await?;
+    let short_name = user
+        .as_deref()
+        .and_then(|user| call.admin.short_name_warning(user));
     let unknown = user.filter(|user| !base.users.contains_key(user) && scope.lacks_user(user));
     let warning = unknown.map(|user| {
         format!(
@@ -84,7 +87,7 @@ async fn create(call: &Call, rule: RuleRecord) -> Answer<RuleCreated> {
     Ok(RuleCreated {
         change,
         id: base.head.last_rule + 1,
-        warnings: warning.map(|warning| vec![warning]),
+        warnings: short_name.or(warning).map(|warning| vec![warning]),
     })
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_api::Nothing;
-use dunlin_api::bans::{self as api, BanSet, Bans, Request, Told};
+use dunlin_api::bans::{BanSet, Bans, Request, Told};
 use dunlin_auth::network_of;
 use dunlin_codec::ReasonCode;
 use dunlin_connection::{Ban, BanTarget, MAX_BANS};
@@ -34,7 +34,7 @@ pub fn routes() -> Vec<Route> {
             .with_parameters(&[NODE, Parameter::new(ALL, ParameterType::Flag, about_all)])
             .on_all_nodes(merge_bans),
         Route::post_json("bans", about_add, add).on_all_nodes(|answers| {
-            merge_change(answers).map(|(ban, missing)| BanSet { ban, missing })
+            merge_change(answers).map(|(set, missing)| BanSet { missing, ..set })
         }),
         Route::delete("bans/{kind}/{value}", "Lift a ban", lift).on_all_nodes(|answers| {
             merge_change(answers).map(|(Nothing {}, missing)| Told { missing })
@@ -97,7 +97,7 @@ pub async fn sync_from_nodes(admin: Rc<Admin>) {
     }
 }
 
-async fn add(call: &Call, request: Request) -> Answer<api::Ban> {
+async fn add(call: &Call, request: Request) -> Answer<BanSet> {
     let who = BanTarget::parse(&request.kind, &request.value).map_err(reply::bad_request)?;
     let admin = &call.admin;
     let now = admin.router.now().wall;
@@ -112,7 +112,15 @@ async fn add(call: &Call, request: Request) -> Answer<api::Ban> {
         operator: Some(call.caller.name.clone().unwrap_or_else(|| "admin".into())),
         updated_at: now,
     };
-    let answer = to_record(&who, &ban);
+    let warning = match &who {
+        BanTarget::User(user) => admin.short_name_warning(user),
+        _ => None,
+    };
+    let answer = BanSet {
+        ban: to_record(&who, &ban),
+        missing: Vec::new(),
+        warnings: warning.map(|warning| vec![warning]),
+    };
     if admin.admissions.bans().add(who.clone(), ban, None).is_err() {
         let what = format!("limit of {MAX_BANS} manual bans reached: lift some first");
         return Err(reply::conflict(&what));

@@ -106,6 +106,7 @@ impl Admin {
     pub fn update_tenants(&self) {
         self.access
             .set_tenants(&self.config.running().current.config);
+        self.check_short_names();
         let tenants = self.unconfigured_tenants();
         if !tenants.is_empty() {
             tracing::warn!(
@@ -113,6 +114,44 @@ impl Admin {
                 "tenants have users or data but are not configured, refusing their clients; add them to [[tenants]]"
             );
         }
+    }
+
+    /// Logs the rules and bans that miss a user in the password file of a tenant's listener.
+    fn check_short_names(&self) {
+        let now = self.router.now().wall;
+        for (_, policy) in self.listeners.borrow().policies() {
+            let tenancy = policy.tenancy();
+            if let Some(tenant) = &tenancy.listener
+                && tenancy.has_own_users
+                && let Some((_, passwords)) = policy.password_file()
+            {
+                for user in passwords.file().users() {
+                    self.admissions.check_short_name(&policy, tenant, user, now);
+                }
+            }
+        }
+    }
+
+    /// Returns a warning for a new rule or ban if `user` is only known as the short name of a tenant's user.
+    pub fn short_name_warning(&self, user: &str) -> Option<String> {
+        let policies = self.listeners.borrow().policies();
+        let document = self.access.document();
+        let exists = |name: &str| {
+            document.users.contains_key(name)
+                || policies
+                    .iter()
+                    .any(|(_, policy)| policy.has_file_user(name))
+        };
+        if exists(user) {
+            return None;
+        }
+        let running = self.config.running();
+        let tenants = running.current.config.tenants.iter();
+        let mut full_names = tenants.map(|tenant| format!("{user}@{}", tenant.name));
+        let full_name = full_names.find(|name| exists(name))?;
+        Some(format!(
+            "{user:?} does not apply to the users of tenants. Use a full name, such as {full_name:?}."
+        ))
     }
 
     /// Returns the tenants that have users or data, but are missing from the configuration.

@@ -67,7 +67,9 @@ impl AccessPolicy {
             && let Some(rules) = managed.extend(file)
         {
             policy.authorizers.drain(..usize::from(file.is_some()));
-            policy.authorizers.insert(0, Arc::new(rules));
+            let rules = Arc::new(rules);
+            policy.authorizers.insert(0, rules.clone());
+            policy.sources.combined_rules = Some(rules);
         }
         if policy.guards_tenants {
             Arc::make_mut(&mut policy.tenancy).recorded = managed.tenants.clone();
@@ -75,6 +77,12 @@ impl AccessPolicy {
         policy.sources.revision = managed.revision;
         policy.sources.configured = Some(configured);
         policy
+    }
+
+    /// Returns whether there are rules for the short name of a tenant's user, but none for its full name.
+    pub fn has_rules_only_for(&self, short_name: &str, full_name: &str) -> bool {
+        let rules = self.sources.combined_rules.as_deref().or(self.acl_file());
+        rules.is_some_and(|rules| rules.names_user(short_name) && !rules.names_user(full_name))
     }
 
     /// Returns the path and the users of the password file.

@@ -64,13 +64,23 @@ fn describe_list(Bans { bans, missing }: Bans) -> String {
     list + &missing_nodes("response", &missing)
 }
 
-fn describe_added(BanSet { ban, missing }: BanSet) -> String {
+fn describe_added(
+    BanSet {
+        ban,
+        missing,
+        warnings,
+    }: BanSet,
+) -> String {
     let end = match ban.until_at {
         Some(until) => format!("until {} UTC", format_utc(until)),
         None => "permanently".into(),
     };
     let (kind, value) = (cell(ban.kind), cell(ban.value));
-    format!("Banned {kind} {value} {end}.\n{}", pending(&missing))
+    let mut text = format!("Banned {kind} {value} {end}.\n");
+    for warning in warnings.iter().flatten() {
+        text += &format!("Warning: {}\n", cell(warning));
+    }
+    text + &pending(&missing)
 }
 
 /// Returns a line about the nodes that fetch a change later, if there are any.

@@ -281,6 +281,12 @@ impl ConnectingClient {
     pub fn check_bans(&self, negotiated: &Negotiated, user: Option<&str>) -> Result<(), Refusal> {
         let access = self.listener.access.load();
         let tenant = tenant::of(&negotiated.client_id);
+        if let Some((tenant, user)) = tenant.zip(user) {
+            let now = self.worker.now().wall;
+            self.admission
+                .shared()
+                .check_short_name(&access, tenant, user, now);
+        }
         let user = user.map(|user| access.tenancy().full_name(tenant, user));
         self.check_bans_of(negotiated, &negotiated.client_id, user.as_deref())
     }

@@ -108,3 +108,26 @@ fn rate_limits_apply_to_the_user_with_the_full_name() {
         assert_eq!(tenant["throttled"] == 0, listener == 1, "{tenant}");
     }
 }
+
+#[test]
+fn rules_and_bans_with_the_short_name_cause_warnings() {
+    let mut broker = start("");
+    broker.write("users", &lines(&["bob"]));
+    reload(&broker);
+    for (path, body) in [
+        ("acl?confirm=true", rule("ada", "deny", "t")),
+        ("bans", json!({ "kind": "user", "value": "ada" })),
+    ] {
+        let created = succeed(&broker, "POST", path, &body);
+        assert!(
+            created["warnings"].to_string().contains("ada@a"),
+            "{created}"
+        );
+    }
+    assert_eq!(ada(&broker, 1).1, ReasonCode::Success);
+    broker.expect_log("a rule does not apply");
+    broker.expect_log("a ban does not apply");
+    broker.crash();
+    broker.start_again();
+    assert!(broker.has_logged("full_name=\"ada@a\""));
+}
