@@ -2,6 +2,7 @@
 
 mod bindings;
 mod components;
+mod corpus;
 mod sparkplug;
 mod template;
 mod templates;

@@ -3,3 +3,4 @@
 mod check;
 #[cfg(feature = "cluster")]
 mod compatibility;
+mod corpus;
