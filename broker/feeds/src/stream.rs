@@ -94,12 +94,12 @@ impl Stream {
             if self.readers.borrow().is_empty() {
                 self.reader_added.notified().await;
             }
-            // A new message can join the batch of the last recorded change, so any commit may contain one.
-            let next = router.next_commit();
+            // A new message can join the batch of the last recorded change, so any write may contain one.
+            let next_write = router.next_write();
             if self.session().offsets().end > self.committed.get() {
                 self.commit().await;
             } else {
-                router.wait_for_commit(next).await;
+                next_write.await;
             }
         }
     }

@@ -61,7 +61,7 @@ pub enum SyncPoint {
     /// Sync of a written batch, before its records count as committed ([`Durability::Fsync`](crate::Durability)).
     Batch,
     /// Sync of a completed segment, before the next one is created. Only needed with
-    /// [`Durability::Os`](crate::Durability), because `Fsync` has already synced the last batch.
+    /// [`Durability::Os`](crate::Durability), or if the sync of the last batch was deferred.
     Finished,
     /// Sync of a new segment's header, before a batch is written to the segment.
     Header,

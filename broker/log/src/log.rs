@@ -1,5 +1,7 @@
 //! Appends and commits records, and notifies tasks that wait for a commit.
 
+mod commit;
+pub(crate) mod committer;
 mod removal;
 
 use std::io;
@@ -11,12 +13,13 @@ use std::time::{Duration, Instant};
 use dunlin_metrics::HistogramSnapshot;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
+use self::committer::{CommitOutcome, Committer};
 use crate::cursor::LogCursor;
 use crate::disk::{Disk, DiskFile};
 use crate::error::{CommitError, OpenError};
 use crate::format::{MAX_BATCH_BYTES, SegmentKind, file_name, record_bytes};
 use crate::options::{CommitStage, MAX_SEGMENT_BYTES, Options};
-use crate::queue::{Appended, Batch, Position, Queue, Urgency};
+use crate::queue::{Appended, Position, Queue, Urgency};
 use crate::recovery::{self, RecoveryProgress, RecoveryReport, ReplayFn};
 use crate::repairs::Repairs;
 use crate::replicator::{LogOffset, Replicator};
@@ -24,7 +27,7 @@ use crate::segments::Segments;
 use crate::space::SpaceStatus;
 use crate::stats::{Counters, LogStats};
 use crate::watermark::Watermark;
-use crate::writer::{WriteError, Writer};
+use crate::writer::Writer;
 
 /// A log on a disk. All methods can be called from any thread.
 pub struct Log {
@@ -32,6 +35,7 @@ pub struct Log {
     low_space_bytes: u64,
     buffer_bytes: usize,
     pub(crate) commit_delay: Duration,
+    pub(crate) sync_delay: Duration,
     found: RecoveryReport,
     // Appended records that are not written yet. Locked to append records, or to take a batch for writing.
     pub(crate) queue: Mutex<Queue>,
@@ -51,22 +55,6 @@ pub struct Log {
     counters: Arc<Counters>,
     // Locked while segments are removed, so that only one call removes segments at a time.
     drop_lock: Mutex<()>,
-}
-
-struct Committer {
-    writer: Writer,
-    /// A batch that didn't fit on the disk and has to be written again.
-    pending_write: Option<Batch>,
-    /// A batch that was written, but not replicated yet.
-    pending_replication: Option<Batch>,
-    failed: Option<CommitError>,
-}
-
-/// Result of an attempt to commit the next batch.
-pub(crate) enum CommitOutcome {
-    Nothing,
-    Written,
-    NoSpace,
 }
 
 impl Log {
@@ -117,6 +105,7 @@ impl Log {
             low_space_bytes: options.low_space_bytes,
             buffer_bytes: options.buffer_bytes,
             commit_delay: options.commit_delay,
+            sync_delay: options.sync_delay,
             found,
             queue: Mutex::new(queue),
             wake_committer: Condvar::new(),
@@ -127,12 +116,7 @@ impl Log {
             repairs,
             segments: writer.segments().clone(),
             counters,
-            committer: Mutex::new(Committer {
-                writer,
-                pending_write: None,
-                pending_replication: None,
-                failed: None,
-            }),
+            committer: Mutex::new(Committer::new(writer)),
             drop_lock: Mutex::new(()),
         };
         log.check_space();
@@ -218,6 +202,13 @@ impl Log {
         }
     }
 
+    /// Keeps the sync of the records up to `position` from being deferred, because the caller waits for their commit.
+    pub fn request_commit(&self, position: Position) {
+        if self.queue.lock().request_commit(position) {
+            self.wake_committer.notify_one();
+        }
+    }
+
     /// Commits all appended records on this thread. For a log without a replicator, while no thread runs it.
     ///
     /// # Errors
@@ -242,7 +233,7 @@ impl Log {
         Position(self.watermark(CommitStage::Committed).reached())
     }
 
-    /// Returns the position up to which all records have reached a stage. Tasks can wait until it reaches a later one.
+    /// Returns the position up to which all records have reached a stage. To wait for it, use [`Log::wake_at_stage`].
     pub fn watermark(&self, stage: CommitStage) -> &Watermark {
         &self.stages[stage as usize]
     }
@@ -259,7 +250,7 @@ impl Log {
         self.buffered_bytes() / 2 >= self.buffer_bytes
     }
 
-    /// Number of bytes appended but not yet committed.
+    /// Number of uncommitted bytes in memory.
     pub fn buffered_bytes(&self) -> usize {
         self.buffered.load(Ordering::Relaxed)
     }
@@ -270,8 +261,16 @@ impl Log {
     /// Each call registers another waker, so a task has to remember for which position it has registered. No waker is
     /// called after a disk failure.
     pub fn wake_at(&self, position: Position, waker: &Waker) -> bool {
-        self.watermark(CommitStage::Committed)
-            .wake_at(position.0, waker)
+        self.wake_at_stage(position, CommitStage::Committed, waker)
+    }
+
+    /// Like [`Log::wake_at`], for any stage.
+    pub fn wake_at_stage(&self, position: Position, stage: CommitStage, waker: &Waker) -> bool {
+        let must_wait = self.watermark(stage).wake_at(position.0, waker);
+        if must_wait && stage != CommitStage::Written {
+            self.request_commit(position);
+        }
+        must_wait
     }
 
     /// Writes the next batch, and syncs it if [`Options::durability`] requires that. Returns `false` if there is none,
@@ -281,7 +280,7 @@ impl Log {
     /// # Errors
     /// The disk has failed, now or earlier. The process has to end.
     pub fn commit(&self) -> Result<bool, CommitError> {
-        Ok(matches!(self.commit_next()?, CommitOutcome::Written))
+        Ok(matches!(self.commit_next(false)?, CommitOutcome::Written))
     }
 
     /// Commits appended records until [`Log::close`] is called. Run it on its own thread.
@@ -408,89 +407,5 @@ impl Log {
 
     pub(crate) fn record_commit_time(&self, start: Instant) {
         self.counters.commit_times.record_shared(start.elapsed());
-    }
-
-    /// Commits the next batch, whether or not a task waits for it.
-    pub(crate) fn commit_next(&self) -> Result<CommitOutcome, CommitError> {
-        let mut committer = self.committer.lock();
-        committer.check()?;
-        let segment = committer.writer.end().0;
-        let written = committer.pending_replication.take();
-        let is_written = written.is_some();
-        let next = written.or_else(|| committer.pending_write.take());
-        let Some(mut batch) = next.or_else(|| self.queue.lock().take()) else {
-            return Ok(CommitOutcome::Nothing);
-        };
-        let position = batch.position;
-        if !is_written {
-            match committer.writer.write(&mut batch) {
-                Ok(()) => self.watermark(CommitStage::Written).advance(position),
-                Err(WriteError::Temporary(error)) => {
-                    committer.pending_write = Some(batch);
-                    let reason = format!(
-                        "{}: {}: free some space there",
-                        error.operation, error.error
-                    );
-                    self.space.set_write_failure(Some(reason));
-                    return Ok(CommitOutcome::NoSpace);
-                }
-                Err(WriteError::Failed(error)) => return Err(self.fail(&mut committer, error)),
-            }
-            self.space.set_write_failure(None);
-            if let Err(WriteError::Temporary(error) | WriteError::Failed(error)) =
-                committer.writer.sync()
-            {
-                return Err(self.fail(&mut committer, error));
-            }
-            self.watermark(CommitStage::Synced).advance(position);
-        }
-        if !committer.writer.finish(&batch) {
-            committer.pending_replication = Some(batch);
-            return Ok(CommitOutcome::Nothing);
-        }
-        debug_assert!(
-            self.watermark(CommitStage::Synced).reached() >= position,
-            "a batch is reported as committed before it is reported as synced"
-        );
-        let new_segment = committer.writer.end().0 != segment;
-        drop(committer);
-        if new_segment {
-            self.check_space();
-        }
-        {
-            let mut queue = self.queue.lock();
-            queue.release(batch);
-            self.buffered.store(queue.bytes(), Ordering::Relaxed);
-        }
-        self.watermark(CommitStage::Committed).advance(position);
-        Ok(CommitOutcome::Written)
-    }
-
-    /// Records a disk failure, after which nothing more is committed.
-    fn fail(&self, committer: &mut Committer, error: CommitError) -> CommitError {
-        committer.failed = Some(error.clone());
-        self.queue.lock().fail();
-        self.buffered.store(0, Ordering::Relaxed);
-        error
-    }
-
-    /// Checks whether the disk has enough free space, and updates [`Log::low_space_reason`].
-    pub(crate) fn check_space(&self) {
-        let low = self.low_space_bytes;
-        self.space.set_low_space(match self.disk.free_bytes() {
-            Ok(free) if free >= low => None,
-            Ok(free) => Some(format!(
-                "the disk has {free} bytes left, but {low} are required: free some space there"
-            )),
-            Err(error) => Some(format!(
-                "cannot determine the free space on the disk: {error}"
-            )),
-        });
-    }
-}
-
-impl Committer {
-    fn check(&self) -> Result<(), CommitError> {
-        self.failed.clone().map_or(Ok(()), Err)
     }
 }

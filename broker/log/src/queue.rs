@@ -25,7 +25,8 @@ pub enum Urgency {
     Now,
     /// Commit the record within [`Options::commit_delay`].
     Soon,
-    /// Commit the record together with the next urgent one, or after about 100 ms at the latest.
+    /// Write the record within about 100 ms. Sync it once a task waits for it or a later record, or after
+    /// [`Options::sync_delay`].
     Later,
 }
 
@@ -81,13 +82,17 @@ pub(crate) struct Queue {
     /// Whether the next record starts a new segment, even if it would fit into the current one.
     is_segment_ended: bool,
     max_segment_bytes: u64,
-    /// Size in bytes of all uncommitted batches, including the one that is being written.
+    /// Size in bytes of all batches in memory, including the one that is being written.
     bytes: usize,
     max_bytes: usize,
     /// Position of the last batch with [`Urgency::Now`].
     urgent_position: u64,
     /// Position of the last batch with [`Urgency::Soon`].
     soon_position: u64,
+    /// Position of the last batch for whose commit a task waits, although it may have [`Urgency::Later`].
+    requested_position: u64,
+    /// Position of the first written batch whose sync is deferred.
+    first_deferred: Option<u64>,
     /// Buffer of a committed batch, which the next batch reuses.
     spare: Vec<u8>,
     pub wait_state: WaitState,
@@ -111,6 +116,8 @@ impl Queue {
             max_bytes: options.buffer_bytes,
             urgent_position: 0,
             soon_position: 0,
+            requested_position: 0,
+            first_deferred: None,
             spare: Vec::new(),
             wait_state: WaitState::Running,
             closed: false,
@@ -170,6 +177,39 @@ impl Queue {
         self.urgency() == Some(Urgency::Now) && self.wait_state != WaitState::Running
     }
 
+    /// Notes that a task waits for the commit of `position`. Returns whether to wake the committer thread.
+    pub fn request_commit(&mut self, position: Position) -> bool {
+        if position.0 < self.next_to_write().position {
+            return self.make_urgent(position);
+        }
+        // A queued batch keeps its deadline, so that further records can join it.
+        self.requested_position = self.requested_position.max(position.0);
+        false
+    }
+
+    /// Defers the sync of the written batches up to `position`. Returns `false` if a task waits for any of them.
+    pub fn defer(&mut self, position: u64) -> bool {
+        let first = self.first_deferred.unwrap_or(position);
+        let awaited = self
+            .urgent_position
+            .max(self.soon_position)
+            .max(self.requested_position);
+        if first <= awaited {
+            return false;
+        }
+        self.first_deferred = Some(first);
+        true
+    }
+
+    /// Notes that all written batches are synced.
+    pub fn clear_deferred(&mut self) {
+        self.first_deferred = None;
+    }
+
+    fn next_to_write(&self) -> &Batch {
+        self.closed_batches.front().unwrap_or(&self.open)
+    }
+
     fn add(&mut self, records: &[&[u8]]) {
         let header = |open: &Batch| if open.records == 0 { HEADER_BYTES } else { 0 };
         let bytes = records.iter().map(|record| record_bytes(record) as u64);
@@ -200,9 +240,15 @@ impl Queue {
         std::mem::replace(&mut self.open, next)
     }
 
-    /// Returns the highest urgency of the queued records, or `None` if there are none.
+    /// Returns the highest urgency of the queued records, or `None` if there are none. Deferred ones count once they are urgent.
     pub fn urgency(&self) -> Option<Urgency> {
-        let next = self.closed_batches.front().unwrap_or(&self.open);
+        if self
+            .first_deferred
+            .is_some_and(|first| first <= self.urgent_position)
+        {
+            return Some(Urgency::Now);
+        }
+        let next = self.next_to_write();
         match next.position {
             _ if next.records == 0 => None,
             position if position <= self.urgent_position => Some(Urgency::Now),
@@ -217,7 +263,7 @@ impl Queue {
         closed.or_else(|| (self.open.records > 0).then(|| self.next_batch()))
     }
 
-    /// Subtracts a committed batch from the uncommitted bytes, and keeps its buffer for reuse.
+    /// Subtracts a committed or deferred batch from the uncommitted bytes, and keeps its buffer for reuse.
     pub fn release(&mut self, batch: Batch) {
         if self.failed {
             return; // `fail` has already reset the number of uncommitted bytes

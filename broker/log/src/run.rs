@@ -4,11 +4,12 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use crate::error::CommitError;
-use crate::log::{CommitOutcome, Log};
+use crate::log::Log;
+use crate::log::committer::CommitOutcome;
 use crate::queue::WaitState;
 use crate::schedule::{Schedule, Step};
 
-/// Interval between checks of the free disk space.
+/// Interval between checks of the free disk space, and of the deadline for a deferred sync.
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Interval between attempts to write a batch to a full disk.
@@ -25,6 +26,7 @@ impl Log {
     pub(crate) fn commit_until_closed(&self) -> Result<(), CommitError> {
         let mut schedule = Schedule::new(self.commit_delay, Instant::now());
         let mut space_check = Instant::now() + SPACE_CHECK_INTERVAL;
+        let mut sync_deadline = None;
         // The thread starts with a commit, because an earlier call of `commit` may have left a batch that didn't fit on
         // the disk.
         let mut action = Action::Commit;
@@ -32,13 +34,18 @@ impl Log {
             action = match action {
                 Action::Commit => {
                     let start = Instant::now();
-                    let outcome = self.commit_next()?;
+                    let outcome = self.commit_next(true)?;
                     if matches!(outcome, CommitOutcome::Written) {
                         self.record_commit_time(start);
+                        sync_deadline = None;
+                    } else if matches!(outcome, CommitOutcome::Deferred) {
+                        sync_deadline.get_or_insert(start + self.sync_delay);
                     }
                     match outcome {
                         CommitOutcome::NoSpace => self.wait_for_space(),
-                        CommitOutcome::Written | CommitOutcome::Nothing => {
+                        CommitOutcome::Written
+                        | CommitOutcome::Deferred
+                        | CommitOutcome::Nothing => {
                             schedule.finish_commit(start, self.queue.lock().urgency());
                             self.sleep(&mut schedule, space_check)
                         }
@@ -46,12 +53,15 @@ impl Log {
                 }
                 Action::SpaceCheck => {
                     self.check_space();
+                    if sync_deadline.is_some_and(|deadline| Instant::now() >= deadline) {
+                        self.commit_now();
+                    }
                     space_check = Instant::now() + SPACE_CHECK_INTERVAL;
                     self.sleep(&mut schedule, space_check)
                 }
-                Action::Close => match self.commit_next()? {
+                Action::Close => match self.commit_next(false)? {
                     CommitOutcome::Nothing => return Ok(()),
-                    CommitOutcome::Written => Action::Close,
+                    CommitOutcome::Written | CommitOutcome::Deferred => Action::Close,
                     CommitOutcome::NoSpace => return Err(self.out_of_space_at_close()),
                 },
             };

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use crate::queue::{Urgency, WaitState};
 
-/// Maximum delay before the log starts to commit records that were appended with [`Urgency::Later`].
+/// Maximum delay before the log writes records that were appended with [`Urgency::Later`].
 const MAX_LATER_DELAY: Duration = Duration::from_millis(100);
 
 /// Deadlines of the queued records.

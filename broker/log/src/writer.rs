@@ -1,4 +1,4 @@
-//! Writes batches to segments. With `Durability::Fsync`, each batch is synced before the next one is written.
+//! Writes batches to segments.
 
 use std::io;
 use std::sync::Arc;
@@ -20,6 +20,9 @@ const RESERVE_BYTES: u64 = 1 << 20;
 /// Preallocated space reserved for the marker of [`Writer::drop_before`], so that segments can be dropped on a full
 /// disk.
 const MARKER_RESERVE_BYTES: u64 = 4096;
+
+/// Number of unsynced bytes from which no sync is deferred. They delay the next acknowledgement.
+const MAX_DEFERRED_BYTES: u64 = 256 << 10;
 
 /// Reason for the failure of a write to the log.
 pub(crate) enum WriteError {
@@ -50,6 +53,8 @@ pub(crate) struct Writer {
     position: u64,
     /// Number of the log's oldest segment, according to the last marker.
     oldest: u64,
+    /// Number of records that were written since the last commit.
+    uncommitted_records: u32,
     /// Copies the log to another machine, if replication is configured.
     pub replicator: OptionalReplicator,
 }
@@ -106,6 +111,7 @@ impl Writer {
             current,
             position,
             oldest,
+            uncommitted_records: 0,
             replicator: OptionalReplicator::default(),
         })
     }
@@ -152,7 +158,14 @@ impl Writer {
         header.copy_from_slice(&frame.encode(self.current.header.tag));
         self.write_frame(&batch.frame, MARKER_RESERVE_BYTES)?;
         self.position = batch.position;
+        self.uncommitted_records += batch.records;
         Ok(())
+    }
+
+    /// Returns whether a commit would need a sync, and few enough bytes wait for it.
+    pub fn may_defer_sync(&self) -> bool {
+        self.options.durability == Durability::Fsync
+            && self.current.end - self.current.synced < MAX_DEFERRED_BYTES
     }
 
     /// Syncs the segment after a batch was written, if the configured durability requires it.
@@ -163,16 +176,17 @@ impl Writer {
         }
     }
 
-    /// Counts a written batch as committed, unless the replicator doesn't confirm it. In that case, returns `false`,
+    /// Counts the written batches as committed, unless the replicator doesn't confirm them. In that case, returns `false`,
     /// and the call has to be repeated.
-    pub fn finish(&mut self, batch: &Batch) -> bool {
+    pub fn finish(&mut self) -> bool {
         debug_assert!(
             self.options.durability == Durability::Os || self.current.synced == self.current.end,
             "a batch counts as committed before it is synced"
         );
         let is_replicated = self.replicator.wait_replicated(self.offset_at_end());
         if is_replicated {
-            self.counters.committed(batch.records);
+            self.counters
+                .committed(std::mem::take(&mut self.uncommitted_records));
         }
         is_replicated
     }

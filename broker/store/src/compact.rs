@@ -67,6 +67,7 @@ impl DiskStore {
         // The newer records that replace the segments' data may not be committed yet. The segments must be kept until
         // they are.
         if self.log.committed() < *obsolete_at {
+            self.log.request_commit(*obsolete_at);
             return Ok(false);
         }
         let files = files.clone();

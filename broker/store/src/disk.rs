@@ -435,8 +435,7 @@ impl Store for DiskStore {
 
     fn wake_on_commit(&self, commit: Commit, durability: Durability, waker: &Waker) -> bool {
         self.log
-            .watermark(commit_stage(durability))
-            .wake_at(commit.0, waker)
+            .wake_at_stage(Position(commit.0), commit_stage(durability), waker)
     }
 }
 

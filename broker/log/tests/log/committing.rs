@@ -128,6 +128,74 @@ fn other_records_are_committed_within_the_maximum_delay() {
     assert_eq!(log.stats().batches, 3);
 }
 
+/// Appends a record for which nothing waits, and blocks until it is written and its sync is deferred.
+fn write_deferred(log: &Log) -> Position {
+    let position = log.append(b"deferred", Urgency::Later).position;
+    poll_until(|| log.buffered_bytes() == 0);
+    position
+}
+
+fn poll_until(is_done: impl Fn() -> bool) {
+    let begin = Instant::now();
+    while !is_done() {
+        assert!(begin.elapsed() < STEP_TIMEOUT);
+        thread::sleep(Duration::from_millis(1));
+    }
+}
+
+#[test]
+fn records_are_written_promptly_but_only_synced_for_a_waiting_task_or_at_the_end() {
+    let disk = MemoryDisk::default();
+    let (log, _) = open(disk.clone(), options()).unwrap();
+    let ended = with_committer(&log, || {
+        let syncs = log.stats().syncs;
+        let first = write_deferred(&log);
+        write_deferred(&log);
+        assert_eq!(open(disk.copy(), options()).unwrap().1.len(), 3);
+        assert!(log.committed() < first);
+        assert_eq!(log.stats().syncs, syncs);
+        wait(&log, first);
+        write_deferred(&log);
+        wait(&log, log.append(b"awaited", Urgency::Soon).position);
+        assert_eq!(log.stats().syncs, syncs + 2);
+        write_deferred(&log);
+    });
+    ended.unwrap();
+    assert_eq!(log.committed(), log.appended());
+    assert_eq!(log.stats().records, 6);
+}
+
+#[test]
+fn a_sync_is_deferred_for_a_limited_time_and_size() {
+    for (sync_delay, bytes) in [(Duration::ZERO, 1), (10 * STEP_TIMEOUT, 1 << 20)] {
+        let options = Options {
+            sync_delay,
+            ..options()
+        };
+        let (log, _) = open(MemoryDisk::default(), options).unwrap();
+        let ended = with_committer(&log, || {
+            let position = log.append(&vec![1; bytes], Urgency::Later).position;
+            poll_until(|| log.committed() == position);
+        });
+        ended.unwrap();
+    }
+}
+
+#[test]
+fn deferred_records_are_committed_on_a_full_disk_and_then_survive_a_power_loss() {
+    let disk = FaultyDisk::new(1);
+    let (log, _) = open(disk.clone(), options()).unwrap();
+    let ended = with_committer(&log, || {
+        let position = write_deferred(&log);
+        disk.set_capacity(100);
+        log.append(&vec![1; 2 << 20], Urgency::Now);
+        wait(&log, position);
+        assert_eq!(open(disk.after_power_loss(), options()).unwrap().1.len(), 2);
+        disk.set_capacity(u64::MAX);
+    });
+    ended.unwrap();
+}
+
 #[test]
 fn closing_commits_remaining_records() {
     let disk = MemoryDisk::default();

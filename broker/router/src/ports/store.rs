@@ -198,7 +198,7 @@ pub enum Urgency {
     Now,
     /// A client waits, but not with its next message: share a commit with the changes of the next few milliseconds.
     Soon,
-    /// No client waits: commit with the next urgent change, or after a short delay.
+    /// No client waits: write after a short delay, and commit once a task waits for this change or a later one.
     Later,
 }
 

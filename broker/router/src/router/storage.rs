@@ -1,9 +1,10 @@
 //! The router's access to stored data: the store's log of changes, retained messages and backlogs.
 
+use std::future::poll_fn;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::task::Waker;
+use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use dunlin_journal::{Change, Progress};
@@ -80,6 +81,24 @@ impl Router {
     /// Waits until the store's log is committed up to position `commit`, with full durability.
     pub async fn wait_for_commit(&self, commit: Commit) {
         self.store.wait_for_commit(commit).await;
+    }
+
+    /// Waits until the store writes further changes after this call. Unlike waiting for a commit, this causes no sync.
+    pub fn next_write(&self) -> impl Future<Output = ()> {
+        let next = Commit(self.store.last_committed(Durability::Os).0 + 1);
+        poll_fn(move |context| {
+            if self.wake_on_durable(next, Durability::Os, context.waker()) {
+                Poll::Pending
+            } else {
+                Poll::Ready(())
+            }
+        })
+    }
+
+    /// Starts to commit the changes up to position `commit`. Callers that poll [`Router::is_committed`] need this, because
+    /// the store defers syncs for which no task waits.
+    pub fn expedite(&self, commit: Commit) {
+        self.store.expedite(commit);
     }
 
     /// Like [`Router::wait_for_commit`], but doesn't let changes with [`Urgency::Later`] wait for their delay.

@@ -21,3 +21,4 @@ mod small_disk;
 mod start;
 mod sync;
 mod unread;
+mod wear;

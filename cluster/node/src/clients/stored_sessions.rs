@@ -105,6 +105,7 @@ impl StoredSessions {
             .retain(|client_id| router.session(client_id).is_some());
         if self.outdated.len() < before {
             self.deletion = router.last_recorded();
+            router.expedite(self.deletion);
         }
         self.outdated.is_empty()
             && self.closing.is_empty()
