@@ -7,11 +7,13 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
 
 use crate::disk::{Disk, DiskFile, SyncPoint};
 use crate::latency::timed;
+use crate::mapped_tail::MappedTail;
 use crate::reserve::with_reserve;
 
 /// Name of the file that is locked while a process uses the directory.
@@ -87,7 +89,7 @@ impl Directory {
             .mode(0o600);
         let path = self.path.join(name);
         let file = with_reserve(&path, || options.open(&path))?;
-        Ok(Box::new(OpenFile(file, path.into())))
+        Ok(Box::new(OpenFile(file, path.into(), Mutex::default())))
     }
 }
 
@@ -142,7 +144,7 @@ impl Disk for Directory {
     }
 }
 
-struct OpenFile(File, Arc<Path>);
+struct OpenFile(File, Arc<Path>, Mutex<MappedTail>);
 
 impl OpenFile {
     /// Runs an operation that may need disk space, and measures its duration.
@@ -164,7 +166,15 @@ impl DiskFile for OpenFile {
         self.change(|| self.0.write_all_at(bytes, offset))
     }
 
+    fn write_deferred(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        if timed(&self.1, || self.2.lock().write(&self.0, offset, bytes)) {
+            return Ok(());
+        }
+        self.write_at(offset, bytes)
+    }
+
     fn set_len(&self, bytes: u64) -> io::Result<()> {
+        self.2.lock().reset(&self.0);
         self.change(|| self.0.set_len(bytes))
     }
 
@@ -192,7 +202,9 @@ impl DiskFile for OpenFile {
 
     fn sync(&self, _: SyncPoint) -> io::Result<()> {
         assert_may_wait();
-        timed(&self.1, || self.0.sync_data())
+        timed(&self.1, || self.0.sync_data())?;
+        self.2.lock().reset(&self.0);
+        Ok(())
     }
 }
 

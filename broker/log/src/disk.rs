@@ -43,6 +43,11 @@ pub trait DiskFile: Send + Sync {
     /// Writes all of `bytes` at `offset`. After an error, any part of them may have been written.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
 
+    /// Like [`DiskFile::write_at`], for data that will probably not be synced soon.
+    fn write_deferred(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        self.write_at(offset, bytes)
+    }
+
     /// Truncates or extends the file, and releases space that [`DiskFile::reserve`] allocated beyond the new length.
     fn set_len(&self, bytes: u64) -> io::Result<()>;
 

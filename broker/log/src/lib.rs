@@ -30,7 +30,7 @@
 //! Only [`Log::run`] and [`Directory`], which times its operations for the [`StallDetector`], read a clock.
 //!
 //! Start reading in `log.rs`. `format.rs` documents the file format, and `recovery.rs` reads it.
-#![forbid(unsafe_code)]
+#![deny(unsafe_code)]
 
 mod attachment;
 mod cursor;
@@ -41,6 +41,7 @@ mod faulty;
 mod format;
 mod latency;
 mod log;
+mod mapped_tail;
 mod memory;
 mod options;
 mod outdated;

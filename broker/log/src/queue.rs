@@ -37,6 +37,8 @@ pub(crate) struct Batch {
     /// Kind of the batch's segment.
     pub kind: SegmentKind,
     pub records: u32,
+    /// Whether all queued records had [`Urgency::Later`] when the batch was taken.
+    pub can_wait: bool,
     /// The encoded batch: a header and the records. The header is filled in when the batch is written.
     pub frame: Vec<u8>,
 }
@@ -51,6 +53,7 @@ impl Batch {
             segment,
             kind: SegmentKind::Records,
             records: 0,
+            can_wait: false,
             frame,
         }
     }
@@ -259,8 +262,10 @@ impl Queue {
 
     /// Removes the next batch from the queue and returns it, so that it can be written.
     pub fn take(&mut self) -> Option<Batch> {
+        let can_wait = self.urgency() == Some(Urgency::Later);
         let closed = self.closed_batches.pop_front();
-        closed.or_else(|| (self.open.records > 0).then(|| self.next_batch()))
+        let batch = closed.or_else(|| (self.open.records > 0).then(|| self.next_batch()))?;
+        Some(Batch { can_wait, ..batch })
     }
 
     /// Subtracts a committed or deferred batch from the uncommitted bytes, and keeps its buffer for reuse.

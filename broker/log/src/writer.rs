@@ -156,7 +156,8 @@ impl Writer {
             self.oldest,
         );
         header.copy_from_slice(&frame.encode(self.current.header.tag));
-        self.write_frame(&batch.frame, MARKER_RESERVE_BYTES)?;
+        let is_deferred = batch.can_wait && self.may_defer_sync();
+        self.write_frame(&batch.frame, MARKER_RESERVE_BYTES, is_deferred)?;
         self.position = batch.position;
         self.uncommitted_records += batch.records;
         Ok(())
@@ -196,7 +197,7 @@ impl Writer {
     pub fn drop_before(&mut self, oldest: u64) -> Result<(), WriteError> {
         if oldest > self.oldest {
             let marker = Frame::new(&[], 0, self.position, self.current.synced, oldest);
-            self.write_frame(&marker.encode(self.current.header.tag), 0)?;
+            self.write_frame(&marker.encode(self.current.header.tag), 0, false)?;
             self.oldest = oldest;
             self.current.sync(SyncPoint::Dropping, &self.counters)?;
         }
@@ -211,7 +212,12 @@ impl Writer {
     }
 
     /// Writes a frame (a batch or a marker) to the end of the segment. Keeps `leave` bytes of allocated space after it.
-    fn write_frame(&mut self, frame: &[u8], leave: u64) -> Result<(), WriteError> {
+    fn write_frame(
+        &mut self,
+        frame: &[u8],
+        leave: u64,
+        is_deferred: bool,
+    ) -> Result<(), WriteError> {
         let current = &mut self.current;
         let name = current.name();
         let bytes = frame.len() as u64;
@@ -225,10 +231,12 @@ impl Writer {
                 .map_err(|error| failed("allocating space for", &name, error))?;
             current.reserved = reserve;
         }
-        current
-            .file
-            .write_at(current.end, frame)
-            .map_err(|error| failed("writing", &name, error))?;
+        let written = if is_deferred {
+            current.file.write_deferred(current.end, frame)
+        } else {
+            current.file.write_at(current.end, frame)
+        };
+        written.map_err(|error| failed("writing", &name, error))?;
         current.end += bytes;
         self.segments
             .add_bytes(current.header.segment, current.header.kind, bytes);

@@ -1,0 +1,194 @@
+//! Appends a trickle of unsynced data to a file on ext4 without keeping the file system's journal busy.
+//!
+//! Each `write` changes the file's modification time, for which ext4 writes 12 KiB to its journal every five seconds. In
+//! a mapping, only the first change of a page does that, so several pages are prepared at once. The data is in the page
+//! cache either way: it survives the process, readers see it, and a sync makes it durable.
+#![allow(unsafe_code, reason = "memory mappings have no safe interface")]
+
+use std::ffi::c_void;
+use std::fs::File;
+use std::io::{self, PipeReader, PipeWriter, Write};
+use std::mem::MaybeUninit;
+use std::{ptr, slice};
+
+use rustix::fs::{FsWord, fadvise, fstatfs};
+use rustix::mm::{Advice, MapFlags, ProtFlags, madvise, mmap, munmap};
+use rustix::param::page_size;
+
+const EXT4_MAGIC: FsWord = 0xef53;
+/// Size of a mapping. A sync also writes its unused pages.
+const MAPPING_BYTES: usize = 32 << 10;
+/// Number of writes without a sync after which a mapping is worth its unused pages.
+const MIN_WRITES: u32 = 16;
+/// Largest write through a mapping. It fits into any pipe.
+const MAX_WRITE_BYTES: usize = 4096;
+/// Largest unit of the page cache (folio) on common machines.
+const FOLIO_BYTES: u64 = 2 << 20;
+
+/// The end of a file that gets many small writes between two syncs.
+#[derive(Default)]
+pub(crate) struct MappedTail {
+    writes: u32,
+    mapping: Option<Mapping>,
+}
+
+impl MappedTail {
+    /// Writes into the allocated part of a file. Returns `false` if the caller has to write all bytes in the ordinary way,
+    /// which also reports any error of the disk.
+    pub fn write(&mut self, file: &File, offset: u64, bytes: &[u8]) -> bool {
+        self.writes = self.writes.saturating_add(1);
+        if self.writes <= MIN_WRITES || bytes.len() > MAX_WRITE_BYTES {
+            return false;
+        }
+        let current = self
+            .mapping
+            .take()
+            .filter(|mapping| mapping.contains(offset, bytes));
+        let is_ext4 = || fstatfs(file).is_ok_and(|found| found.f_type == EXT4_MAGIC);
+        let mapping = match current {
+            Some(mapping) => Ok(mapping),
+            None if is_ext4() => Mapping::new(file, offset),
+            None => return false,
+        };
+        self.mapping = mapping
+            .and_then(|mapping| mapping.write(offset, bytes))
+            .ok();
+        self.mapping.is_some()
+    }
+
+    /// Returns to ordinary writes. Call this after a sync, and before the file is truncated.
+    pub fn reset(&mut self, file: &File) {
+        self.writes = 0;
+        if let Some(start) = self.mapping.take().map(|mapping| mapping.start) {
+            // Readers may have left large folios, which a mapping dirties as a whole. A failure only costs writes.
+            let _ = fadvise(
+                file,
+                start - start % FOLIO_BYTES,
+                None,
+                rustix::fs::Advice::DontNeed,
+            );
+        }
+    }
+}
+
+/// A part of a file in memory. Only the kernel accesses it, so a failing disk causes errors instead of `SIGBUS`.
+struct Mapping {
+    address: *mut c_void,
+    /// Offset in the file.
+    start: u64,
+    length: usize,
+    /// Empty pipe through which data is copied into the mapping.
+    pipe: (PipeReader, PipeWriter),
+}
+
+// SAFETY: The mapping belongs to this value, and is valid in all threads.
+unsafe impl Send for Mapping {}
+
+impl Mapping {
+    /// Maps the file from the page that contains `offset`, at most to its end.
+    fn new(file: &File, offset: u64) -> io::Result<Self> {
+        let start = offset - offset % page_size() as u64;
+        let available = file.metadata()?.len().saturating_sub(start);
+        let length = available.min(MAPPING_BYTES.max(page_size()) as u64) as usize;
+        let pipe = io::pipe()?;
+        let access = ProtFlags::READ | ProtFlags::WRITE;
+        // SAFETY: The kernel chooses an unused address.
+        let address = unsafe {
+            mmap(
+                ptr::null_mut(),
+                length,
+                access,
+                MapFlags::SHARED,
+                file,
+                start,
+            )?
+        };
+        let mapping = Mapping {
+            address,
+            start,
+            length,
+            pipe,
+        };
+        // SAFETY: The range is mapped, and this advice only turns off reading ahead.
+        unsafe { madvise(address, length, Advice::Random)? };
+        Ok(mapping)
+    }
+
+    fn contains(&self, offset: u64, bytes: &[u8]) -> bool {
+        self.start <= offset && offset + bytes.len() as u64 <= self.start + self.length as u64
+    }
+
+    /// Writes at an offset of the file. An error ends the mapping, because data may remain in the pipe.
+    fn write(mut self, offset: u64, bytes: &[u8]) -> io::Result<Self> {
+        if !self.contains(offset, bytes) {
+            return Err(io::ErrorKind::InvalidInput.into());
+        }
+        let at = (offset - self.start) as usize;
+        let page = at - at % page_size();
+        // Repeated for each write, because the kernel protects the pages again whenever it writes them back.
+        // SAFETY: The range is mapped, and this advice changes no content.
+        unsafe {
+            madvise(
+                self.address.byte_add(page),
+                self.length - page,
+                Advice::LinuxPopulateWrite,
+            )?
+        };
+        self.pipe.1.write_all(bytes)?;
+        // SAFETY: The range is mapped, and there is no other reference to it.
+        let target: &mut [MaybeUninit<u8>] =
+            unsafe { slice::from_raw_parts_mut(self.address.byte_add(at).cast(), bytes.len()) };
+        let (_, unwritten) = rustix::io::read(&self.pipe.0, target)?;
+        if !unwritten.is_empty() {
+            return Err(io::ErrorKind::WriteZero.into());
+        }
+        Ok(self)
+    }
+}
+
+impl Drop for Mapping {
+    fn drop(&mut self) {
+        // SAFETY: The range is mapped, and no reference to it remains.
+        let unmapped = unsafe { munmap(self.address, self.length) };
+        debug_assert!(unmapped.is_ok(), "a whole mapping can always be removed");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::FileExt;
+
+    use super::*;
+
+    #[test]
+    fn mapped_and_ordinary_writes_form_one_file() {
+        let file = tempfile::tempfile().unwrap();
+        file.set_len(100_001).unwrap();
+        let content = Vec::from_iter((0..110_000u32).map(|number| (number % 251) as u8));
+        let mut tail = MappedTail::default();
+        for (number, bytes) in (0..).zip(content.chunks(300)) {
+            if !tail.write(&file, number * 300, bytes) {
+                file.write_all_at(bytes, number * 300).unwrap();
+            }
+            if number == 150 {
+                tail.reset(&file);
+            }
+        }
+        let mut read = vec![0; content.len()];
+        file.read_exact_at(&mut read, 0).unwrap();
+        assert!(read == content);
+    }
+
+    #[test]
+    fn a_truncated_file_causes_an_error_instead_of_a_signal() {
+        let file = tempfile::tempfile().unwrap();
+        file.set_len(1 << 20).unwrap();
+        let mapping = Mapping::new(&file, 5000).unwrap();
+        let mapping = mapping.write(5000, b"data").unwrap();
+        let mut read = [0; 4];
+        file.read_exact_at(&mut read, 5000).unwrap();
+        assert_eq!(&read, b"data");
+        file.set_len(0).unwrap();
+        assert!(mapping.write(5004, b"more").is_err());
+    }
+}
