@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use dunlin_config::ListenerConfig;
+use dunlin_config::{ListenerConfig, StoreKind};
 use dunlin_text::printable::printable;
 
 use super::layout::Layout;
@@ -15,6 +15,8 @@ use crate::commands::output::count;
 pub const INTERRUPTED: &str = "an earlier migration was interrupted; run `sudo dunlin import-mosquitto --undo`, then try again";
 
 const UNDO: &str = "sudo dunlin import-mosquitto --undo";
+const DISK_WRITES: &str = "Dunlin saves each change instead of using autosave_interval. To spare an SD card, use QoS 0, or set \
+                           durability = \"os\" if a power failure may lose the last 30 seconds";
 /// Maximum number of printed warnings about settings. The configuration file lists all of them.
 const SETTING_WARNINGS_MAX: usize = 3;
 /// Maximum number of printed warnings about stored data.
@@ -42,6 +44,9 @@ pub fn migrated(
             "Data",
             format!("{imported} in {}", layout.data_dir().display()),
         ));
+    }
+    if plan.config.store == StoreKind::Disk {
+        rows.push(("Disk writes", DISK_WRITES.into()));
     }
     rows.extend(certificates(plan).map(|text| ("Certificates", text)));
     let data_backup = record.data.as_ref().and_then(|data| data.backup.as_deref());
