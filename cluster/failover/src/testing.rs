@@ -65,6 +65,7 @@ pub(crate) fn view_of(state: &ClusterState, node: u64) -> ClusterView {
         diverged: Default::default(),
         deleted_stores: Vec::new(),
         proposal_count: 0,
+        is_current: true,
         is_up: true,
         is_partitioned: false,
         failover: None,

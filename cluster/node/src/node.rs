@@ -103,6 +103,11 @@ impl Node {
         self.directory.own_store()
     }
 
+    /// Lets a node with [`checks_store`](crate::Settings::checks_store) propose that it is up.
+    pub fn come_up(&self) {
+        self.metadata.send(MetadataEvent::ComeUp);
+    }
+
     /// Waits until this node may accept clients, also if it has lost the connection to the cluster
     /// meanwhile.
     ///

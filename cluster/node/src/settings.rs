@@ -31,6 +31,8 @@ pub struct Settings {
     /// Oldest cluster version in which all nodes can read this node's store, and can thus serve its replica. It is above 1
     /// if the node has run as a single broker, or in a newer cluster.
     pub oldest_version: u16,
+    /// Whether the node stays down until [`Node::come_up`](crate::Node::come_up), so that it can check its session store first.
+    pub checks_store: bool,
     /// Ends this process so that it starts again. Called after the node has discarded its metadata log.
     pub restart: fn(),
 }

@@ -50,6 +50,7 @@ fn settings(name: &str, directory: &TempDir, address: SocketAddr) -> Settings {
         secret: None,
         software: "0.2.0".into(),
         oldest_version: 1,
+        checks_store: false,
         restart: || panic!("the metadata log has diverged"),
     }
 }

@@ -67,6 +67,7 @@ pub async fn start(
         secret: secret(config),
         software: version::TEXT.into(),
         oldest_version: stored.number(),
+        checks_store: false,
         restart: if loaded.is_failover {
             removal::exit_for_restart
         } else {

@@ -2,6 +2,7 @@
 
 mod frames;
 mod leases;
+mod store_check;
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
@@ -65,6 +66,8 @@ pub struct Metadata {
     term: u64,
     leader_contact: LeaderContact,
     next_tick: Option<Instant>,
+    /// Time at which a node that checks its store proposes to end the epoch of its previous process.
+    epoch_end_due: Option<Instant>,
     /// Time at which a stopping node exits even if the metadata log has not marked it as down yet.
     shutdown_deadline: Option<Instant>,
     /// Fatal error, set when another node has sent data that shows that this node cannot follow the
@@ -100,6 +103,7 @@ impl Metadata {
             term: 0,
             leader_contact: LeaderContact::default(),
             next_tick: None,
+            epoch_end_due: None,
             shutdown_deadline: None,
             failed: None,
         }
@@ -187,6 +191,7 @@ impl Metadata {
             self.request_lease();
             self.consensus.run(&mut self.member)?;
         }
+        self.follow_store_check(now);
         self.member.sync_retained(now);
         self.member.announce();
         if let Some(proposal) = self.member.proposals.next_to_send(now) {
@@ -305,6 +310,7 @@ impl Metadata {
                 let state = self.member.state_machine.state();
                 self.peer_info.announce_trust(state);
             }
+            MetadataEvent::ComeUp => self.member.proposals.checks_store = false,
             MetadataEvent::Stop => self.shut_down(now),
         }
     }
@@ -345,6 +351,7 @@ impl Metadata {
                 .deleted_stores
                 .recent(self.member.now().monotonic),
             proposal_count: self.member.proposals.count,
+            is_current: self.consensus.is_current(),
             is_up: self.member.proposals.is_up,
             is_partitioned: self.member.proposals.is_partitioned,
             failover: state_machine.failover(),

@@ -10,6 +10,7 @@
 
 #[cfg(test)]
 mod bytes;
+mod catch_up;
 mod disk;
 mod divergence;
 mod elections;
@@ -31,6 +32,7 @@ use raft::{Config, RawNode, SnapshotStatus, StateRole};
 
 use crate::metadata::error::MetadataError;
 
+use catch_up::CatchUp;
 pub(crate) use disk::{Restored, create_empty, restore};
 use elections::{ELECTION_TICKS, Succession};
 use entries::Entries;
@@ -90,10 +92,12 @@ pub(crate) struct Consensus {
     disk: disk::LogFiles,
     /// Set while a successor is sought for a leader whose process has exited.
     succession: Option<Succession>,
+    catch_up: CatchUp,
 }
 
 impl Consensus {
-    pub fn new(node: NodeId, restored: Restored, log: Log) -> io::Result<Self> {
+    /// Creates the instance. `process` is the random number that identifies this process.
+    pub fn new(node: NodeId, process: u64, restored: Restored, log: Log) -> io::Result<Self> {
         let config = Config {
             id: node.0.get(),
             election_tick: ELECTION_TICKS,
@@ -115,6 +119,7 @@ impl Consensus {
             raw,
             disk: disk::LogFiles::new(log),
             succession: None,
+            catch_up: CatchUp::new(process),
         })
     }
 
@@ -123,6 +128,7 @@ impl Consensus {
         let timeout = elections::timeout_ticks(&self.raw);
         self.raw.raft.set_randomized_election_timeout(timeout);
         self.raw.tick();
+        self.catch_up.tick();
         self.continue_succession();
     }
 
@@ -152,6 +158,11 @@ impl Consensus {
 
     pub fn leader(&self) -> Option<NodeId> {
         NonZeroU64::new(self.raw.raft.leader_id).map(NodeId)
+    }
+
+    /// Returns whether this process has applied all entries that were committed when it started.
+    pub fn is_current(&self) -> bool {
+        self.catch_up.is_complete(&self.raw)
     }
 
     pub fn term(&self) -> u64 {
@@ -323,12 +334,16 @@ impl Consensus {
     /// Performs all due work of Raft: writes and syncs entries, sends messages, applies committed
     /// entries. After an error, the process must exit.
     pub fn run(&mut self, handler: &mut impl ConsensusHandler) -> Result<(), MetadataError> {
+        self.catch_up.request(&mut self.raw);
         while self.raw.has_ready() {
             let mut ready = self.raw.ready();
             send(ready.take_messages(), handler);
             for confirmed in ready.take_read_states() {
-                let round = <[u8; 8]>::try_from(&*confirmed.request_ctx);
-                handler.leadership_confirmed(u64::from_be_bytes(round.unwrap_or_default()));
+                let context = &*confirmed.request_ctx;
+                match <[u8; 8]>::try_from(context) {
+                    Ok(round) => handler.leadership_confirmed(u64::from_be_bytes(round)),
+                    Err(_) => self.catch_up.receive(context, confirmed.index),
+                }
             }
             if !ready.snapshot().is_empty() {
                 let metadata = ready.snapshot().get_metadata().clone();
@@ -355,6 +370,7 @@ impl Consensus {
             send(rest.take_messages(), handler);
             self.apply(rest.take_committed_entries(), handler)?;
             self.raw.advance_apply();
+            self.catch_up.request(&mut self.raw);
         }
         self.disk.compact(self.raw.mut_store(), handler.state())?;
         Ok(())

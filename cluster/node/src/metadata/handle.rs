@@ -41,6 +41,8 @@ pub(crate) enum MetadataEvent {
     TransferLeadership,
     /// This node has replaced the certificate authority.
     AuthorityReplaced,
+    /// This node has checked its session store, and may be marked as up.
+    ComeUp,
     Stop,
 }
 

@@ -35,6 +35,8 @@ pub(crate) struct Proposals {
     /// Whether this node has closed its clients because it has no link to a node that is up. It
     /// does not come up again before the link works.
     pub is_partitioned: bool,
+    /// Whether this node stays down, because it has not finished the check of its session store.
+    pub checks_store: bool,
     waiting: VecDeque<Command>,
     /// Channels for the results of waiting commands, one element for each command.
     replies: VecDeque<WaitingReply>,
@@ -72,6 +74,7 @@ impl Proposals {
             is_leaving: false,
             is_failed_over: false,
             is_partitioned: false,
+            checks_store: false,
             waiting: VecDeque::new(),
             replies: VecDeque::new(),
             announced: None,
@@ -208,8 +211,11 @@ impl Proposals {
     /// Returns the encoded proposal to send now, if it was not sent yet or must be repeated. If
     /// this node is down and may come up, this is the proposal to mark it as up.
     pub fn next_to_send(&mut self, now: Instant) -> Option<Vec<u8>> {
-        let stays_down =
-            self.is_leaving || self.is_failed_over || self.is_partitioned || self.is_too_slow;
+        let stays_down = self.is_leaving
+            || self.is_failed_over
+            || self.is_partitioned
+            || self.is_too_slow
+            || self.checks_store;
         let comes_up = !self.is_up && !stays_down;
         if comes_up && self.in_flight.is_none() {
             let proposal = Proposal::Up {

@@ -44,6 +44,13 @@ impl StateMachine {
         self.failover
     }
 
+    /// Records a failover if another node owns this node's session store. The state must be current.
+    pub fn detect_failover(&mut self) {
+        if !self.owns_its_store() {
+            self.failover = FailoverRecord::from_state(&self.state, self.me);
+        }
+    }
+
     /// Returns whether this node has a complete replica of its own session store after a failover:
     /// the store's owner has named this node as a follower, and has not removed it since. Also `true`
     /// if no other node has served the store.

@@ -39,6 +39,8 @@ pub struct ClusterView {
     pub deleted_stores: Vec<DeletedStore>,
     /// Number of batches of commands that this node has proposed since it started.
     pub proposal_count: u64,
+    /// Whether this process has applied all log entries that were committed when it started.
+    pub is_current: bool,
     /// Whether the metadata log has marked this node's process as up.
     pub is_up: bool,
     /// Whether this node has closed its clients because it has no link to a node that is up.

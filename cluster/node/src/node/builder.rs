@@ -56,6 +56,8 @@ pub struct NodeBuilder {
     pub threads: u16,
     /// Time for which the node serves clients without contact to a majority.
     pub lease: Duration,
+    /// Whether the node stays down until [`Node::come_up`], so that it can check its session store first.
+    pub checks_store: bool,
     /// Router with restored sessions and no connections.
     pub router: Arc<Router>,
     pub clock: Clock,
@@ -158,7 +160,8 @@ impl NodeBuilder {
             is_ready: false,
             must_propose_ready: false,
         };
-        let proposals = Proposals::new(self.info.clone(), self.process);
+        let mut proposals = Proposals::new(self.info.clone(), self.process);
+        proposals.checks_store = self.checks_store;
         let mut member = LocalMember::new(proposals, effects, router.clone(), transport.clone());
         member.replace_state(std::mem::take(&mut restored.state));
         if member.state_machine.state().cluster().is_none() {
@@ -167,7 +170,7 @@ impl NodeBuilder {
             }
         }
         let node_state = member.service().subscribe();
-        let mut consensus = Consensus::new(me, restored, log)?;
+        let mut consensus = Consensus::new(me, self.process, restored, log)?;
         if is_bootstrap {
             consensus.bootstrap()?;
             consensus.run(&mut member)?;

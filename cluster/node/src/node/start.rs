@@ -84,6 +84,7 @@ impl Node {
             credentials,
             threads: settings.threads + OTHER_THREADS,
             lease: settings.lease,
+            checks_store: settings.checks_store,
             router: router.clone(),
             clock,
             transport,

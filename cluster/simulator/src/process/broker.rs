@@ -162,6 +162,7 @@ impl Broker {
             .network
             .start(id, machine.index, inbox.receiver());
         let builder = NodeBuilder {
+            checks_store: false,
             info: disks.info,
             process,
             new_cluster: CLUSTER,

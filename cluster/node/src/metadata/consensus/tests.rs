@@ -59,7 +59,7 @@ fn an_unreadable_entry_is_not_skipped_after_a_restart() {
     let disk = MemoryDisk::default();
     let mut handler = OldHandler::default();
     let (log, _) = open(&disk);
-    let mut consensus = Consensus::new(NODE, Restored::bootstrap(NODE), log).expect("a new log");
+    let mut consensus = Consensus::new(NODE, 0, Restored::bootstrap(NODE), log).expect("a new log");
     consensus.bootstrap().expect("there is room");
     consensus.run(&mut handler).expect("nothing is unreadable");
     for proposal in [0, 1, 0] {
@@ -77,7 +77,7 @@ fn an_unreadable_entry_is_not_skipped_after_a_restart() {
     for _ in 0..2 {
         drop(consensus);
         let (log, restored) = open(&disk);
-        consensus = Consensus::new(NODE, restored, log).expect("it was saved");
+        consensus = Consensus::new(NODE, 0, restored, log).expect("it was saved");
         assert_eq!(stops(&mut consensus), applied);
     }
 }
@@ -86,7 +86,7 @@ fn an_unreadable_entry_is_not_skipped_after_a_restart() {
 fn the_index_of_an_accepted_snapshot_is_returned() {
     let (log, restored) = open(&MemoryDisk::default());
     let own = NodeId(NonZeroU64::new(9).expect("not 0"));
-    let mut consensus = Consensus::new(own, restored, log).expect("a new log");
+    let mut consensus = Consensus::new(own, 0, restored, log).expect("a new log");
     let mut receive = |from: u64, term, index| {
         let mut metadata = SnapshotMetadata {
             index,
@@ -116,7 +116,7 @@ fn the_index_of_an_accepted_snapshot_is_returned() {
 /// Returns a node that has joined a cluster but has an empty log.
 fn follower() -> Consensus {
     let (log, restored) = open(&MemoryDisk::default());
-    Consensus::new(NODE, restored, log).expect("a new log")
+    Consensus::new(NODE, 0, restored, log).expect("a new log")
 }
 
 #[test]
@@ -145,7 +145,7 @@ fn a_leader_chooses_its_successor_itself() {
     let (request, other) = (message::encode(&request), NodeId(NonZeroU64::MAX));
     assert_eq!(follower().receive(other, &request), Ok(Received::Handled));
     let (log, _) = open(&MemoryDisk::default());
-    let mut leader = Consensus::new(NODE, Restored::bootstrap(NODE), log).expect("a new log");
+    let mut leader = Consensus::new(NODE, 0, Restored::bootstrap(NODE), log).expect("a new log");
     leader.bootstrap().expect("there is room");
     leader
         .run(&mut OldHandler::default())
@@ -198,7 +198,7 @@ impl Voters {
             conf.set_voters((1..=count).collect());
             restored.entries.set_conf(conf);
             let (log, _) = open(&MemoryDisk::default());
-            let consensus = Consensus::new(id(number), restored, log).expect("a new log");
+            let consensus = Consensus::new(id(number), 0, restored, log).expect("a new log");
             (id(number), consensus)
         };
         let mut voters = Voters {

@@ -39,6 +39,7 @@ impl Broker {
             Identity::generate(&authority, node(1), SystemTime::now()).expect("a valid identity");
         let authority = NodeCredentials::new(PathBuf::new(), identity, Some(authority));
         let wiring = NodeBuilder {
+            checks_store: false,
             info: NodeInfo {
                 id: node(1),
                 name: "one".into(),

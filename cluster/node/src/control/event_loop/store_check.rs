@@ -1,0 +1,53 @@
+//! Tasks of a node that stays down while it checks its session store.
+
+use std::time::{Duration, Instant};
+
+use dunlin_meta::{Command, MemberStatus, Proposal};
+
+use super::Metadata;
+use crate::metadata::lease::CONFIGURABLE_SINCE_VERSION;
+
+/// Time after which the node ends the epoch of its previous process. A shorter check thus starts no failover.
+const EPOCH_END_DELAY: Duration = Duration::from_secs(1);
+
+impl Metadata {
+    /// Notices a failover and ends the previous epoch, which the proposal to come up does on other nodes.
+    pub(super) fn follow_store_check(&mut self, now: Instant) {
+        if !self.member.proposals.checks_store || !self.consensus.is_current() {
+            return;
+        }
+        if !self.member.proposals.is_failed_over {
+            self.member.state_machine.detect_failover();
+        }
+        if now < *self.epoch_end_due.get_or_insert(now + EPOCH_END_DELAY) {
+            return;
+        }
+        self.epoch_end_due = None;
+        // The leader hears from this process, so the lease of the previous one would never expire.
+        if let Some(proposal) = self.end_of_previous_epoch() {
+            self.propose(proposal.encode());
+        }
+    }
+
+    fn end_of_previous_epoch(&self) -> Option<Proposal> {
+        let node = self.member.node_id();
+        let member = self.state().member(node).ok()?;
+        if member.status == MemberStatus::Down {
+            return None;
+        }
+        let epoch = member.epoch;
+        if self.state().version() < CONFIGURABLE_SINCE_VERSION {
+            return Some(Proposal::Batch {
+                node,
+                epoch,
+                sequence: member.sequence + 1,
+                commands: vec![Command::Down { node, epoch }],
+            });
+        }
+        Some(Proposal::Expire {
+            node,
+            epoch,
+            lease_ms: self.state().lease(node).as_millis() as u64,
+        })
+    }
+}
