@@ -66,6 +66,7 @@ pub(crate) fn view_of(state: &ClusterState, node: u64) -> ClusterView {
         deleted_stores: Vec::new(),
         proposal_count: 0,
         is_current: true,
+        awaited_for_recovery: None,
         is_up: true,
         is_partitioned: false,
         failover: None,

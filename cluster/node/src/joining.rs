@@ -8,6 +8,7 @@ pub(crate) mod certificate;
 pub(crate) mod error;
 pub(crate) mod first_token;
 pub(crate) mod join;
+pub(crate) mod membership;
 pub(crate) mod recover;
 pub(crate) mod retired;
 pub(crate) mod tokens;

@@ -12,6 +12,8 @@ pub(crate) mod lease;
 pub(crate) mod proposals;
 pub(crate) mod reachability;
 pub(crate) mod reports;
+pub(crate) mod roster;
+pub(crate) mod saved_log;
 pub(crate) mod slow_disks;
 pub(crate) mod snapshots;
 pub(crate) mod state_machine;

@@ -5,6 +5,7 @@ mod disk;
 pub(crate) mod enrolment;
 pub(crate) mod inbox;
 mod port;
+pub(crate) mod scrub;
 mod start;
 
 use std::collections::BTreeMap;

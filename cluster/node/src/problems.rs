@@ -113,8 +113,7 @@ fn clocks(view: &ClusterView) -> Vec<ClusterProblem> {
             kind: ClusterProblemKind::Clock,
             subject: name.clone(),
             text: format!(
-                "the clock of {name} is {} {direction} that of this node: synchronize both with NTP. If the difference \
-                 reaches a day, nodes reject each other's certificates",
+                "the clock of {name} is {} {direction} that of this node: synchronize both with NTP",
                 rounded(difference)
             ),
         })

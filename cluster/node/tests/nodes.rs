@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::num::NonZeroU64;
+use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, SystemTime};
@@ -73,18 +74,34 @@ impl Broker {
 
     /// Starts a node from an existing data directory.
     async fn run(name: &str, directory: TempDir, address: SocketAddr) -> Self {
+        let broker = Self::launch(settings(name, &directory, address), directory);
+        broker.wait_until_ready().await;
+        broker
+    }
+
+    async fn wait_until_ready(&self) {
+        let ready = timeout(TIMEOUT, self.node.wait_until_ready());
+        ready.await.unwrap().unwrap();
+    }
+
+    async fn wait_for(&self, condition: impl Fn(&dunlin_node::ClusterView) -> bool) {
+        let reached = async {
+            while !condition(&self.node.view().await.unwrap()) {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        };
+        timeout(TIMEOUT, reached).await.unwrap();
+    }
+
+    fn launch(settings: Settings, directory: TempDir) -> Self {
         let metrics = Arc::new(Registry::default());
         let clock = Clock::start();
         let store = Arc::new(NoStore);
         let router = Router::new(Default::default(), clock, store, metrics.clone());
-        let settings = settings(name, &directory, address);
+        let address = settings.listen;
         let node = Node::start(settings, &router, clock).unwrap();
         // Drives the connections of the only worker to other nodes, as its thread does.
         tokio::spawn(router.cluster().unwrap().attach_worker(0).unwrap());
-        timeout(TIMEOUT, node.wait_until_ready())
-            .await
-            .unwrap()
-            .unwrap();
         Broker {
             dispatch: RefCell::new(router.dispatch(Some(0), metrics.register_thread())),
             router,
@@ -304,11 +321,19 @@ async fn a_token_admits_one_node_which_may_repeat_its_request() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_old_certificate_is_renewed() {
+    expect_renewal(SystemTime::now() - Duration::from_secs(80 * 86_400)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_certificate_from_the_future_is_renewed() {
+    expect_renewal(SystemTime::now() + Duration::from_secs(365 * 86_400)).await;
+}
+
+async fn expect_renewal(issued_at: SystemTime) {
     let directory = TempDir::new().unwrap();
-    let long_ago = SystemTime::now() - Duration::from_secs(80 * 86_400);
-    let authority = Authority::generate(ClusterId(1), long_ago).unwrap();
+    let authority = Authority::generate(ClusterId(1), issued_at).unwrap();
     let node = NodeId(NonZeroU64::MIN);
-    let identity = Identity::generate(&authority, node, long_ago).unwrap();
+    let identity = Identity::generate(&authority, node, issued_at).unwrap();
     authority.save(directory.path()).unwrap();
     identity.save(directory.path()).unwrap();
     let broker = Broker::run("one", directory, free_address()).await;
@@ -364,5 +389,73 @@ async fn restarts_do_not_extend_the_first_token() {
     let refusal = joined.unwrap_err().to_string();
     assert!(refusal.contains("revoked"), "{refusal}");
     assert_eq!(proposals().await, before);
+    one.node.stop().await;
+}
+
+const SEGMENT: &str = "log/0000000000000001.log";
+
+fn flip_bit(directory: &TempDir, name: &str, offset: u64) {
+    let mut options = std::fs::File::options();
+    let file = options
+        .read(true)
+        .write(true)
+        .open(directory.path().join(name))
+        .unwrap();
+    let mut byte = [0];
+    file.read_exact_at(&mut byte, offset).unwrap();
+    file.write_all_at(&[byte[0] ^ 1], offset).unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_only_voter_gets_its_log_back_and_comes_up_after_its_check() {
+    let (one, token) = Broker::start("one", None).await;
+    let (two, _) = Broker::start("two", Some((&one, &token.unwrap()))).await;
+    one.node.stop().await;
+    let id = one.node.id();
+    std::fs::remove_dir_all(one.directory.path().join("log")).unwrap();
+    for name in Identity::FILES {
+        flip_bit(&one.directory, name, 500);
+    }
+    let mut settings = settings("one", &one.directory, free_address());
+    settings.checks_store = true;
+    let one = Broker::launch(settings, one.directory);
+    one.wait_for(|view| view.is_current && view.leader == Some(id))
+        .await;
+    let view = one.node.view().await.unwrap();
+    assert_eq!((view.me, view.is_up), (id, false));
+    assert_eq!(view.state.members().count(), 2);
+    one.node.come_up();
+    for broker in [&two, &one] {
+        broker.wait_until_ready().await;
+        broker.node.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_only_member_starts_with_a_damaged_log() {
+    let (one, _) = Broker::start("one", None).await;
+    one.node.stop().await;
+    flip_bit(&one.directory, SEGMENT, 100);
+    let again = Broker::run("one", one.directory, free_address()).await;
+    assert_eq!(again.node.id(), one.node.id());
+    again.node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_scrub_writes_damaged_files_again() {
+    let (one, _) = Broker::start("one", None).await;
+    let cluster = one.node.view().await.unwrap().state.cluster().copied();
+    let damaged = [SEGMENT, "roster.copy", "node.pem", "authority.pem"];
+    for name in damaged {
+        flip_bit(&one.directory, name, 30);
+    }
+    assert_eq!(one.node.scrub_metadata().unwrap().repaired, damaged);
+    assert!(one.node.scrub_metadata().unwrap().repaired.is_empty());
+    one.node.stop().await;
+    let one = Broker::run("one", one.directory, free_address()).await;
+    assert_eq!(
+        one.node.view().await.unwrap().state.cluster().copied(),
+        cluster
+    );
     one.node.stop().await;
 }

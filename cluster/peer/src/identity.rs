@@ -12,19 +12,21 @@ use std::fmt;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use dunlin_meta::NodeId;
 use rcgen::KeyPair;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, UnixTime};
 use rustls::sign::CertifiedKey;
 
-use crate::identity::authority::{Authority, PublicKey, from_pem, new_key, to_pem};
+use crate::identity::authority::{
+    Authority, CERTIFICATE_LIFETIME, MAX_CLOCK_SKEW, PublicKey, from_pem, new_key, to_pem,
+};
 use crate::identity::certificate::{parse_name, valid_until};
-use crate::identity::verify::{CertificateRefusal, verify_certificate};
+use crate::identity::verify::{
+    CertificateRefusal, CertifiedNode, is_signed_by_any, verify_certificate,
+};
 use crate::{ClusterId, TrustBundle};
-
-const FILE: &str = "node.pem";
 
 /// Key and certificate of a node, with the CAs that it trusts.
 #[derive(Clone)]
@@ -37,6 +39,9 @@ pub struct Identity {
 }
 
 impl Identity {
+    /// Names of the file with the identity and of its copy.
+    pub const FILES: [&str; 2] = ["node.pem", "node.pem.copy"];
+
     /// Generates a key and has `authority` issue a certificate for it. For nodes that have the private key of the CA.
     /// Others request a certificate with [`join`](crate::join).
     pub fn generate(authority: &Authority, node: NodeId, now: SystemTime) -> io::Result<Self> {
@@ -98,26 +103,61 @@ impl Identity {
     /// Returns whether the newest trusted CA issued the node's certificate.
     pub fn is_signed_by_newest(&self) -> bool {
         let newest = std::slice::from_ref(self.trust.newest());
-        // Only the signature matters here, so the certificate is checked at a time when it was valid.
-        let end = self.valid_until().duration_since(SystemTime::UNIX_EPOCH);
-        let end = UnixTime::since_unix_epoch(end.unwrap_or_default());
-        let signed = verify_certificate(newest, &[], self.cluster, &self.certificate, end);
-        signed != Err(CertificateRefusal::OtherAuthority)
+        is_signed_by_any(&self.certificate, newest)
     }
 
-    /// Writes the identity to `node.pem` in a data directory.
+    /// Returns whether the node's certificate is valid at this time.
+    pub fn is_valid_at(&self, time: SystemTime) -> bool {
+        let left = self.valid_until().duration_since(time);
+        left.is_ok_and(|left| left <= CERTIFICATE_LIFETIME + MAX_CLOCK_SKEW)
+    }
+
+    /// Returns the time by which the node judges and issues certificates. If its own certificate is not valid by the
+    /// clock, the clock may be wrong, and the time at which that certificate was issued applies.
+    pub fn plausible_time(&self, clock: SystemTime) -> SystemTime {
+        if self.is_valid_at(clock) {
+            clock
+        } else {
+            self.valid_until() - CERTIFICATE_LIFETIME
+        }
+    }
+
+    /// Verifies that a trusted CA has issued the certificate of another node. `others` are the other certificates that
+    /// the node has sent.
+    pub(crate) fn verify_peer(
+        &self,
+        certificate: &CertificateDer<'_>,
+        others: &[CertificateDer<'_>],
+        clock: UnixTime,
+    ) -> Result<CertifiedNode, CertificateRefusal> {
+        let clock = SystemTime::UNIX_EPOCH + Duration::from_secs(clock.as_secs());
+        let now = self
+            .plausible_time(clock)
+            .duration_since(SystemTime::UNIX_EPOCH);
+        let now = UnixTime::since_unix_epoch(now.unwrap_or_default());
+        verify_certificate(
+            self.trust.certificates(),
+            others,
+            self.cluster,
+            certificate,
+            now,
+        )
+    }
+
+    /// Writes the identity to its [files](Self::FILES) in a data directory.
     pub fn save(&self, directory: &Path) -> io::Result<()> {
-        private_file::write(directory, FILE, &to_pem(&self.key, &self.chain()))
+        let write = |name| private_file::write(directory, name, &self.to_pem());
+        Self::FILES.into_iter().try_for_each(write)
     }
 
     /// Reads the identity from a data directory. Returns `None` if the directory contains no identity.
     pub fn load(directory: &Path) -> io::Result<Option<Self>> {
-        let Some(text) = private_file::read(directory, FILE)? else {
-            return Ok(None);
-        };
-        let damaged =
-            |error: io::Error| io::Error::other(format!("{}/{FILE}: {error}", directory.display()));
-        Self::from_pem(&text).map(Some).map_err(damaged)
+        private_file::read_either(directory, Self::FILES, Self::from_pem)
+    }
+
+    /// Encodes the private key and the certificates as PEM.
+    pub fn to_pem(&self) -> String {
+        to_pem(&self.key, &self.chain())
     }
 
     fn from_pem(text: &str) -> io::Result<Self> {
@@ -150,5 +190,30 @@ impl fmt::Debug for Identity {
             "Identity of node {} in cluster {}",
             self.node, self.cluster
         )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_bit_error_changes_an_identity() {
+        let (authority, _) = crate::derive_authority(&[7; 32]).expect("a secret");
+        let node = NodeId(std::num::NonZeroU64::MIN);
+        let identity = Identity::generate(&authority, node, SystemTime::now());
+        let identity = identity.expect("an identity");
+        let intact = identity.to_pem();
+        assert_eq!(
+            Identity::from_pem(&intact).expect("intact").to_pem(),
+            intact
+        );
+        for position in 0..intact.len() {
+            let mut bytes = intact.clone().into_bytes();
+            bytes[position] ^= 1;
+            if let Ok(loaded) = Identity::from_pem(&String::from_utf8_lossy(&bytes)) {
+                assert_eq!(loaded.to_pem(), intact, "byte {position}");
+            }
+        }
     }
 }

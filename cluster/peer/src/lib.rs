@@ -58,10 +58,12 @@ mod resolver;
 mod transport;
 
 pub use dunlin_meta::NodeId;
-pub use endpoints::close_reason::REMOVED_MESSAGE;
+pub use endpoints::close_reason::{EXPIRED_MESSAGE, REMOVED_MESSAGE};
 pub use endpoints::connection::IDLE_TIMEOUT;
 pub use identity::Identity;
-pub use identity::authority::{AUTHORITY_LIFETIME, Authority, CERTIFICATE_LIFETIME, PublicKey};
+pub use identity::authority::{
+    AUTHORITY_LIFETIME, Authority, CERTIFICATE_LIFETIME, MAX_CLOCK_SKEW, PublicKey,
+};
 pub use identity::certificate::{ClusterId, valid_until};
 pub use identity::private_file::write as write_private;
 pub use identity::secret::{MIN_SECRET_BYTES, derive_authority};

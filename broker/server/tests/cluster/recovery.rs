@@ -1,6 +1,7 @@
 //! Clusters that continue with old data: from the replicas on surviving nodes, and from file system snapshots.
 
 use std::fs;
+use std::path::Path;
 use std::process::Command;
 
 use dunlin_codec::Qos;
@@ -125,8 +126,24 @@ fn messages_between_survivors_are_kept() {
     (0..2).for_each(|place| expect_session(&first, place));
 }
 
-#[test]
-fn snapshots_of_different_moments_start_with_the_oldest_first() {
+/// Gives the end marks in a copy the inodes of the originals, as in a snapshot of the file system.
+fn keep_inodes(original: &Path, copy: &Path) {
+    for entry in fs::read_dir(copy).expect("a directory") {
+        let name = entry.expect("an entry").file_name();
+        let original = original.join(&name);
+        let copy = copy.join(&name);
+        if copy.is_dir() {
+            keep_inodes(&original, &copy);
+        } else if name == "end" && original.exists() {
+            fs::write(&original, fs::read(&copy).expect("a file")).expect("a file");
+            fs::rename(original, copy).expect("a file");
+        }
+    }
+}
+
+/// Returns stopped nodes whose data directories are copies of different moments, oldest first. `prepare` gets each
+/// original and its copy.
+fn restored_from_copies(prepare: fn(&Path, &Path)) -> [Daemon; 3] {
     let mut nodes = bootstrapped("cluster.takeover = \"60s\"\n");
     expect_replicas(&nodes[0], 3);
     for (place, node) in nodes.iter().enumerate() {
@@ -150,9 +167,28 @@ fn snapshots_of_different_moments_start_with_the_oldest_first() {
     }
     nodes.iter_mut().for_each(Daemon::crash);
     for node in &nodes {
+        prepare(&node.file("dunlin-data"), &node.file("snapshot"));
         fs::remove_dir_all(node.file("dunlin-data")).expect("a directory");
         fs::rename(node.file("snapshot"), node.file("dunlin-data")).expect("a directory");
     }
+    nodes
+}
+
+#[test]
+fn copied_directories_wait_for_the_newest_one() {
+    let mut nodes = restored_from_copies(|_, _| ());
+    nodes[..2].iter_mut().for_each(Daemon::launch_again);
+    nodes[0].expect_log("because the metadata log of this node is damaged or a copy");
+    nodes[..2].iter_mut().for_each(Daemon::crash);
+    nodes.iter_mut().for_each(Daemon::launch_again);
+    nodes.iter_mut().for_each(Daemon::expect_start);
+    assert!(!nodes[2].has_logged("restarting with the cluster's metadata log"));
+    (0..3).for_each(|place| expect_session(&nodes[0], place));
+}
+
+#[test]
+fn snapshots_of_different_moments_start_with_the_oldest_first() {
+    let mut nodes = restored_from_copies(keep_inodes);
     nodes[..2].iter_mut().for_each(Daemon::launch_again);
     nodes[..2].iter_mut().for_each(Daemon::expect_start);
     nodes[2].start_again();

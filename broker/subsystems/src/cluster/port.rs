@@ -4,8 +4,7 @@ use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
 
-/// File in the cluster directory with the port of a node that couldn't use the default port when it joined.
-const PORT_FILE: &str = "port";
+use dunlin_node::PORT_FILE;
 
 /// Keeps a UDP port reserved while this node joins its cluster.
 ///
@@ -35,19 +34,16 @@ impl ReservedPort {
 /// # Errors
 /// The directory cannot be written.
 pub fn remember(directory: &Path, default: u16, port: u16) -> io::Result<()> {
-    let file = directory.join(PORT_FILE);
     if default != 0 && port != default {
-        return std::fs::write(file, format!("{port}\n"));
-    }
-    match std::fs::remove_file(file) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        removed => removed,
+        PORT_FILE.write(directory, format!("{port}\n").as_bytes())
+    } else {
+        PORT_FILE.remove(directory)
     }
 }
 
 /// Returns the port that [`remember`] has recorded.
 pub fn remembered(directory: &Path) -> Option<u16> {
-    let text = std::fs::read_to_string(directory.join(PORT_FILE)).ok()?;
+    let text = String::from_utf8(PORT_FILE.read(directory).ok()??).ok()?;
     text.trim().parse().ok()
 }
 

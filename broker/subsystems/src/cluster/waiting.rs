@@ -49,10 +49,25 @@ async fn current(node: &Node, activity: &str) -> Option<ClusterWait> {
     let has_leader = health.leader().is_some();
     let text = if has_leader {
         activity.to_owned()
+    } else if let Some(awaited) = &view.awaited_for_recovery {
+        during_recovery(awaited)
     } else {
         without_leader(missing.map(|it| &*it.name).collect(), view.voters.len())
     };
     Some(ClusterWait { text, has_leader })
+}
+
+/// Describes a node without a leader that may have lost a part of its metadata log.
+fn during_recovery(awaited: &[String]) -> String {
+    if awaited.is_empty() {
+        return "waiting for the node with the most complete metadata log to become the leader; see `dunlin cluster \
+                recover` if the log is damaged on all nodes".into();
+    }
+    format!(
+        "waiting for {}, because the metadata log of this node is damaged or a copy; start them, or see `dunlin \
+         cluster recover` if they are lost",
+        awaited.join(", ")
+    )
 }
 
 /// Describes a cluster without a leader. `missing` contains the names of the unreachable voters.

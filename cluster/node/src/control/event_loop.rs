@@ -27,8 +27,10 @@ use crate::metadata::handle::MetadataEvent;
 use crate::metadata::leader::LeaderTasks;
 use crate::metadata::lease::Lease;
 use crate::metadata::reachability::Reachability;
+use crate::metadata::roster::RosterFile;
 use crate::metadata::slow_disks::SlowDisks;
 use crate::metadata::view::ClusterView;
+use crate::names::name_of_node;
 
 /// Maximum time for which a stopping node waits until the metadata log has marked it as down.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -47,6 +49,7 @@ const TICK: Duration = Duration::from_millis(TICK_MS);
 /// simulation.
 pub struct Metadata {
     consensus: Consensus,
+    roster: RosterFile,
     member: LocalMember,
     /// Copy of the cluster state for [`ClusterView`], updated when a view is requested.
     cached_state: Arc<ClusterState>,
@@ -78,6 +81,7 @@ pub struct Metadata {
 impl Metadata {
     pub(crate) fn new(
         consensus: Consensus,
+        roster: RosterFile,
         member: LocalMember,
         transport: Arc<dyn Transport>,
         credentials: Arc<NodeCredentials>,
@@ -85,14 +89,25 @@ impl Metadata {
         lease: Duration,
     ) -> Self {
         let (me, clock) = (member.node_id(), member.effects.routing.clock);
+        let mut peer_info = PeerInfo::new(me, transport.clone(), credentials, clock);
+        // The log may have lost the entries about these members.
+        if consensus.awaited_nodes().is_some()
+            && let Some(roster) = roster.get()
+        {
+            let state = member.state_machine.state();
+            for node in roster.members.iter().filter(|node| node.id != me) {
+                peer_info.add_reported_member(node.id, node.addresses.clone(), state);
+            }
+        }
         Metadata {
             consensus,
+            roster,
             member,
             cached_state: Arc::default(),
             channel: ControlChannel::new(me, transport.clone()),
             conditions: Conditions::new(me, ControlChannel::new(me, transport.clone())),
             exits: Exits::default(),
-            peer_info: PeerInfo::new(me, transport.clone(), credentials, clock),
+            peer_info,
             transport,
             leader_tasks: LeaderTasks::default(),
             reachability: Reachability::default(),
@@ -205,6 +220,13 @@ impl Metadata {
         for (node, arrived) in self.member.snapshots.send(&*self.transport) {
             self.consensus.report_snapshot(node, arrived);
         }
+        for (node, frame) in self.consensus.take_recovery_frames() {
+            self.channel.send(node, &frame);
+        }
+        if self.consensus.is_current() {
+            let state = self.member.state_machine.state();
+            self.roster.update(self.member.node_id(), state);
+        }
         Ok(())
     }
 
@@ -310,6 +332,18 @@ impl Metadata {
                 let state = self.member.state_machine.state();
                 self.peer_info.announce_trust(state);
             }
+            MetadataEvent::Repair {
+                is_log_damaged,
+                reply,
+            } => {
+                let state = self.member.state_machine.state();
+                if is_log_damaged && let Err(error) = self.consensus.rewrite_log(state) {
+                    self.failed = Some(error.into());
+                    return;
+                }
+                // The caller may have stopped waiting, so errors are ignored.
+                let _ = reply.send(self.roster.repair());
+            }
             MetadataEvent::ComeUp => self.member.proposals.checks_store = false,
             MetadataEvent::Stop => self.shut_down(now),
         }
@@ -332,6 +366,9 @@ impl Metadata {
             self.cached_state = Arc::new(state_machine.state().clone());
         }
         let is_recent = |at: Instant| now.saturating_duration_since(at) < MAX_LEADER_SILENCE;
+        let name =
+            |node: &NodeId| name_of_node(&node.to_string()).unwrap_or_else(|| node.to_string());
+        let awaited = self.consensus.awaited_nodes();
         ClusterView {
             me: self.member.node_id(),
             hears_leader: self.consensus.is_leader()
@@ -352,6 +389,7 @@ impl Metadata {
                 .recent(self.member.now().monotonic),
             proposal_count: self.member.proposals.count,
             is_current: self.consensus.is_current(),
+            awaited_for_recovery: awaited.map(|nodes| nodes.iter().map(name).collect()),
             is_up: self.member.proposals.is_up,
             is_partitioned: self.member.proposals.is_partitioned,
             failover: state_machine.failover(),

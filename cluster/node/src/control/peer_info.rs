@@ -211,7 +211,12 @@ impl PeerInfo {
 
     /// Adds the addresses of a member that this node's log does not contain yet. The member may be
     /// the leader that sends the missing entries.
-    fn add_reported_member(&mut self, node: NodeId, addresses: Vec<String>, state: &ClusterState) {
+    pub fn add_reported_member(
+        &mut self,
+        node: NodeId,
+        addresses: Vec<String>,
+        state: &ClusterState,
+    ) {
         if state.member(node).err() == Some(Refusal::NotAMember)
             && self.reported_members.insert(node)
         {

@@ -7,6 +7,7 @@ use super::{NODE, id, node};
 use crate::joining::admission::FailoverRequest;
 use crate::joining::join::save_members;
 use crate::metadata::failover_record::FailoverRecord;
+use crate::metadata::roster::Roster;
 
 const STORE: StoreId = StoreId::new(2).expect("not 0");
 
@@ -48,4 +49,18 @@ fn failover_requests_have_the_bytes_of_version_1() {
     assert_eq!(FailoverRequest::read(&golden(&written)), Ok(Some(asks)));
     assert_eq!(FailoverRequest::read(&[]), Ok(None));
     assert_eq!(id(2), node(2).id);
+}
+
+#[test]
+fn the_roster_has_the_bytes_of_version_5() {
+    let roster = Roster {
+        cluster: u128::MAX,
+        me: id(2),
+        index: 300,
+        members: vec![node(2)],
+    };
+    expect_bytes(
+        &roster,
+        &format!("{}02 ac 02 01 02 {NODE}", "ff ".repeat(16)),
+    );
 }

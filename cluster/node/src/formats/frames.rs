@@ -3,7 +3,7 @@ use dunlin_meta::Epoch;
 use super::golden::expect_kinds;
 use super::id;
 use crate::frames::clients::{ClaimFrame, NodeEpoch, StoreWill, WillContent, WillFrame, WillId};
-use crate::frames::control::{BulkFrame, ControlFrame, NodeCondition, NodeMemory};
+use crate::frames::control::{BulkFrame, ControlFrame, LogStatus, NodeCondition, NodeMemory};
 
 #[test]
 fn control_frames_have_the_bytes_of_version_1() {
@@ -87,6 +87,19 @@ fn control_frames_have_the_bytes_of_version_1() {
             },
             "51 01 00",
         ),
+        (ControlFrame::RequestLogStatus {}, "46"),
+        (
+            ControlFrame::LogStatus {
+                status: LogStatus {
+                    term: 7,
+                    last_term: 5,
+                    last_index: 300,
+                    voters: vec![id(2)],
+                },
+            },
+            "47 07 05 ac 02 01 02",
+        ),
+        (ControlFrame::Campaign {}, "48"),
     ]);
 }
 

@@ -41,6 +41,24 @@ impl NodeMemory {
     }
 }
 
+/// State of a node's metadata log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct LogStatus {
+    /// Current Raft term of the node.
+    pub term: u64,
+    pub last_term: u64,
+    pub last_index: u64,
+    /// Voters according to the log, including outgoing ones. Empty if unknown.
+    pub voters: Vec<NodeId>,
+}
+
+impl LogStatus {
+    /// Returns the term and index of the last entry, by which Raft ranks logs.
+    pub fn end(&self) -> (u64, u64) {
+        (self.last_term, self.last_index)
+    }
+}
+
 /// Small frames that must not be delayed, sent over the control channel.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ControlFrame {
@@ -85,6 +103,13 @@ pub(crate) enum ControlFrame {
     LeaderSilence { term: u64, silent_ms: u64 },
     /// Current memory use of the sender.
     Memory { memory: NodeMemory },
+    /// Requests the status of the receiver's metadata log, because the sender may have lost entries. Such a node may not
+    /// know the cluster version, so older nodes also get this frame, and ignore it.
+    RequestLogStatus {},
+    /// Response to `RequestLogStatus`.
+    LogStatus { status: LogStatus },
+    /// Asks a learner to campaign, because it has a better log than the only voter.
+    Campaign {},
     /// [State](dunlin_log::DiskState) of the sender's disk, repeated until the disk is healthy.
     Disk { is_slow: bool, is_stalled: bool },
 }
@@ -121,6 +146,7 @@ pub(crate) enum BulkFrame {
 }
 
 wire_struct! {
+    LogStatus { term last_term last_index voters }
     NodeCondition { machine host unready_reason is_disk_full configuration_error }
     NodeMemory { used_bytes own_bytes limit_bytes }
 }
@@ -141,6 +167,9 @@ wire_enum! {
         40 Condition { condition } since 2
         60 LeaderSilence { term silent_ms } since 4
         61 Memory { memory } since 4
+        70 RequestLogStatus {} since 5
+        71 LogStatus { status } since 5
+        72 Campaign {} since 5
         81 Disk { is_slow is_stalled } since 5
     }
     BulkFrame {

@@ -1,7 +1,6 @@
 //! Admission of new nodes to the cluster, and certificates for all members.
 
 use std::sync::Arc;
-use std::time::SystemTime;
 
 use bytes::Bytes;
 use dunlin_meta::wire::{DecodeError, Reader, Wire};
@@ -52,7 +51,7 @@ impl AdmissionRegistrar {
             Applicant::Member(member) => self.member_or_instance(member, &request.details).await?,
             Applicant::New(token) => admit_node(&self.metadata, token, &request.details).await?,
         };
-        let certificate = authority.issue(node, &request.key, SystemTime::now());
+        let certificate = authority.issue(node, &request.key, self.credentials.issue_time());
         Ok(CertificateResponse {
             certificate: certificate
                 .map_err(|error| AdmissionError::Certificate(error.to_string()))?,

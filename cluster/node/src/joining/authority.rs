@@ -3,16 +3,21 @@
 //! `cluster.secret`.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
+use dunlin_log::Disk;
 use dunlin_meta::TokenHash;
-use dunlin_peer::{Authority, Identity, JoinToken, TrustBundle, derive_authority, valid_until};
+use dunlin_peer::{
+    Authority, Identity, JoinToken, TrustBundle, derive_authority, valid_until, write_private,
+};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::metadata::handle::ProposeError;
+use crate::mirrored_file::has_content;
 
 /// Certificate and trusted certificate authorities of this node, and the key of the cluster's
 /// authority if the node has it.
@@ -26,6 +31,8 @@ pub struct NodeCredentials {
     /// Value of `cluster.secret`, if configured.
     secret: Option<Vec<u8>>,
     changes: Notify,
+    /// Held while the files of the identity or the authority may differ from memory.
+    saving: Mutex<()>,
 }
 
 /// Reason why this node cannot use or replace the cluster's certificate authority.
@@ -64,6 +71,7 @@ impl NodeCredentials {
             authority_with_key: ArcSwapOption::empty(),
             secret: None,
             changes: Notify::new(),
+            saving: Mutex::default(),
         };
         if let Some(authority_with_key) = authority_with_key {
             // After a crash, the file with the authority may be newer than the list of trusted
@@ -142,14 +150,49 @@ impl NodeCredentials {
         self.identity.load_full()
     }
 
-    /// Replaces the certificate of this node.
-    pub fn set_identity(&self, identity: Identity) {
+    /// Saves and uses another certificate of this node.
+    pub(crate) fn store_identity(&self, identity: Identity) -> io::Result<()> {
+        let _guard = self.saving.lock();
+        identity.save(&self.directory)?;
         self.identity.store(Arc::new(identity));
+        Ok(())
+    }
+
+    pub(crate) fn directory(&self) -> &Path {
+        &self.directory
+    }
+
+    /// Rewrites the files that differ from the identity and the authority in memory, and returns their names. `disk` is
+    /// the node's directory.
+    pub(crate) fn repair_files(&self, disk: &dyn Disk) -> io::Result<Vec<String>> {
+        let _guard = self.saving.lock();
+        let mut expected = vec![(Identity::FILES, self.identity().to_pem())];
+        // A key that is derived from the secret needs no file.
+        let exists = |name: &&str| self.directory.join(name).exists();
+        let is_stored = self.secret.is_none() || Authority::FILES.iter().any(exists);
+        if is_stored && let Some(authority) = self.authority() {
+            expected.push((Authority::FILES, authority.to_pem()));
+        }
+        let mut repaired = Vec::new();
+        for (names, pem) in expected {
+            for name in names {
+                if !has_content(disk, name, pem.as_bytes()) {
+                    write_private(&self.directory, name, &pem)?;
+                    repaired.push(name.to_owned());
+                }
+            }
+        }
+        Ok(repaired)
+    }
+
+    /// Returns the time by which this node issues certificates to others, and ends the trust in replaced authorities.
+    pub(crate) fn issue_time(&self) -> SystemTime {
+        self.identity().plausible_time(SystemTime::now())
     }
 
     /// Returns the certificate authorities that this node trusts.
     pub fn trust(&self) -> TrustBundle {
-        self.trust.load().without_expired(SystemTime::now())
+        self.trust.load().without_expired(self.issue_time())
     }
 
     /// Returns the expiry of this node's certificate and of the cluster's current certificate
@@ -196,6 +239,7 @@ impl NodeCredentials {
         if !is_newest && !trust.is_superseded_by(authority.trust()) {
             return Err(io::Error::other("certificate authority is not trusted"));
         }
+        let _guard = self.saving.lock();
         authority.save(&self.directory)?;
         self.update_trust(authority.trust());
         self.hold(authority);

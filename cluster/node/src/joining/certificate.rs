@@ -1,11 +1,13 @@
 //! Renewal of a node's certificate.
 
-use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
-use dunlin_peer::{CERTIFICATE_LIFETIME, Identity, QuicTransport, renew};
+use dunlin_peer::{
+    CERTIFICATE_LIFETIME, EXPIRED_MESSAGE, Identity, MAX_CLOCK_SKEW, PeerStatus, QuicTransport,
+    Transport, renew,
+};
 use tokio::time::sleep;
 
 use crate::joining::authority::NodeCredentials;
@@ -13,8 +15,10 @@ use crate::metadata::handle::MetadataHandle;
 
 /// Remaining lifetime at which a certificate is renewed.
 pub(crate) const RENEWAL_MARGIN: Duration = Duration::from_secs(CERTIFICATE_LIFETIME.as_secs() / 3);
-/// Maximum time between checks whether the node's certificate must be renewed.
-const CHECK_INTERVAL: Duration = Duration::from_secs(3_600);
+/// Maximum time between checks whether the node's certificate must be renewed. The clock can change at any time.
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// Time in which the other nodes connect and report their clocks.
+const CLOCK_COMPARISON_TIME: Duration = Duration::from_secs(12);
 /// Interval between attempts to renew the node's certificate after a failure.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -22,26 +26,30 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// running.
 pub(crate) async fn keep_valid(
     quic: Arc<QuicTransport>,
-    directory: PathBuf,
     authority: Arc<NodeCredentials>,
     metadata: MetadataHandle,
 ) {
     let install = |next: Identity| {
-        next.save(&directory)?;
-        quic.set_identity(next.clone())?;
-        authority.set_identity(next);
-        std::io::Result::Ok(())
+        authority.store_identity(next.clone())?;
+        quic.set_identity(next)
     };
     let mut logged_error = None;
+    let mut due_since = None;
     loop {
         let (identity, trust) = (authority.identity(), authority.trust());
         let left = identity.valid_until().duration_since(SystemTime::now());
         let left = left.unwrap_or_default();
+        let is_due = left <= RENEWAL_MARGIN || !identity.is_valid_at(SystemTime::now());
+        due_since = is_due.then(|| due_since.unwrap_or_else(Instant::now));
+        let may_renew = match due_since {
+            Some(since) => trusts_clock(since, &quic.status(), &metadata).await,
+            None => false,
+        };
         let next = if *identity.trust() != trust {
             // New trusted authorities must be installed before the certificate is renewed, because
             // other nodes may already have certificates of the newest authority.
             Ok(Identity::clone(&identity).with_trust(trust.clone()))
-        } else if left <= RENEWAL_MARGIN || !identity.is_signed_by_newest() {
+        } else if may_renew || !identity.is_signed_by_newest() {
             renewed(&identity, &authority, &metadata).await
         } else {
             let overlap = trust.overlap_end();
@@ -54,6 +62,10 @@ pub(crate) async fn keep_valid(
         };
         let kept = next.and_then(|next| install(next).map_err(|error| error.to_string()));
         let Err(error) = kept else {
+            if may_renew {
+                // The certificate is due again at once if its issuer has another time.
+                sleep(CHECK_INTERVAL).await;
+            }
             continue;
         };
         if left <= RENEWAL_MARGIN && logged_error.as_ref() != Some(&error) {
@@ -70,6 +82,24 @@ pub(crate) async fn keep_valid(
             () = authority.changed() => {}
         }
     }
+}
+
+/// Returns whether to believe the system clock, by which the certificate has been due for renewal since `due_since`.
+/// With a wrong clock, a renewal would replace a certificate that the other nodes accept.
+async fn trusts_clock(due_since: Instant, peers: &[PeerStatus], metadata: &MetadataHandle) -> bool {
+    let Some(view) = metadata.view().await else {
+        return false;
+    };
+    let mut errors = peers.iter().filter_map(|peer| peer.last_error.as_deref());
+    let is_refused = errors.any(|error| error.contains(EXPIRED_MESSAGE));
+    let is_alone = view.is_current && view.state.members().count() == 1;
+    if !is_alone && !is_refused && due_since.elapsed() < CLOCK_COMPARISON_TIME {
+        return false;
+    }
+    let differs =
+        |offset_ms: &&i64| Duration::from_millis(offset_ms.unsigned_abs()) > MAX_CLOCK_SKEW;
+    let differing = view.clock_offsets_ms.values().filter(differs).count();
+    2 * differing <= view.clock_offsets_ms.len()
 }
 
 /// Returns a new certificate for this node, issued by the node itself if it has the key of the

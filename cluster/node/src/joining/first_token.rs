@@ -3,10 +3,11 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use dunlin_peer::{JoinToken, write_private};
+use dunlin_peer::JoinToken;
 
 use crate::joining::tokens::add_token;
 use crate::metadata::handle::MetadataHandle;
+use crate::mirrored_file::MirroredFile;
 
 /// Join token printed by `dunlin cluster init`. Kept in the data directory until the first node has
 /// started and added it to the metadata log.
@@ -17,18 +18,18 @@ pub(crate) struct FirstToken {
 }
 
 impl FirstToken {
-    const TOKEN: &str = "token";
+    pub const FILES: [MirroredFile; 2] = [Self::TOKEN, Self::NODES];
+    const TOKEN: MirroredFile = MirroredFile("token");
     /// File with the number of nodes that the token admits. Missing if version 0.1.0 created the
     /// token.
-    const NODES: &str = "token-nodes";
+    const NODES: MirroredFile = MirroredFile("token-nodes");
 
     /// Reads the cluster's first join token from the directory. Returns `None` if there is none,
     /// for example because it is already in the metadata log.
     pub fn load(directory: &Path) -> io::Result<Option<Self>> {
-        let read = |name| match std::fs::read_to_string(directory.join(name)) {
-            Ok(text) => Ok(Some(text)),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error),
+        let read = |file: MirroredFile| {
+            let text = file.read(directory)?.map(String::from_utf8);
+            text.transpose().map_err(io::Error::other)
         };
         let Some(token) = read(Self::TOKEN)? else {
             return Ok(None);
@@ -41,8 +42,8 @@ impl FirstToken {
     }
 
     pub fn save(&self, directory: &Path) -> io::Result<()> {
-        write_private(directory, Self::NODES, &self.nodes.to_string())?;
-        write_private(directory, Self::TOKEN, &self.token.to_string())
+        Self::NODES.write(directory, self.nodes.to_string().as_bytes())?;
+        Self::TOKEN.write(directory, self.token.to_string().as_bytes())
     }
 
     /// Adds the cluster's first join token to the metadata log and deletes its files. If the files
@@ -53,11 +54,9 @@ impl FirstToken {
         if add_token(&metadata, &self.token, self.nodes).await.is_err() {
             return;
         }
-        for name in [Self::TOKEN, Self::NODES] {
-            let file = directory.join(name);
-            if let Err(error) = std::fs::remove_file(&file)
-                && error.kind() != io::ErrorKind::NotFound
-            {
+        for file in Self::FILES {
+            if let Err(error) = file.remove(&directory) {
+                let file = directory.join(file.0);
                 let file = file.display();
                 tracing::warn!(path = %file, %error, "cannot delete a file of the first join token, delete it by hand: otherwise each start may renew the token for a day");
             }

@@ -6,61 +6,38 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use dunlin_log::create_private_directory;
-use dunlin_meta::wire::{Reader, Wire};
+use dunlin_meta::wire::Wire;
 use dunlin_meta::{NodeId, NodeInfo};
 use dunlin_peer::{Authority, ClusterId, Identity, JoinToken, write_private};
 
 use crate::joining::first_token::FirstToken;
+use crate::metadata::roster::ROSTER_FILE;
+use crate::mirrored_file::MirroredFile;
 use crate::settings::Settings;
 
 /// File with the cluster's members at the time when the node joined. Used until the node has
 /// received the metadata log.
-const MEMBERS_FILE: &str = "members";
+pub(crate) const MEMBERS_FILE: MirroredFile = MirroredFile("members");
 /// File with the temporary ID of a joining node, until it is a member.
 const APPLICANT_FILE: &str = "applicant";
-
-/// Data in a node's directory about the cluster that the node belongs to.
-pub(crate) struct Membership {
-    pub identity: Identity,
-    pub authority: Option<Authority>,
-    pub first_token: Option<FirstToken>,
-    /// Members of the cluster at the time when this node joined.
-    pub members: Vec<NodeInfo>,
-}
-
-impl Membership {
-    pub fn load(directory: &Path) -> io::Result<Self> {
-        let identity = Identity::load(directory)?.ok_or_else(|| {
-            let message = format!(
-                "{}: this node does not belong to a cluster",
-                directory.display()
-            );
-            io::Error::new(io::ErrorKind::NotFound, message)
-        })?;
-        let members = match std::fs::read(directory.join(MEMBERS_FILE)) {
-            Ok(bytes) => Vec::read(&mut Reader(&bytes)).map_err(io::Error::other)?,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-            Err(error) => return Err(error),
-        };
-        Ok(Membership {
-            members,
-            identity,
-            authority: Authority::load(directory)?,
-            first_token: FirstToken::load(directory)?,
-        })
-    }
-}
 
 /// Stores the list of the cluster's members for a node that starts without a metadata log.
 pub(crate) fn save_members(directory: &Path, members: &Vec<NodeInfo>) -> io::Result<()> {
     let mut bytes = Vec::new();
     members.put(&mut bytes);
-    dunlin_log::replace_file(&directory.join(MEMBERS_FILE), &bytes)
+    MEMBERS_FILE.write(directory, &bytes)
 }
 
-/// Returns whether the node in this directory belongs to a cluster.
+/// Returns whether the node in this directory belongs to a cluster, even if its identity is damaged.
 pub fn is_member(directory: &Path) -> io::Result<bool> {
-    Ok(Identity::load(directory)?.is_some())
+    for name in Identity::FILES.into_iter().chain([ROSTER_FILE.0]) {
+        let path = directory.join(name);
+        let named = |error| io::Error::other(format!("cannot read {}: {error}", path.display()));
+        if path.try_exists().map_err(named)? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Creates a cluster with its certificate authority and first node in an empty directory. Returns a
@@ -118,8 +95,8 @@ pub async fn join(settings: &Settings, seeds: &[String], token: &JoinToken) -> i
 /// The ID stays the same after a crash, so members recognise a node that missed their response. The
 /// ID must be kept secret.
 fn temporary_id(directory: &Path) -> io::Result<NodeId> {
-    let known = match std::fs::read_to_string(directory.join(APPLICANT_FILE)) {
-        Ok(text) => u64::from_str_radix(text.trim(), 16).ok(),
+    let known = match std::fs::read(directory.join(APPLICANT_FILE)) {
+        Ok(bytes) => u64::from_str_radix(String::from_utf8_lossy(&bytes).trim(), 16).ok(),
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
         Err(error) => return Err(error),
     };
@@ -144,7 +121,7 @@ pub(crate) async fn request_join(
     node.put(&mut details);
     let (identity, members) = dunlin_peer::join(seed, token, details.into()).await?;
     create_private_directory(directory)?;
-    std::fs::write(directory.join(MEMBERS_FILE), members)?;
+    MEMBERS_FILE.write(directory, &members)?;
     // The identity must be saved after the list of members, because its file marks the directory as
     // complete.
     identity.save(directory)?;

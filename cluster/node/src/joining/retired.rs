@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
-use dunlin_peer::write_private;
+use crate::mirrored_file::MirroredFile;
 
 /// Subdirectory of the data directory for the data of a node that was removed from the cluster.
 const REMOVED_DIRECTORY: &str = "removed";
@@ -23,27 +23,21 @@ const KEPT_ENTRIES: [&str; 6] = [
 ];
 /// File in the node's directory with the value that `cluster.instance` had when the node was last a
 /// member of the cluster.
-const INSTANCE_FILE: &str = "instance";
+pub(crate) const INSTANCE_FILE: MirroredFile = MirroredFile("instance");
 
 /// Records the value of `cluster.instance` for a node that is a member of the cluster.
 ///
 /// # Errors
 /// Returns an error if the directory cannot be written.
 pub fn record_instance(data: &Path, instance: &str) -> io::Result<()> {
-    let directory = data.join("cluster");
-    if fs::read(directory.join(INSTANCE_FILE)).is_ok_and(|recorded| recorded == instance.as_bytes())
-    {
-        Ok(())
-    } else {
-        write_private(&directory, INSTANCE_FILE, instance)
-    }
+    INSTANCE_FILE.write(&data.join("cluster"), instance.as_bytes())
 }
 
 /// Returns whether `cluster.instance` has changed since the node was last a member of the cluster.
 #[must_use]
 pub fn is_other_instance(data: &Path, instance: &str) -> bool {
-    let recorded = fs::read(data.join("cluster").join(INSTANCE_FILE));
-    recorded.is_ok_and(|recorded| recorded != instance.as_bytes())
+    let recorded = INSTANCE_FILE.read(&data.join("cluster"));
+    matches!(recorded, Ok(Some(recorded)) if recorded != instance.as_bytes())
 }
 
 /// Marks the node as removed from the cluster, so that the next process in this data directory

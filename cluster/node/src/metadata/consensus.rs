@@ -16,6 +16,9 @@ mod divergence;
 mod elections;
 mod entries;
 mod message;
+mod progress;
+mod recovery;
+mod repair;
 #[cfg(test)]
 mod tests;
 
@@ -30,13 +33,18 @@ use raft::eraftpb::{
 };
 use raft::{Config, RawNode, SnapshotStatus, StateRole};
 
+use crate::frames::control::ControlFrame;
 use crate::metadata::error::MetadataError;
 
 use catch_up::CatchUp;
-pub(crate) use disk::{Restored, create_empty, restore};
+pub(crate) use disk::{Restored, create_empty, log_options, restore, set_aside};
 use elections::{ELECTION_TICKS, Succession};
 use entries::Entries;
 pub(crate) use message::Rejected;
+use message::nodes;
+use progress::HeartbeatCheck;
+pub(crate) use recovery::Doubt;
+use recovery::Recovery;
 
 /// Interval between calls of [`Consensus::tick`], in milliseconds.
 pub(crate) const TICK_MS: u64 = 100;
@@ -93,6 +101,12 @@ pub(crate) struct Consensus {
     /// Set while a successor is sought for a leader whose process has exited.
     succession: Option<Succession>,
     catch_up: CatchUp,
+    heartbeats: HeartbeatCheck,
+    /// Set while this node may have forgotten entries or votes.
+    recovery: Option<Recovery>,
+    recovery_frames: Vec<(NodeId, ControlFrame)>,
+    /// Members of the cluster when this process started, without failover instances.
+    members: Vec<NodeId>,
 }
 
 impl Consensus {
@@ -117,14 +131,19 @@ impl Consensus {
         let raw = RawNode::new(&config, restored.entries, &logger).map_err(io::Error::other)?;
         Ok(Consensus {
             raw,
-            disk: disk::LogFiles::new(log),
+            disk: disk::LogFiles::new(log, process)?,
             succession: None,
             catch_up: CatchUp::new(process),
+            heartbeats: HeartbeatCheck::default(),
+            recovery: None,
+            recovery_frames: Vec::new(),
+            members: Vec::new(),
         })
     }
 
     /// Advances Raft's clock. Must be called every [`TICK_MS`].
     pub fn tick(&mut self) {
+        self.tick_recovery();
         let timeout = elections::timeout_ticks(&self.raw);
         self.raw.raft.set_randomized_election_timeout(timeout);
         self.raw.tick();
@@ -135,7 +154,8 @@ impl Consensus {
     /// Handles that the process of a node has exited. If it was the leader, the voters elect another one without waiting
     /// for their election timeouts.
     pub fn process_exited(&mut self, node: NodeId) {
-        if self.leader() == Some(node) && !self.is_leader() && self.succession.is_none() {
+        let may_start = self.succession.is_none() && self.recovery.is_none();
+        if self.leader() == Some(node) && !self.is_leader() && may_start {
             self.succession = Some(Succession::new(&self.raw));
             self.continue_succession();
         }
@@ -172,7 +192,10 @@ impl Consensus {
     /// Sends a round of heartbeats to confirm that this node is still the leader.
     /// [`ConsensusHandler::leadership_confirmed`] is called if a majority responds.
     pub fn confirm_leadership(&mut self, round: u64) {
-        self.raw.read_index(round.to_be_bytes().to_vec());
+        // If there is only one voter, Raft assumes that it is this node, and sends no heartbeats.
+        if !self.is_learner() {
+            self.raw.read_index(round.to_be_bytes().to_vec());
+        }
     }
 
     /// Appends a proposal to the Raft log. Returns `false` if this node is not the leader, or if
@@ -183,15 +206,23 @@ impl Consensus {
 
     /// Handles a Raft message from another node.
     pub fn receive(&mut self, from: NodeId, message: &[u8]) -> Result<Received, Rejected> {
-        let message = message::decode(from, self.raw.raft.id, message)?;
+        let mut message = message::decode(from, self.raw.raft.id, message)?;
+        if !self.admit(from, &message) {
+            return Ok(Received::Handled);
+        }
         match message.get_msg_type() {
             // Proposals and snapshots arrive in other frames, so they are ignored here.
             MessageType::MsgPropose | MessageType::MsgSnapshot => {}
             MessageType::MsgTransferLeader if self.is_leader() => {
                 return Ok(Received::TransferRequest);
             }
-            MessageType::MsgHeartbeat if self.lacks_confirmed_entries(&message) => {
-                return Err(Rejected::OutdatedLog);
+            MessageType::MsgHeartbeat => {
+                self.heartbeats.correct(&mut self.raw.raft, &mut message);
+                drop(self.raw.step(message));
+            }
+            MessageType::MsgAppendResponse => {
+                progress::accept_retraction(&mut self.raw.raft, &message);
+                drop(self.raw.step(message));
             }
             _ if divergence::contradicts(&self.raw.raft, &message) => {
                 return Err(Rejected::Diverged(message.term));
@@ -208,14 +239,6 @@ impl Consensus {
         Ok(Received::Handled)
     }
 
-    /// Returns whether a leader's heartbeat contains a higher index than this node's log. A leader
-    /// only sends indexes that the receiver has confirmed, so the log was replaced by an older one,
-    /// or the disk has lost synced data. The `raft` crate would panic.
-    fn lacks_confirmed_entries(&self, heartbeat: &Message) -> bool {
-        let raft = &self.raw.raft;
-        heartbeat.term >= raft.term && heartbeat.commit > raft.raft_log.last_index()
-    }
-
     /// Handles the message that announces a snapshot, after its chunks have arrived. Returns the
     /// index of the snapshot if Raft is going to install it. Raft can refuse the second of two
     /// concurrent snapshots.
@@ -225,6 +248,9 @@ impl Consensus {
         message: &[u8],
     ) -> Result<Option<u64>, Rejected> {
         let message = message::decode(from, self.raw.raft.id, message)?;
+        if !self.admit(from, &message) {
+            return Ok(None);
+        }
         if divergence::contradicts(&self.raw.raft, &message) {
             return Err(Rejected::Diverged(message.term));
         }
@@ -334,6 +360,7 @@ impl Consensus {
     /// Performs all due work of Raft: writes and syncs entries, sends messages, applies committed
     /// entries. After an error, the process must exit.
     pub fn run(&mut self, handler: &mut impl ConsensusHandler) -> Result<(), MetadataError> {
+        self.save_recovery()?;
         self.catch_up.request(&mut self.raw);
         while self.raw.has_ready() {
             let mut ready = self.raw.ready();
@@ -372,6 +399,7 @@ impl Consensus {
             self.raw.advance_apply();
             self.catch_up.request(&mut self.raw);
         }
+        self.save_recovery()?;
         self.disk.compact(self.raw.mut_store(), handler.state())?;
         Ok(())
     }
@@ -405,11 +433,6 @@ impl Consensus {
         }
         Ok(())
     }
-}
-
-fn nodes(ids: &[u64]) -> Vec<NodeId> {
-    let ids = ids.iter().copied();
-    ids.filter_map(NonZeroU64::new).map(NodeId).collect()
 }
 
 fn send(messages: Vec<Message>, handler: &mut impl ConsensusHandler) {

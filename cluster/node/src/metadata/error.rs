@@ -4,6 +4,11 @@ use std::io;
 
 use dunlin_meta::{DecodeError, NodeInfo};
 
+/// Fix for a node that has lost its identity, or all knowledge of the other members.
+pub(crate) const REJOIN_ADVICE: &str = "put back the file, or let the other nodes take over this node's sessions, and \
+     start it with an empty data_dir. Without cluster.secret, first run `dunlin cluster remove` and get a new token. If \
+     there are no other nodes, delete only the directory `cluster` in data_dir";
+
 /// Error after which the process must exit, because this node cannot follow the metadata log any
 /// further.
 #[derive(Debug, thiserror::Error)]
@@ -14,13 +19,6 @@ pub enum MetadataError {
     /// This version cannot decode data of a newer version.
     #[error("{0}")]
     Unreadable(Unreadable),
-    /// The metadata log on disk lacks entries that this node has confirmed before.
-    #[error(
-        "the metadata log is older than what this node has confirmed to the cluster, because the data directory was \
-         replaced by an older copy, or the disk has lost data: restore the latest data directory, or remove this \
-         node with `dunlin cluster remove` and start it with an empty data directory"
-    )]
-    OutdatedLog,
     /// This node has committed entries that the leader's log lacks.
     #[error(
         "the metadata log of this node has entries that the cluster's log lacks, because a majority of the nodes was \
@@ -63,9 +61,7 @@ impl MetadataError {
     pub fn exit_code(&self) -> i32 {
         match self {
             MetadataError::Disk(_) => DISK_ERROR_CODE,
-            MetadataError::Unreadable(_)
-            | MetadataError::OutdatedLog
-            | MetadataError::Diverged { .. } => OUTDATED_CODE,
+            MetadataError::Unreadable(_) | MetadataError::Diverged { .. } => OUTDATED_CODE,
         }
     }
 }

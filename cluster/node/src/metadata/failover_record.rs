@@ -1,14 +1,16 @@
 //! Record that other nodes serve this node's session store, in memory and on disk.
 
-use std::fs;
 use std::io;
 use std::path::Path;
 
 use dunlin_meta::wire::{Reader, Wire};
 use dunlin_meta::{ClusterState, Incarnation, NodeId, StoreId, wire_struct};
 
+use crate::metadata::error::REJOIN_ADVICE;
+use crate::mirrored_file::MirroredFile;
+
 /// File in a node's directory that exists while another node serves its session store.
-pub(crate) const FAILOVER_FILE: &str = "displaced";
+pub(crate) const FAILOVER_FILE: MirroredFile = MirroredFile("displaced");
 
 /// Record that other nodes serve this node's session store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,15 +38,17 @@ impl FailoverRecord {
     /// # Errors
     /// Returns an error if the file cannot be read.
     pub fn load(directory: &Path) -> io::Result<Option<Self>> {
-        Self::load_file(&directory.join(FAILOVER_FILE))
+        Self::load_file(directory, FAILOVER_FILE)
     }
 
-    pub(crate) fn load_file(path: &Path) -> io::Result<Option<Self>> {
-        match fs::read(path) {
-            Ok(bytes) => Reader(&bytes).read().map(Some).map_err(io::Error::other),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error),
-        }
+    pub(crate) fn load_file(directory: &Path, file: MirroredFile) -> io::Result<Option<Self>> {
+        let Some(bytes) = file.read(directory)? else {
+            return Ok(None);
+        };
+        let path = directory.join(file.0);
+        let damaged =
+            |_| io::Error::other(format!("{} is damaged: {REJOIN_ADVICE}", path.display()));
+        Reader(&bytes).read().map(Some).map_err(damaged)
     }
 
     /// Saves the failover record in the node's directory for later processes.
@@ -54,6 +58,6 @@ impl FailoverRecord {
     pub fn save(&self, directory: &Path) -> io::Result<()> {
         let mut bytes = Vec::new();
         self.put(&mut bytes);
-        dunlin_log::replace_file(&directory.join(FAILOVER_FILE), &bytes)
+        FAILOVER_FILE.write(directory, &bytes)
     }
 }

@@ -41,6 +41,11 @@ pub(crate) enum MetadataEvent {
     TransferLeadership,
     /// This node has replaced the certificate authority.
     AuthorityReplaced,
+    /// Writes damaged files again from memory. The reply names those of the roster.
+    Repair {
+        is_log_damaged: bool,
+        reply: Sender<std::io::Result<Vec<String>>>,
+    },
     /// This node has checked its session store, and may be marked as up.
     ComeUp,
     Stop,

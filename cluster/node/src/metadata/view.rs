@@ -41,6 +41,8 @@ pub struct ClusterView {
     pub proposal_count: u64,
     /// Whether this process has applied all log entries that were committed when it started.
     pub is_current: bool,
+    /// Set while this node may have lost a part of its metadata log. Names the nodes without which it doesn't vote.
+    pub awaited_for_recovery: Option<Vec<String>>,
     /// Whether the metadata log has marked this node's process as up.
     pub is_up: bool,
     /// Whether this node has closed its clients because it has no link to a node that is up.

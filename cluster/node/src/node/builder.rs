@@ -9,7 +9,6 @@ use std::sync::atomic::{AtomicBool, AtomicU16};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use dunlin_log::{Disk, Log, Options};
 use dunlin_meta::{ClusterIdentity, NodeInfo, Proposal};
 use dunlin_peer::Transport;
 use dunlin_router::Router;
@@ -33,9 +32,11 @@ use crate::messages::interests::InterestTable;
 use crate::messages::link::PEER_THREAD;
 use crate::messages::peers::Peers;
 use crate::messages::routing_table::RoutingTable;
-use crate::metadata::consensus::{Consensus, Restored, restore};
+use crate::metadata::consensus::{Consensus, Restored};
+use crate::metadata::error::REJOIN_ADVICE;
 use crate::metadata::handle::MetadataHandle;
 use crate::metadata::proposals::Proposals;
+use crate::metadata::saved_log::SavedLog;
 use crate::names;
 use crate::node::Node;
 use crate::node::inbox::{MessageHandler, TransportInbox};
@@ -72,33 +73,29 @@ pub struct NodeParts {
     pub confirmations: Pin<Box<dyn Future<Output = ()> + Send>>,
 }
 
-/// Metadata log that earlier processes of the node have left on disk. Empty at the first start.
-pub struct SavedLog(Log, Restored);
-
-impl SavedLog {
-    /// Reads the metadata log from disk. `process` is [`NodeBuilder::process`].
-    ///
-    /// # Errors
-    /// Returns an error if the disk fails or the log cannot be decoded.
-    pub fn open(disk: Arc<dyn Disk>, process: u64) -> io::Result<Self> {
-        let options = Options {
-            segment_bytes: 8 << 20,
-            low_space_bytes: 0,
-            seed: process,
-            ..Options::default()
-        };
-        let (log, restored) = restore(disk, options).map_err(io::Error::other)?;
-        Ok(SavedLog(log, restored))
-    }
-}
-
 impl NodeBuilder {
     /// Builds the node and connects the router to the cluster.
     ///
     /// # Errors
     /// Returns an error if the disk fails.
     pub fn build(self, inbox: TransportInbox, log: SavedLog) -> io::Result<NodeParts> {
-        self.known_members.iter().for_each(names::register);
+        let SavedLog {
+            log,
+            mut restored,
+            roster,
+            doubt,
+        } = log;
+        let members = roster
+            .get()
+            .map_or(&self.known_members, |roster| &roster.members);
+        // A node without a log and without other members creates a new cluster.
+        let is_bootstrap = restored.is_empty() && (members.is_empty() || roster.is_alone());
+        if is_bootstrap && doubt.is_some() && members.is_empty() {
+            return Err(io::Error::other(format!(
+                "the metadata log in cluster/log is damaged, and no other file names the members: {REJOIN_ADVICE}"
+            )));
+        }
+        members.iter().for_each(names::register);
         names::register(&self.info);
         let (me, router, transport) = (self.info.id, self.router, self.transport);
         let (to_evict, evictions) = unbounded_channel();
@@ -129,10 +126,6 @@ impl NodeBuilder {
             wills: wills.clone(),
         });
 
-        let SavedLog(log, mut restored) = log;
-        // A node that joined an existing cluster has a list of its members. Without a log and a
-        // list, the node creates a new cluster.
-        let is_bootstrap = restored.is_empty() && self.known_members.is_empty();
         if is_bootstrap {
             drop_queues(&router, &claims);
             restored = Restored::bootstrap(me);
@@ -164,13 +157,14 @@ impl NodeBuilder {
         proposals.checks_store = self.checks_store;
         let mut member = LocalMember::new(proposals, effects, router.clone(), transport.clone());
         member.replace_state(std::mem::take(&mut restored.state));
-        if member.state_machine.state().cluster().is_none() {
-            for other in self.known_members {
-                transport.set_peer(other.id, other.addresses);
+        if member.state_machine.state().cluster().is_none() && roster.get().is_none() {
+            for other in members {
+                transport.set_peer(other.id, other.addresses.clone());
             }
         }
         let node_state = member.service().subscribe();
         let mut consensus = Consensus::new(me, self.process, restored, log)?;
+        consensus.set_members(members.iter().map(|node| node.id).collect());
         if is_bootstrap {
             consensus.bootstrap()?;
             consensus.run(&mut member)?;
@@ -182,6 +176,8 @@ impl NodeBuilder {
                 first_node,
             };
             consensus.propose(bootstrap.encode());
+        } else if let Some(doubt) = doubt {
+            consensus.begin_recovery(doubt);
         }
         let metadata = MetadataHandle::new(inbox.receiver.events.clone());
         let placer = SessionPlacer::new(
@@ -227,6 +223,7 @@ impl NodeBuilder {
         member.stop_serving();
         let metadata = Metadata::new(
             consensus,
+            roster,
             member,
             transport,
             self.credentials,

@@ -2,7 +2,6 @@
 
 use std::io;
 use std::path::Path;
-use std::time::SystemTime;
 
 use bytes::Bytes;
 use dunlin_log::create_private_directory;
@@ -48,7 +47,7 @@ pub async fn enrol_instance(
                 parent: parent.id(),
             };
             parent.propose(start).await.map_err(io::Error::other)?;
-            Identity::generate(&authority, id, SystemTime::now())?
+            Identity::generate(&authority, id, parent.credentials().issue_time())?
         }
         None => request_identity(parent, &members, FailoverRequest { node, store }).await?,
     };

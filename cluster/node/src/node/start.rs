@@ -17,14 +17,18 @@ use crate::control::event_loop::Metadata;
 use crate::joining::admission::AdmissionRegistrar;
 use crate::joining::authority::NodeCredentials;
 use crate::joining::certificate;
-use crate::joining::join::Membership;
+use crate::joining::membership::Membership;
 use crate::joining::recover::discard_log;
 use crate::joining::tokens::add_permanent_token;
 use crate::metadata::error::MetadataError;
 use crate::metadata::failover_record::FailoverRecord;
 use crate::metadata::handle::MetadataHandle;
-use crate::node::builder::{NodeBuilder, NodeParts, SavedLog};
+use crate::metadata::roster::RosterFile;
+use crate::metadata::saved_log::SavedLog;
+use crate::mirrored_file::open_directory;
+use crate::node::builder::{NodeBuilder, NodeParts};
 use crate::node::inbox::{TransportInbox, process_number};
+use crate::node::scrub::repair_at_start;
 use crate::settings::Settings;
 
 /// Upper limit for the threads that publish messages in addition to the workers.
@@ -39,12 +43,18 @@ impl Node {
     /// Returns an error with the path or address if the disk or the network fails.
     pub fn start(settings: Settings, router: &Arc<Router>, clock: Clock) -> io::Result<Arc<Self>> {
         let directory = &settings.directory;
-        let membership = Membership::load(directory)?;
+        let roster = RosterFile::open(Arc::new(open_directory(directory)?));
+        let membership = Membership::load(directory, roster.get(), settings.secret.as_deref())?;
         let mut process_secret = ExitSecret::default();
         getrandom::fill(&mut process_secret).map_err(io::Error::other)?;
         let process = process_number(&process_secret);
         let files = Directory::open(directory.join("log")).map_err(io::Error::other)?;
-        let log = SavedLog::open(Arc::new(files), process)?;
+        let log = SavedLog::open_with(Arc::new(files), roster, process)?;
+        let known_members = if log.restored.is_empty() && log.roster.get().is_none() {
+            membership.members?
+        } else {
+            membership.members.unwrap_or_default()
+        };
         let inbox = TransportInbox::new();
         let requests = MetadataHandle::new(inbox.receiver.events.clone());
         let identity = membership.identity;
@@ -55,6 +65,7 @@ impl Node {
             .map(|secret| credentials.set_secret(secret))
             .transpose()?
             .flatten();
+        repair_at_start(&credentials);
         let credentials = Arc::new(credentials);
         let registrar = AdmissionRegistrar::new(credentials.clone(), requests.clone());
         let quic = QuicTransport::start_with_paths(
@@ -66,12 +77,8 @@ impl Node {
             settings.software.clone(),
         )?;
         let transport = Arc::new(quic);
-        let keep_valid = certificate::keep_valid(
-            transport.clone(),
-            directory.clone(),
-            credentials.clone(),
-            requests.clone(),
-        );
+        let keep_valid =
+            certificate::keep_valid(transport.clone(), credentials.clone(), requests.clone());
         tokio::spawn(keep_valid);
         let builder = NodeBuilder {
             info: settings.node_info(identity.node()),
@@ -80,7 +87,7 @@ impl Node {
                 id: identity.cluster().0,
                 client_id_key: client_id_key()?,
             },
-            known_members: membership.members,
+            known_members,
             credentials,
             threads: settings.threads + OTHER_THREADS,
             lease: settings.lease,

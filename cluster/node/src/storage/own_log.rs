@@ -13,9 +13,10 @@ use dunlin_log::{Directory, is_segment, trim_replica};
 
 use super::directories::{names, replica_directory};
 use crate::metadata::failover_record::{FAILOVER_FILE, FailoverRecord};
+use crate::mirrored_file::MirroredFile;
 
 /// File in a node's directory that exists while a separate replica of its session store replaces the outdated log.
-const FAILBACK_FILE: &str = "returning";
+const FAILBACK_FILE: MirroredFile = MirroredFile("returning");
 
 impl FailoverRecord {
     /// Returns the directory in which the node receives the log of its session store. `data` is the data directory.
@@ -63,22 +64,21 @@ pub fn has_log(directory: &Path) -> io::Result<bool> {
 /// Returns an error if the disk fails. The call can be repeated.
 pub fn complete_failback(data: &Path, is_over: bool) -> io::Result<()> {
     let directory = data.join("cluster");
-    let (record, failback_file) = (directory.join(FAILOVER_FILE), directory.join(FAILBACK_FILE));
-    if is_over && let Some(FailoverRecord { store, .. }) = FailoverRecord::load_file(&record)? {
+    if is_over && let Some(FailoverRecord { store, .. }) = FailoverRecord::load(&directory)? {
         if segments(&replica_directory(data, store))?.is_empty() {
-            fs::remove_file(record)?;
-            return File::open(directory)?.sync_all();
+            return FAILOVER_FILE.remove(&directory);
         }
         segments(data)?.iter().try_for_each(fs::remove_file)?;
         File::open(data)?.sync_all()?;
-        // After this rename, log segments in the data directory belong to the replica, not to the
-        // outdated log.
-        fs::rename(record, &failback_file)?;
-        File::open(&directory)?.sync_all()?;
+        // Once this file exists, log segments in the data directory belong to the replica, not to the outdated log.
+        let record = FAILOVER_FILE.read(&directory)?.unwrap_or_default();
+        FAILBACK_FILE.write(&directory, &record)?;
     }
-    let Some(FailoverRecord { store, .. }) = FailoverRecord::load_file(&failback_file)? else {
+    let Some(FailoverRecord { store, .. }) = FailoverRecord::load_file(&directory, FAILBACK_FILE)?
+    else {
         return Ok(());
     };
+    FAILOVER_FILE.remove(&directory)?;
     let replica = replica_directory(data, store);
     if replica.exists() {
         for segment in segments(&replica)? {
@@ -88,8 +88,7 @@ pub fn complete_failback(data: &Path, is_over: bool) -> io::Result<()> {
         File::open(data)?.sync_all()?;
         fs::remove_dir_all(&replica)?;
     }
-    fs::remove_file(failback_file)?;
-    File::open(directory)?.sync_all()
+    FAILBACK_FILE.remove(&directory)
 }
 
 fn segments(directory: &Path) -> io::Result<Vec<PathBuf>> {
@@ -127,7 +126,7 @@ mod tests {
             fs::write(data.join("notes.log"), "").expect("a file");
             fs::write(replica.join(new), "copy").expect("a file");
             if was_interrupted {
-                fs::rename(cluster.join(FAILOVER_FILE), cluster.join(FAILBACK_FILE))
+                fs::rename(cluster.join(FAILOVER_FILE.0), cluster.join(FAILBACK_FILE.0))
                     .expect("renamed");
                 fs::write(data.join(old), "copy").expect("a file");
             } else {

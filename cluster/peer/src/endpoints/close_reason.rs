@@ -38,9 +38,7 @@ impl CloseReason {
             Self::LinkEnded => "the link ended",
             Self::ShuttingDown => "the node shut down",
             Self::Removed => REMOVED_MESSAGE,
-            Self::CertificateExpired => {
-                "the certificate of this node has expired; any voter renews it"
-            }
+            Self::CertificateExpired => EXPIRED_MESSAGE,
             Self::IncompatibleVersion => {
                 "the versions of the two nodes are incompatible: update the older one"
             }
@@ -64,6 +62,9 @@ impl CloseReason {
         VarInt::from_u32(self as u32 + 1)
     }
 }
+
+/// Error of a link whose peer refuses the expired certificate of this node.
+pub const EXPIRED_MESSAGE: &str = "the certificate of this node has expired; any voter renews it";
 
 /// Error code of a connection that was dropped without a reason.
 const NO_REASON: VarInt = VarInt::from_u32(0);

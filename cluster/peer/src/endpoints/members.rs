@@ -11,7 +11,7 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::sign::CertifiedKey;
 
 use crate::Identity;
-use crate::identity::verify::{CertificateRefusal, CertifiedNode, verify_certificate};
+use crate::identity::verify::{CertificateRefusal, CertifiedNode};
 
 pub(crate) struct Members {
     own: ArcSwap<(Identity, Arc<CertifiedKey>)>,
@@ -61,8 +61,7 @@ impl Members {
         now: UnixTime,
     ) -> Result<CertifiedNode, CertificateRefusal> {
         let own = self.own.load();
-        let trusted = own.0.trust().certificates();
-        let certified = verify_certificate(trusted, others, own.0.cluster(), certificate, now)?;
+        let certified = own.0.verify_peer(certificate, others, now)?;
         match self.memberships.lock().get(&certified.node) {
             Some(Membership::Member) => Ok(certified),
             Some(Membership::Removed) => Err(CertificateRefusal::Removed),
@@ -121,9 +120,19 @@ mod tests {
             admit(&members, &other, now + CERTIFICATE_LIFETIME),
             certified(false)
         );
-        assert_eq!(admit(&members, &other, now + YEAR), certified(true));
-        let early = admit(&members, &other, now - YEAR);
-        assert!(matches!(early, Err(CertificateRefusal::NotYetValid { .. })));
+        let issued_at = |time| Identity::generate(&authority, node(2), time).expect("an identity");
+        // A wrong clock neither refuses a valid certificate nor accepts one that has long expired.
+        for clock in [now, now + YEAR, SystemTime::UNIX_EPOCH] {
+            assert_eq!(admit(&members, &other, clock), certified(false));
+            assert_eq!(
+                admit(&members, &issued_at(now + YEAR), clock),
+                certified(false)
+            );
+            assert_eq!(
+                admit(&members, &issued_at(now - YEAR), clock),
+                certified(true)
+            );
+        }
 
         // Certificates of other CAs are refused. The error depends on whether the CA names the same cluster ID.
         for (cluster, error) in [

@@ -66,9 +66,6 @@ fn tls_error(refusal: CertificateRefusal) -> Error {
         CertificateRefusal::OtherCluster => CertificateError::UnknownIssuer,
         CertificateRefusal::OtherAuthority => CertificateError::BadSignature,
         CertificateRefusal::Expired => CertificateError::Expired,
-        CertificateRefusal::NotYetValid { time, not_before } => {
-            CertificateError::NotValidYetContext { time, not_before }
-        }
         CertificateRefusal::Removed => CertificateError::Revoked,
         CertificateRefusal::NotAMember
         | CertificateRefusal::OtherNode { .. }

@@ -16,6 +16,7 @@ use rustls::pki_types::pem::PemObject;
 use crate::identity::certificate::{authority_name, node_name, parse_name};
 use crate::identity::private_file;
 use crate::identity::token::sha256;
+use crate::identity::verify::is_signed_by_any;
 use crate::{ClusterId, TrustBundle};
 
 /// How long a node certificate is valid. Renew a certificate when a third of this time is left.
@@ -23,9 +24,7 @@ pub const CERTIFICATE_LIFETIME: Duration = Duration::from_secs(90 * 86_400);
 /// How long the certificate of a CA is valid. The certificate of a CA that is derived from a secret doesn't expire.
 pub const AUTHORITY_LIFETIME: Duration = Duration::from_secs(3_652 * 86_400);
 /// Certificates are backdated by this much, for nodes whose clocks are slow.
-const MAX_CLOCK_SKEW: Duration = Duration::from_secs(86_400);
-
-const FILE: &str = "authority.pem";
+pub const MAX_CLOCK_SKEW: Duration = Duration::from_secs(86_400);
 
 /// Certificate authority of a cluster, with its private key. Anyone with the key can add members to the cluster, so
 /// keep it secret.
@@ -38,6 +37,9 @@ pub struct Authority {
 }
 
 impl Authority {
+    /// Names of the file with the CA and of its copy.
+    pub const FILES: [&str; 2] = ["authority.pem", "authority.pem.copy"];
+
     /// Generates the CA of a new cluster.
     pub fn generate(cluster: ClusterId, now: SystemTime) -> io::Result<Self> {
         Self::new(parameters(cluster, now)?, cluster, new_key()?)
@@ -156,18 +158,15 @@ impl Authority {
         })
     }
 
-    /// Writes the CA to `authority.pem` in a data directory.
+    /// Writes the CA to its [files](Self::FILES) in a data directory.
     pub fn save(&self, directory: &Path) -> io::Result<()> {
-        private_file::write(directory, FILE, &self.to_pem())
+        let write = |name| private_file::write(directory, name, &self.to_pem());
+        Self::FILES.into_iter().try_for_each(write)
     }
 
     /// Reads the CA from a data directory. Returns `None` if the directory contains no CA.
     pub fn load(directory: &Path) -> io::Result<Option<Self>> {
-        let Some(text) = private_file::read(directory, FILE)? else {
-            return Ok(None);
-        };
-        let damaged = |error| io::Error::other(format!("{}/{FILE}: {error}", directory.display()));
-        Self::from_pem(&text).map(Some).map_err(damaged)
+        private_file::read_either(directory, Self::FILES, Self::from_pem)
     }
 }
 
@@ -228,11 +227,26 @@ pub(crate) fn to_pem<'c>(
     key.serialize_pem() + &certificates.collect::<String>()
 }
 
-/// Decodes a private key and certificates that were encoded by [`to_pem`].
+/// Decodes and verifies a private key and certificates that were encoded by [`to_pem`].
 pub(crate) fn from_pem(text: &str) -> io::Result<(KeyPair, Vec<CertificateDer<'static>>)> {
-    let key = KeyPair::from_pem(text).map_err(io::Error::other)?;
-    let certificates = CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<_, _>>();
-    Ok((key, certificates.map_err(io::Error::other)?))
+    let key = KeyPair::from_pem(text).map_err(|_| io::Error::other("invalid key"))?;
+    let certificates =
+        CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>();
+    let certificates = certificates.map_err(|_| io::Error::other("incomplete certificate"))?;
+    let is_signed = |certificate: &CertificateDer<'_>| is_signed_by_any(certificate, &certificates);
+    if !certificates.iter().all(is_signed) {
+        return Err(io::Error::other("invalid signature"));
+    }
+    let has_key = |certificate: &CertificateDer<'_>| {
+        let parsed = webpki::EndEntityCert::try_from(certificate);
+        parsed.is_ok_and(|parsed| {
+            parsed.subject_public_key_info().as_ref() == key.subject_public_key_info()
+        })
+    };
+    if !certificates.first().is_some_and(has_key) {
+        return Err(io::Error::other("no certificate for the key"));
+    }
+    Ok((key, certificates))
 }
 
 fn parameters(cluster: ClusterId, now: SystemTime) -> io::Result<CertificateParams> {

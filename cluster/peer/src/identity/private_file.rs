@@ -19,6 +19,29 @@ pub(crate) fn read(directory: &Path, name: &str) -> io::Result<Option<String>> {
     }
 }
 
+/// Decodes the first intact one of two files with the same content. Returns `None` if neither exists.
+pub(crate) fn read_either<T>(
+    directory: &Path,
+    [first, second]: [&str; 2],
+    decode: impl Fn(&str) -> io::Result<T>,
+) -> io::Result<Option<T>> {
+    let load = |name: &str| {
+        let decoded = read(directory, name)?.map(|text| decode(&text));
+        let damaged = |error| {
+            io::Error::other(format!(
+                "{}/{name} is damaged ({error})",
+                directory.display()
+            ))
+        };
+        decoded.transpose().map_err(damaged)
+    };
+    match load(first) {
+        Ok(None) => load(second),
+        Err(error) => load(second).ok().flatten().map(Some).ok_or(error),
+        intact => intact,
+    }
+}
+
 fn named(path: &Path, verb: &str, error: &io::Error) -> io::Error {
     io::Error::new(
         error.kind(),

@@ -18,7 +18,7 @@ use crate::identity::certificate::valid_until;
 
 /// Maximum number of certificates in a [`TrustBundle`]: those of five CAs, and the four cross-signed ones between them.
 /// This limits how often a CA can be replaced while older CAs are still trusted.
-const MAX_CERTIFICATES: usize = 9;
+pub(crate) const MAX_CERTIFICATES: usize = 9;
 
 /// Certificates of the trusted CAs, newest first. Each replaced CA's certificate is preceded by a cross-signed one,
 /// which this CA has issued for its successor.

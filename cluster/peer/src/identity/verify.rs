@@ -1,12 +1,14 @@
 //! Verifies that a CA of the cluster has issued the certificate of another node.
 
 use dunlin_meta::NodeId;
+use dunlin_net::der::elements;
 use rustls::SignatureScheme;
 use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::{CertificateDer, UnixTime};
 
 use crate::ClusterId;
 use crate::identity::certificate::parse_name;
+use crate::identity::trust::MAX_CERTIFICATES;
 
 /// Signature algorithms accepted in certificates and TLS handshakes.
 pub(crate) static SIGNATURE_ALGORITHMS: WebPkiSupportedAlgorithms = WebPkiSupportedAlgorithms {
@@ -45,17 +47,6 @@ pub(crate) enum CertificateRefusal {
          the cluster.secret of the other nodes"
     )]
     OutdatedToken,
-    /// The certificate is not valid yet, so the clock of one node is wrong.
-    #[error(
-        "peer's certificate is not valid for another {} hours: compare the clocks",
-        .not_before.as_secs().saturating_sub(.time.as_secs()).div_ceil(3_600)
-    )]
-    NotYetValid {
-        /// Current time of the local node.
-        time: UnixTime,
-        /// Start of the validity period.
-        not_before: UnixTime,
-    },
     /// The certificate has expired.
     #[error("peer's certificate has expired; any voter renews it")]
     Expired,
@@ -114,15 +105,20 @@ pub(crate) fn verify_certificate(
             )
             .map(drop)
     };
-    let is_expired = match check(now) {
+    let mut result = check(now);
+    // Authorities issue nothing in advance, so a certificate from the future only shows that a clock is or was wrong. The
+    // chain is checked at the time from which all its certificates are valid.
+    for _ in 0..=others.len().min(MAX_CERTIFICATES) {
+        if let Err(webpki::Error::CertNotValidYet { not_before, .. }) = result {
+            result = check(not_before);
+        }
+    }
+    let is_expired = match result {
         Ok(()) => false,
         // An expired certificate is accepted if it was valid until it expired.
         Err(webpki::Error::CertExpired { not_after, .. }) => {
             check(not_after).map_err(|_| untrusted)?;
             true
-        }
-        Err(webpki::Error::CertNotValidYet { time, not_before }) => {
-            return Err(CertificateRefusal::NotYetValid { time, not_before });
         }
         Err(_) => return Err(untrusted),
     };
@@ -130,4 +126,28 @@ pub(crate) fn verify_certificate(
         Some((_, Some(node))) => Ok(CertifiedNode { node, is_expired }),
         _ => Err(CertificateRefusal::OtherCluster),
     }
+}
+
+/// Returns whether one of the `authorities` has signed a certificate, which shows that it is undamaged.
+pub(crate) fn is_signed_by_any(
+    certificate: &CertificateDer<'_>,
+    authorities: &[CertificateDer<'_>],
+) -> bool {
+    let has_signed = |authority: &CertificateDer<'_>| {
+        // RFC 5280, 4.1: the signed fields, the algorithm, and the signature as a bit string.
+        let mut parts = elements(elements(certificate).next()?.content);
+        let signed = parts.next()?.encoded;
+        let signature = parts.nth(1)?.content.get(1..)?;
+        webpki::EndEntityCert::try_from(certificate).ok()?;
+        let authority = webpki::EndEntityCert::try_from(authority).ok()?;
+        let mut algorithms = SIGNATURE_ALGORITHMS.all.iter();
+        algorithms.find_map(|algorithm| {
+            authority
+                .verify_signature(*algorithm, signed, signature)
+                .ok()
+        })
+    };
+    authorities
+        .iter()
+        .any(|authority| has_signed(authority).is_some())
 }

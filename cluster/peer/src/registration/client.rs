@@ -126,16 +126,9 @@ pub async fn renew(
     details: Bytes,
 ) -> Result<(Identity, Bytes), RegistrationError> {
     let members = Members::new(identity.clone()).map_err(RegistrationError::local)?;
-    let (cluster, trust) = (identity.cluster(), identity.trust().clone());
+    let identity = identity.clone();
     let check = move |certificate: &CertificateDer<'_>, others: &[CertificateDer<'_>], now| {
-        let trusted = trust.certificates();
-        valid(verify_certificate(
-            trusted,
-            others,
-            cluster,
-            certificate,
-            now,
-        ))
+        valid(identity.verify_peer(certificate, others, now))
     };
     request_certificate(seed, Some(Arc::new(members)), &[], &details, check).await
 }

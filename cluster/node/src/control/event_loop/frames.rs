@@ -36,9 +36,14 @@ impl Metadata {
                 Err(Rejected::Entries(cause)) => {
                     self.failed = Some(self.member.unreadable("new entries".into(), cause));
                 }
-                Err(Rejected::OutdatedLog) => self.failed = Some(MetadataError::OutdatedLog),
                 Err(Rejected::Diverged(term)) => self.report_divergence(term),
             },
+            ControlFrame::RequestLogStatus {} => {
+                let status = self.consensus.log_status();
+                self.channel.send(from, &ControlFrame::LogStatus { status });
+            }
+            ControlFrame::LogStatus { status } => self.consensus.receive_log_status(from, status),
+            ControlFrame::Campaign {} => self.consensus.campaign_as_learner(),
             ControlFrame::Propose { proposal } => {
                 if self.consensus.is_leader() {
                     self.propose(proposal);
@@ -132,7 +137,7 @@ impl Metadata {
                 let state = self.member.snapshots.finish()?;
                 match self.consensus.receive_snapshot(from, &message) {
                     Ok(Some(index)) => self.member.snapshots.keep(index, state),
-                    Ok(None) | Err(Rejected::OutdatedLog) => {}
+                    Ok(None) => {}
                     Err(Rejected::Diverged(term)) => self.report_divergence(term),
                     Err(Rejected::Message(cause) | Rejected::Entries(cause)) => return Err(cause),
                 }

@@ -164,7 +164,7 @@ fn the_metadata_log_has_the_bytes_of_version_1() {
         )
         .expect("a log")
     };
-    let mut disk = LogFiles::new(open(&mut |_| ()));
+    let mut disk = LogFiles::new(open(&mut |_| ()), 0).expect("a disk");
     let mut hard_state = raft::eraftpb::HardState::default();
     (hard_state.term, hard_state.vote, hard_state.commit) = (4, 1, 300);
     disk.write(&hard_state, &entries(), true).expect("room");

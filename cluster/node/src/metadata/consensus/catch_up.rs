@@ -24,6 +24,10 @@ impl CatchUp {
         }
     }
 
+    pub fn id(&self) -> u64 {
+        self.id
+    }
+
     /// Repeats the request, which may have been lost.
     pub fn tick(&mut self) {
         self.is_request_due = true;

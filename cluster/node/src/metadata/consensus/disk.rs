@@ -5,7 +5,10 @@
 
 use std::io;
 
-use dunlin_log::{Log, OpenError, Options, Urgency};
+use dunlin_log::{
+    Disk, END_MARK, Log, OpenError, Options, OutdatedMark, SegmentImage, SyncPoint, Urgency,
+    segment_name, segment_numbers,
+};
 use dunlin_meta::wire::{DecodeError, Reader, put_bytes};
 use dunlin_meta::{ClusterState, Proposal, SnapshotDecoder};
 use raft::eraftpb::{Entry, EntryType, HardState, SnapshotMetadata};
@@ -14,6 +17,10 @@ use super::entries::Entries;
 use super::message::{
     put_entries, put_hard_state, put_metadata, read_entries, read_hard_state, read_metadata,
 };
+use crate::mirrored_file::remove_file;
+
+/// End of the names of segments that were set aside.
+const DAMAGED_SUFFIX: &str = ".damaged";
 
 const ENTRIES: u8 = 1;
 const SNAPSHOT_BEGINS: u8 = 2;
@@ -107,7 +114,7 @@ impl Restored {
 
 /// Opens the Raft log on disk and restores its entries and the cluster state.
 pub(crate) fn restore(
-    disk: std::sync::Arc<dyn dunlin_log::Disk>,
+    disk: std::sync::Arc<dyn Disk>,
     options: Options,
 ) -> Result<(Log, Restored), OpenError> {
     let mut restored = Restored::default();
@@ -121,27 +128,95 @@ pub(crate) fn restore(
 }
 
 /// Creates a Raft log without entries for a node that is in this term, and has not voted in it.
-pub(crate) fn create_empty(
-    disk: std::sync::Arc<dyn dunlin_log::Disk>,
-    term: u64,
-) -> io::Result<()> {
+pub(crate) fn create_empty(disk: std::sync::Arc<dyn Disk>, term: u64) -> io::Result<()> {
     let (log, _) = restore(disk, Options::default()).map_err(io::Error::other)?;
     let hard_state = HardState {
         term,
         ..HardState::default()
     };
-    LogFiles::new(log).write(&hard_state, &[], true)
+    LogFiles::new(log, term)?.write(&hard_state, &[], true)
+}
+
+/// Returns the options of the Raft log. `seed` is a random number.
+pub(crate) fn log_options(seed: u64) -> Options {
+    Options {
+        segment_bytes: 8 << 20,
+        low_space_bytes: 0,
+        seed,
+        ..Options::default()
+    }
+}
+
+/// Removes a damaged log. Its readable bytes stay in other files, in case no other node has an intact log.
+pub(crate) fn set_aside(disk: &dyn Disk) -> io::Result<()> {
+    let names = disk.list()?;
+    for name in names.iter().filter(|name| name.ends_with(DAMAGED_SUFFIX)) {
+        disk.remove(name)?;
+    }
+    for segment in segment_numbers(disk)? {
+        let image = SegmentImage::read(disk, segment)?;
+        let file = disk.create(&(segment_name(segment) + DAMAGED_SUFFIX))?;
+        file.write_at(0, image.bytes())?;
+        file.sync(SyncPoint::Finished)?;
+    }
+    remove_log(disk)
+}
+
+fn remove_log(disk: &dyn Disk) -> io::Result<()> {
+    for segment in segment_numbers(disk)? {
+        disk.remove(&segment_name(segment))?;
+    }
+    remove_file(disk, END_MARK)?;
+    disk.sync_names(SyncPoint::Created)
 }
 
 pub(super) struct LogFiles {
     log: Log,
+    /// Random number for the next log.
+    seed: u64,
+    /// Whether the log has an [`OutdatedMark`].
+    is_outdated: bool,
     scratch: Vec<u8>,
 }
 
 impl LogFiles {
-    pub fn new(log: Log) -> Self {
-        let scratch = Vec::new();
-        LogFiles { log, scratch }
+    pub fn new(log: Log, seed: u64) -> io::Result<Self> {
+        let is_outdated = OutdatedMark(&**log.disk()).exists()?;
+        Ok(LogFiles {
+            log,
+            seed,
+            is_outdated,
+            scratch: Vec::new(),
+        })
+    }
+
+    /// Records whether the log may lack entries or votes.
+    pub fn set_outdated(&mut self, is_outdated: bool) -> io::Result<()> {
+        if is_outdated == self.is_outdated {
+            return Ok(());
+        }
+        let mark = OutdatedMark(&**self.log.disk());
+        if is_outdated {
+            mark.set()?;
+        } else {
+            mark.remove()?;
+        }
+        self.is_outdated = is_outdated;
+        Ok(())
+    }
+
+    /// Replaces all files with a new log, which is marked as outdated.
+    pub fn rewrite(&mut self, entries: &Entries, state: &ClusterState) -> io::Result<()> {
+        self.set_outdated(true)?;
+        let disk = self.log.disk().clone();
+        remove_log(&*disk)?;
+        self.seed = dunlin_meta::hash::mix(self.seed);
+        (self.log, _) = restore(disk, log_options(self.seed)).map_err(io::Error::other)?;
+        if entries.last() == 0 {
+            self.write(entries.hard_state(), &[], true)
+        } else {
+            self.snapshot(entries, state)
+        }
     }
 
     pub fn write(
@@ -236,7 +311,7 @@ mod tests {
             let mut entries = Entries::bootstrap(1);
             entries.append(&[entry(2), entry(3)]);
             entries.set_applied(2);
-            let mut saved = LogFiles::new(log);
+            let mut saved = LogFiles::new(log, 0).expect("a disk");
             let filler = Entry {
                 data: vec![0; 200 + length].into(),
                 ..entry(2)

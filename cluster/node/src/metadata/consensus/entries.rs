@@ -127,7 +127,8 @@ impl Entries {
         self.entries.len()
     }
 
-    fn last(&self) -> u64 {
+    /// Returns the index of the last entry.
+    pub fn last(&self) -> u64 {
         self.previous.0 + self.entries.len() as u64
     }
 

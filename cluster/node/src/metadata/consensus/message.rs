@@ -1,6 +1,8 @@
 //! Encoding of Raft messages and entries, version 1. The `protobuf` parser never handles data from
 //! other nodes (RUSTSEC-2024-0437).
 
+use std::num::NonZeroU64;
+
 use dunlin_meta::NodeId;
 use dunlin_meta::wire::{DecodeError, Reader, Wire, put_bytes};
 use protobuf::{Message as _, ProtobufEnum};
@@ -17,8 +19,6 @@ pub(crate) enum Rejected {
     /// This version cannot decode an entry in the message, so this node cannot follow the metadata
     /// log any further.
     Entries(DecodeError),
-    /// This node's log lacks entries that the node has confirmed before.
-    OutdatedLog,
     /// The log of the leader with this term contradicts entries that this node has committed.
     Diverged(u64),
 }
@@ -198,4 +198,10 @@ pub(super) fn read_hard_state(input: &mut Reader<'_>) -> Result<HardState, Decod
         commit: input.read()?,
         ..HardState::default()
     })
+}
+
+/// Converts IDs of the `raft` crate.
+pub(super) fn nodes(ids: &[u64]) -> Vec<NodeId> {
+    let ids = ids.iter().copied();
+    ids.filter_map(NonZeroU64::new).map(NodeId).collect()
 }

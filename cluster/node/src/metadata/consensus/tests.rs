@@ -1,3 +1,5 @@
+mod recovery;
+
 use std::sync::Arc;
 
 use dunlin_log::{MemoryDisk, Options};
@@ -120,7 +122,7 @@ fn follower() -> Consensus {
 }
 
 #[test]
-fn a_log_without_confirmed_entries_is_a_fatal_error() {
+fn a_log_without_confirmed_entries_starts_a_recovery() {
     let mut consensus = follower();
     let mut receive = |term, commit| {
         let mut heartbeat = Message {
@@ -130,12 +132,14 @@ fn a_log_without_confirmed_entries_is_a_fatal_error() {
         };
         heartbeat.set_msg_type(MessageType::MsgHeartbeat);
         let leader = NodeId(NonZeroU64::new(2).expect("not 0"));
-        consensus.receive(leader, &message::encode(&heartbeat))
+        let received = consensus.receive(leader, &message::encode(&heartbeat));
+        assert_eq!(received, Ok(Received::Handled));
+        consensus.awaited_nodes().is_some()
     };
-    assert_eq!(receive(2, 0), Ok(Received::Handled));
-    assert_eq!(receive(2, 7), Err(Rejected::OutdatedLog));
+    assert!(!receive(2, 0));
     // Raft ignores heartbeats of former leaders.
-    assert_eq!(receive(1, 7), Ok(Received::Handled));
+    assert!(!receive(1, 7));
+    assert!(receive(2, 7));
 }
 
 #[test]

@@ -14,7 +14,8 @@ use tokio::join;
 use super::*;
 use crate::clients::attaching::EvictionRequest;
 use crate::joining::authority::NodeCredentials;
-use crate::node::builder::{NodeBuilder, SavedLog};
+use crate::metadata::saved_log::SavedLog;
+use crate::node::builder::NodeBuilder;
 use crate::node::inbox::TransportInbox;
 use crate::testing::{MockTransport, id as node};
 

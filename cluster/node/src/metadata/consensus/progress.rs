@@ -1,0 +1,85 @@
+//! Corrects what a leader knows about the log of a follower that has lost entries. The `raft` crate assumes that
+//! confirmed entries stay.
+
+use raft::eraftpb::{Message, MessageType};
+use raft::{INVALID_ID, Raft, StateRole};
+
+use super::entries::Entries;
+
+/// Ticks for which a leader may ignore [`retract`] before it is replaced.
+const RETRACTION_TICKS: usize = 30;
+
+/// Returns whether a heartbeat contains a higher index than this node's log. A leader only sends indexes that the
+/// receiver has confirmed.
+pub(super) fn shows_loss(raft: &Raft<Entries>, message: &Message) -> bool {
+    is_current_heartbeat(raft, message) && message.commit > raft.raft_log.last_index()
+}
+
+/// Tells a leader not to count on any entry after the last one that this node has committed.
+pub(super) fn retract(raft: &mut Raft<Entries>, leader: u64) {
+    let mut rejection = Message {
+        to: leader,
+        term: raft.term,
+        index: raft.raft_log.committed + 1,
+        reject: true,
+        reject_hint: raft.raft_log.committed,
+        ..Message::default()
+    };
+    rejection.set_msg_type(MessageType::MsgAppendResponse);
+    raft.msgs.push(rejection);
+}
+
+/// Makes a leader forget the confirmations of a follower that rejects entries which it had confirmed. Call it before
+/// Raft handles the response.
+pub(super) fn accept_retraction(raft: &mut Raft<Entries>, response: &Message) {
+    if !response.reject || raft.state != StateRole::Leader || response.term != raft.term {
+        return;
+    }
+    if let Some(progress) = raft.mut_prs().get_mut(response.from)
+        && response.reject_hint < progress.matched
+    {
+        progress.matched = 0;
+        progress.become_probe();
+        // Raft only accepts the rejection of its last probe.
+        progress.next_idx = response.index + 1;
+    }
+}
+
+/// Keeps heartbeats from committing entries that this node lacks, or that may differ from the leader's.
+#[derive(Default)]
+pub(super) struct HeartbeatCheck {
+    /// Ticks since which all heartbeats have named such entries.
+    mismatch_ticks: Option<usize>,
+}
+
+impl HeartbeatCheck {
+    pub fn tick(&mut self) {
+        self.mismatch_ticks = self.mismatch_ticks.map(|ticks| ticks + 1);
+    }
+
+    /// Corrects a heartbeat before Raft handles it.
+    pub fn correct(&mut self, raft: &mut Raft<Entries>, heartbeat: &mut Message) {
+        if !is_current_heartbeat(raft, heartbeat) {
+            return;
+        }
+        let log = &raft.raft_log;
+        // A log that ends with an entry of the leader's term is a prefix of the leader's log.
+        let has_entry = log.last_term() == heartbeat.term && heartbeat.commit <= log.last_index();
+        if has_entry || heartbeat.commit <= log.committed {
+            self.mismatch_ticks = None;
+            return;
+        }
+        heartbeat.commit = log.committed;
+        if *self.mismatch_ticks.get_or_insert(0) < RETRACTION_TICKS {
+            retract(raft, heartbeat.from);
+        } else {
+            // A leader of release 0.3.0 only forgets confirmations in an election, which the higher term causes.
+            self.mismatch_ticks = None;
+            raft.become_follower(heartbeat.term + 1, INVALID_ID);
+        }
+    }
+}
+
+fn is_current_heartbeat(raft: &Raft<Entries>, message: &Message) -> bool {
+    message.get_msg_type() == MessageType::MsgHeartbeat && message.term >= raft.term
+}

@@ -1,0 +1,236 @@
+//! Restrictions for a node that may have forgotten entries or votes, until it has caught up.
+//!
+//! | The node | Once |
+//! |---|---|
+//! | Follows a leader | A majority without this node has confirmed the leader, or all voters have reported their logs |
+//! | Votes or campaigns | All voters have reported their logs, and none is better than the candidate's |
+//!
+//! Decision 080 explains why this is safe.
+
+use std::collections::BTreeMap;
+
+use dunlin_meta::NodeId;
+use raft::eraftpb::{Entry, Message, MessageType};
+use raft::{INVALID_ID, Raft};
+
+use super::elections::ELECTION_TICKS;
+use super::entries::Entries;
+use super::message::nodes;
+use super::progress;
+use crate::frames::control::{ControlFrame, LogStatus};
+
+/// Ticks between requests for the status of the other logs.
+const REQUEST_TICKS: u64 = 5;
+/// Ticks after which [`Doubt::TornWrite`] ends without the other nodes.
+const TORN_WRITE_TICKS: u64 = 50;
+
+/// Reason why a log may lack something that its node has confirmed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Doubt {
+    /// The last write before a power failure is invalid. It was never confirmed, unless it was damaged afterwards.
+    TornWrite,
+    /// The log was damaged, shortened or copied.
+    Loss,
+}
+
+/// State of a node with a [`Doubt`].
+pub(super) struct Recovery {
+    pub doubt: Doubt,
+    /// Random number that distinguishes the requests of this recovery from all others.
+    id: u64,
+    /// Members of the cluster without failover instances, which the log may have forgotten.
+    members: Vec<NodeId>,
+    /// Last report of each other node.
+    logs: BTreeMap<NodeId, LogStatus>,
+    /// Term and index at which the best log ends. `None` while a report is missing.
+    best_end: Option<(u64, u64)>,
+    /// Whether this node has a term that is at least that of any leader which it has helped to elect.
+    knows_term: bool,
+    ticks: u64,
+    /// Value of `ticks` when a leader was last asked to confirm its leadership.
+    asked_at: Option<u64>,
+}
+
+impl Recovery {
+    pub fn new(doubt: Doubt, id: u64, members: Vec<NodeId>) -> Self {
+        Recovery {
+            doubt,
+            id,
+            members,
+            logs: BTreeMap::new(),
+            best_end: None,
+            knows_term: false,
+            ticks: 0,
+            asked_at: None,
+        }
+    }
+
+    /// Evaluates the reports, and returns the frames to send. Call it before each tick of Raft.
+    pub fn tick(&mut self, raft: &mut Raft<Entries>) -> Vec<(NodeId, ControlFrame)> {
+        self.ticks += 1;
+        let mut frames = Vec::new();
+        // At first, the node applies its own log, which names the voters, and a leader has time to confirm itself.
+        if self.ticks >= REQUEST_TICKS {
+            let better_node = self.compare_logs(raft);
+            if raft.leader_id == INVALID_ID && self.ticks.is_multiple_of(REQUEST_TICKS) {
+                let mut asked = self.required(raft);
+                asked.extend(others(&self.members, raft));
+                asked.sort_unstable();
+                asked.dedup();
+                let request = |node| (node, ControlFrame::RequestLogStatus {});
+                frames.extend(asked.into_iter().map(request));
+                frames.extend(better_node.map(|node| (node, ControlFrame::Campaign {})));
+            }
+        }
+        if !self.may_campaign(raft) && raft.election_elapsed >= ELECTION_TICKS {
+            // Forgets a silent leader, and restarts the election timeout before it ends.
+            let term = raft.term;
+            raft.become_follower(term, INVALID_ID);
+        }
+        frames
+    }
+
+    pub fn has_timed_out(&self) -> bool {
+        self.doubt == Doubt::TornWrite && self.ticks >= TORN_WRITE_TICKS
+    }
+
+    pub fn record(&mut self, node: NodeId, status: LogStatus) {
+        self.logs.insert(node, status);
+    }
+
+    /// Returns the nodes whose reports are missing.
+    pub fn awaited(&self, raft: &Raft<Entries>) -> Vec<NodeId> {
+        let mut awaited = self.required(raft);
+        awaited.retain(|node| !self.logs.contains_key(node));
+        awaited
+    }
+
+    pub fn may_campaign(&self, raft: &Raft<Entries>) -> bool {
+        self.may_elect((raft.raft_log.last_term(), raft.raft_log.last_index()))
+    }
+
+    /// Takes note of a message, and returns whether Raft may handle it.
+    pub fn admit(&mut self, raft: &mut Raft<Entries>, from: NodeId, message: &Message) -> bool {
+        match message.get_msg_type() {
+            MessageType::MsgRequestPreVote => {
+                // Nodes of release 0.3.0 report their logs only in this way.
+                self.logs.entry(from).or_insert(LogStatus {
+                    term: message.term.saturating_sub(1),
+                    last_term: message.log_term,
+                    last_index: message.index,
+                    voters: Vec::new(),
+                });
+                self.may_elect((message.log_term, message.index))
+            }
+            MessageType::MsgRequestVote => self.may_elect((message.log_term, message.index)),
+            MessageType::MsgTimeoutNow => self.may_campaign(raft),
+            _ if self.knows_term || message.term < raft.term => true,
+            MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgSnapshot => {
+                self.request_confirmation(raft, message.from);
+                false
+            }
+            MessageType::MsgReadIndexResp => {
+                let is_own = |entry: &Entry| entry.data.starts_with(&self.id.to_be_bytes());
+                if message.entries.iter().any(is_own) {
+                    self.adopt_term(raft, message.term, from);
+                }
+                false
+            }
+            _ => false,
+        }
+    }
+
+    fn may_elect(&self, end: (u64, u64)) -> bool {
+        self.best_end.is_some_and(|best| end >= best)
+    }
+
+    /// Asks a leader for a round of heartbeats, to which this node doesn't respond.
+    fn request_confirmation(&mut self, raft: &mut Raft<Entries>, leader: u64) {
+        if self.asked_at.replace(self.ticks) == Some(self.ticks) {
+            return;
+        }
+        let context = [self.id.to_be_bytes(), self.ticks.to_be_bytes()].concat();
+        let mut request = Message {
+            to: leader,
+            ..Message::default()
+        };
+        request.set_msg_type(MessageType::MsgReadIndex);
+        request.mut_entries().push(Entry {
+            data: context.into(),
+            ..Entry::default()
+        });
+        raft.msgs.push(request);
+    }
+
+    /// Continues in a term of which `leader` may be the leader.
+    fn adopt_term(&mut self, raft: &mut Raft<Entries>, term: u64, leader: NodeId) {
+        self.knows_term = true;
+        if term < raft.term {
+            return;
+        }
+        raft.become_follower(term, INVALID_ID);
+        if raft.vote == INVALID_ID {
+            // This node may have voted in the term. A vote for itself prevents a second one.
+            raft.vote = raft.id;
+        }
+        progress::retract(raft, leader.0.get());
+    }
+
+    /// Determines the best log once all reports have arrived. Returns its node if that is not a voter, and thus doesn't
+    /// campaign by itself.
+    fn compare_logs(&mut self, raft: &mut Raft<Entries>) -> Option<NodeId> {
+        self.best_end = None;
+        let mut best = log_status(raft);
+        let mut best_node = None;
+        let mut terms = Vec::new();
+        for node in self.required(raft) {
+            let status = self.logs.get(&node)?;
+            terms.push((node, status.term));
+            if status.end() > best.end() {
+                best = status.clone();
+                best_node = Some(node);
+            }
+        }
+        self.best_end = Some(best.end());
+        if !self.knows_term {
+            for (node, term) in terms {
+                self.adopt_term(raft, term, node);
+            }
+            self.knows_term = true;
+        }
+        best_node.filter(|node| !best.voters.is_empty() && !best.voters.contains(node))
+    }
+
+    /// Returns the other voters according to the best known log. Without any, only learners can have the lost entries,
+    /// so all other members are returned.
+    fn required(&self, raft: &Raft<Entries>) -> Vec<NodeId> {
+        let own = log_status(raft);
+        let logs = self.logs.values().chain([&own]);
+        let best = logs.max_by_key(|status| (status.end(), status.voters.len()));
+        let voters = others(&best.unwrap_or(&own).voters, raft);
+        if voters.is_empty() {
+            others(&self.members, raft)
+        } else {
+            voters
+        }
+    }
+}
+
+/// Describes the log of this node.
+pub(super) fn log_status(raft: &Raft<Entries>) -> LogStatus {
+    let conf = raft.store().conf();
+    let mut voters = nodes(&[conf.get_voters(), conf.get_voters_outgoing()].concat());
+    voters.sort_unstable();
+    voters.dedup();
+    LogStatus {
+        term: raft.term,
+        last_term: raft.raft_log.last_term(),
+        last_index: raft.raft_log.last_index(),
+        voters,
+    }
+}
+
+fn others(nodes: &[NodeId], raft: &Raft<Entries>) -> Vec<NodeId> {
+    let others = nodes.iter().filter(|node| node.0.get() != raft.id);
+    others.copied().collect()
+}

@@ -1,0 +1,101 @@
+//! List of the cluster's members outside the metadata log, with which a node finds them after the loss of its log.
+
+use std::sync::Arc;
+
+use dunlin_log::Disk;
+use dunlin_meta::wire::{Reader, Wire};
+use dunlin_meta::{ClusterState, NodeId, NodeInfo, wire_struct};
+
+use crate::mirrored_file::MirroredFile;
+
+pub(crate) const ROSTER_FILE: MirroredFile = MirroredFile("roster");
+
+/// Place of a node in its cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Roster {
+    pub cluster: u128,
+    pub me: NodeId,
+    /// Index of a log entry that the node has applied.
+    pub index: u64,
+    /// Members after that entry, without failover instances.
+    pub members: Vec<NodeInfo>,
+}
+
+wire_struct! {
+    Roster { cluster me index members }
+}
+
+/// Keeps the [`Roster`] on a disk up to date.
+pub(crate) struct RosterFile {
+    disk: Arc<dyn Disk>,
+    roster: Option<Roster>,
+    /// Index of the last log entry after which the members were compared.
+    compared_at: u64,
+}
+
+impl RosterFile {
+    pub fn open(disk: Arc<dyn Disk>) -> Self {
+        let bytes = ROSTER_FILE.read_from(&*disk).unwrap_or_else(|error| {
+            tracing::warn!(%error, "cannot read the list of members, writing it again from the metadata log");
+            None
+        });
+        RosterFile {
+            roster: bytes.and_then(|bytes| Reader(&bytes).read().ok()),
+            disk,
+            compared_at: 0,
+        }
+    }
+
+    /// Returns `None` for a node that has never caught up with its cluster, or last ran release 0.3.0.
+    pub fn get(&self) -> Option<&Roster> {
+        self.roster.as_ref()
+    }
+
+    /// Returns whether the node is known to be the only member of its cluster.
+    pub fn is_alone(&self) -> bool {
+        self.get()
+            .is_some_and(|roster| roster.members.iter().all(|node| node.id == roster.me))
+    }
+
+    /// Saves the members of a current state if they have changed.
+    pub fn update(&mut self, me: NodeId, state: &ClusterState) {
+        let index = state.last_applied();
+        let Some(cluster) = state.cluster().filter(|_| index != self.compared_at) else {
+            return;
+        };
+        self.compared_at = index;
+        let members = || {
+            let all = state.members().map(|member| &member.node);
+            all.filter(|node| state.failover_parent(node.id).is_none())
+        };
+        let is_equal = |known: &Roster| known.index <= index && members().eq(&known.members);
+        if self.get().is_some_and(is_equal) {
+            return;
+        }
+        self.roster = Some(Roster {
+            cluster: cluster.id,
+            me,
+            index,
+            members: members().cloned().collect(),
+        });
+        if let Some(bytes) = self.encode()
+            && let Err(error) = ROSTER_FILE.write_to(&*self.disk, &bytes)
+        {
+            tracing::warn!(%error, "cannot save the list of members, retrying at the next scrub");
+        }
+    }
+
+    /// Rewrites the files that differ from the roster in memory, and returns their names.
+    pub fn repair(&self) -> std::io::Result<Vec<String>> {
+        match self.encode() {
+            Some(bytes) => ROSTER_FILE.write_to(&*self.disk, &bytes),
+            None => Ok(Vec::new()),
+        }
+    }
+
+    fn encode(&self) -> Option<Vec<u8>> {
+        let mut bytes = Vec::new();
+        self.get()?.put(&mut bytes);
+        Some(bytes)
+    }
+}

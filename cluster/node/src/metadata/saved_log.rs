@@ -1,0 +1,81 @@
+//! Opens the metadata log, and finds out whether it can be trusted.
+
+use std::io;
+use std::sync::Arc;
+
+use dunlin_log::{Disk, EndState, Log, LogEnd, OutdatedMark};
+
+use crate::metadata::consensus::{Doubt, Restored, log_options, restore, set_aside};
+use crate::metadata::roster::RosterFile;
+
+/// Metadata log that earlier processes of the node have left on disk. Empty at the first start.
+pub struct SavedLog {
+    pub(crate) log: Log,
+    pub(crate) restored: Restored,
+    pub(crate) roster: RosterFile,
+    pub(crate) doubt: Option<Doubt>,
+}
+
+impl SavedLog {
+    /// Reads the metadata log from a disk that also has the list of members. `process` is
+    /// [`NodeBuilder::process`](crate::NodeBuilder::process). A damaged log is replaced by an empty one.
+    ///
+    /// # Errors
+    /// Returns an error if the disk cannot be written, or a newer version has written the log.
+    pub fn open(disk: Arc<dyn Disk>, process: u64) -> io::Result<Self> {
+        Self::open_with(disk.clone(), RosterFile::open(disk), process)
+    }
+
+    pub(crate) fn open_with(
+        disk: Arc<dyn Disk>,
+        roster: RosterFile,
+        process: u64,
+    ) -> io::Result<Self> {
+        let mark = OutdatedMark(&*disk);
+        let end = LogEnd::examine(&*disk)?;
+        // Release 0.3.0 writes neither a roster nor an end mark.
+        let lacks_end_mark = roster.get().is_some() && end.marked.is_none();
+        let is_copied = end.is_copied && end.position > 0;
+        let is_lost = end.state == EndState::Lost;
+        // Opening the log removes the evidence, so the mark comes first.
+        if is_lost || is_copied || lacks_end_mark {
+            mark.set()?;
+        }
+        let open = || restore(disk.clone(), log_options(process));
+        let replace = || {
+            mark.set()?;
+            set_aside(&*disk)?;
+            open().map_err(io::Error::other)
+        };
+        // A node without others starts a new log from its store. An older state would undo changes of users.
+        let opened = if is_lost && roster.is_alone() {
+            replace()?
+        } else {
+            match open() {
+                Ok(opened) => opened,
+                Err(error) if error.is_damage() => replace()?,
+                Err(error) => return Err(io::Error::other(error)),
+            }
+        };
+        let (log, restored) = opened;
+        let last_index = restored.entries.last();
+        if roster.get().is_some_and(|roster| roster.index > last_index) {
+            mark.set()?;
+        }
+        let doubt = if mark.exists()? {
+            tracing::warn!(
+                "the metadata log is damaged, incomplete or a copy, recovering it; this node keeps its sessions"
+            );
+            Some(Doubt::Loss)
+        } else {
+            let is_torn = end.state == EndState::Unknown && end.is_torn;
+            (is_torn && !restored.is_empty()).then_some(Doubt::TornWrite)
+        };
+        Ok(SavedLog {
+            log,
+            restored,
+            roster,
+            doubt,
+        })
+    }
+}

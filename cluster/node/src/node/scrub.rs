@@ -1,0 +1,95 @@
+//! Verification and repair of the files in a node's directory.
+
+use std::fs;
+use std::io;
+use std::sync::{Arc, mpsc};
+
+use dunlin_log::Scrub;
+
+use super::Node;
+use crate::joining::authority::NodeCredentials;
+use crate::joining::first_token::FirstToken;
+use crate::joining::join::MEMBERS_FILE;
+use crate::joining::retired::INSTANCE_FILE;
+use crate::metadata::failover_record::FAILOVER_FILE;
+use crate::metadata::handle::MetadataEvent;
+use crate::mirrored_file::{PORT_FILE, open_directory};
+
+/// Result of [`Node::scrub_metadata`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MetadataScrub {
+    /// Number of verified files.
+    pub files: u64,
+    /// Total size of the verified files.
+    pub bytes: u64,
+    /// Damaged files that were written again, relative to the node's directory.
+    pub repaired: Vec<String>,
+}
+
+impl Node {
+    /// Verifies the metadata log and the other files in the node's directory, and writes damaged ones again. Blocks on
+    /// the disk and on the metadata thread.
+    ///
+    /// # Errors
+    /// Returns an error if a file cannot be written, or the node is stopping.
+    pub fn scrub_metadata(&self) -> io::Result<MetadataScrub> {
+        let directory = self.credentials.directory();
+        let mut scrub = MetadataScrub::default();
+        for segment in Scrub::new(Arc::new(open_directory(&directory.join("log"))?))? {
+            let segment = segment?;
+            scrub.files += 1;
+            scrub.bytes += segment.bytes;
+            if !segment.is_intact {
+                let name = dunlin_log::segment_name(segment.segment);
+                scrub.repaired.push(format!("log/{name}"));
+            }
+        }
+        if scrub.files == 0 {
+            scrub.repaired.push("log".into());
+        }
+        let (reply, result) = mpsc::channel();
+        self.metadata.send(MetadataEvent::Repair {
+            is_log_damaged: !scrub.repaired.is_empty(),
+            reply,
+        });
+        let stopping = |_| io::Error::new(io::ErrorKind::Interrupted, "the node is stopping");
+        scrub.repaired.extend(result.recv().map_err(stopping)??);
+        scrub.repaired.extend(repair_files(&self.credentials)?);
+        for entry in fs::read_dir(directory)? {
+            // A file can be replaced meanwhile.
+            if let Ok(file) = entry?.metadata()
+                && file.is_file()
+            {
+                scrub.files += 1;
+                scrub.bytes += file.len();
+            }
+        }
+        Ok(scrub)
+    }
+}
+
+/// Repairs the small files of a starting node. The node runs without the repair, for example on a full disk.
+pub(super) fn repair_at_start(credentials: &NodeCredentials) {
+    match repair_files(credentials) {
+        Ok(mut files) => {
+            // Release 0.3.0 has no copies.
+            files.retain(|name| !name.ends_with(".copy"));
+            if !files.is_empty() {
+                tracing::warn!(?files, "repaired damaged files in the cluster directory");
+            }
+        }
+        Err(error) => {
+            tracing::warn!(%error, "cannot repair the cluster directory, retrying at the next scrub");
+        }
+    }
+}
+
+fn repair_files(credentials: &NodeCredentials) -> io::Result<Vec<String>> {
+    let disk = open_directory(credentials.directory())?;
+    let mut repaired = credentials.repair_files(&disk)?;
+    let files = [MEMBERS_FILE, FAILOVER_FILE, INSTANCE_FILE, PORT_FILE];
+    for file in files.into_iter().chain(FirstToken::FILES) {
+        repaired.extend(file.repair(&disk)?);
+    }
+    Ok(repaired)
+}
