@@ -58,6 +58,11 @@ impl BacklogFiles {
         used.map(|(file, it)| (*file, it.bytes))
     }
 
+    /// Returns whether a backlog has a page in this file.
+    pub fn is_used(&self, file: u64) -> bool {
+        self.by_number.get(&file).is_some_and(|used| used.pages > 0)
+    }
+
     /// Returns the number of bytes that all pages use.
     pub fn used_bytes(&self) -> u64 {
         self.used_bytes
@@ -105,6 +110,11 @@ impl BacklogFiles {
     }
 
     pub(crate) fn remove_page(&mut self, page: &Page) {
+        debug_assert!(
+            self.by_number.contains_key(&page.file)
+                && self.expiries.contains_key(&expiry_second(page)),
+            "{page:?} is removed, but was never added"
+        );
         if let Some(file) = self.by_number.get_mut(&page.file) {
             file.pages -= 1;
             file.bytes -= u64::from(page.file_bytes);

@@ -26,6 +26,7 @@ mod compaction;
 mod gaps;
 mod history;
 mod identity;
+mod invariants;
 mod progress;
 mod queue_entry;
 mod queue_snapshot;

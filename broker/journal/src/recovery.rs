@@ -7,7 +7,9 @@ use std::fmt;
 use dunlin_session::MessageId;
 
 use crate::state::message_bytes;
-use crate::{Change, FormatVersion, RecordError, RecordReader, SessionRecord, StoreState};
+use crate::{
+    Change, FormatVersion, RecordError, RecordReader, SessionRecord, StoreState, invariants,
+};
 
 /// A queue refers to a message that is not in the log, so a part of the log is missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,7 +27,7 @@ impl StoreState {
     /// Decodes a record that was read from the log segment `segment`, and applies its changes.
     ///
     /// # Errors
-    /// This version cannot decode one of the changes.
+    /// This version cannot decode one of the changes, or one contradicts the earlier records.
     pub fn read(
         &mut self,
         record: &[u8],
@@ -36,10 +38,19 @@ impl StoreState {
         while let Some(&kind) = reader.0.first() {
             self.format = self.format.max(FormatVersion::of_kind(kind));
             let mut change = Change::read(&mut reader, scratch)?;
+            self.check(&change)?;
             sort_recipients(&mut change);
             self.apply_one(change, segment);
         }
         Ok(())
+    }
+
+    /// Checks that a change from a file can be applied.
+    ///
+    /// # Errors
+    /// The change contradicts the earlier records.
+    pub fn check(&self, change: &Change<'_>) -> Result<(), RecordError> {
+        invariants::check(change, |session| self.sessions.get(session))
     }
 
     /// Removes messages that are neither retained nor in a queue, after the whole log was read.

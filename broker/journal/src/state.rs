@@ -14,7 +14,7 @@ use hashbrown::HashMap;
 
 use crate::{
     BacklogFiles, Change, DeliveryState, FormatVersion, LoadedPage, QueueEntry, QueuedDelivery,
-    RetainedChange, SessionRecord,
+    RetainedChange, SessionRecord, invariants,
 };
 
 /// Maximum capacity of the list `StoreState::touched` that is kept after a record was applied.
@@ -89,7 +89,7 @@ impl StoreState {
     }
 
     /// Applies the changes of a record that was written to the log segment `segment`. Ignores changes to sessions that
-    /// have ended.
+    /// have ended. A change from a file must pass [`StoreState::check`] first.
     pub fn apply<'a>(&mut self, changes: impl IntoIterator<Item = Change<'a>>, segment: u64) {
         debug_assert!(
             self.segments
@@ -98,6 +98,9 @@ impl StoreState {
             "changes are applied in another order than they were written"
         );
         for change in changes {
+            if cfg!(debug_assertions) && !self.recovering {
+                invariants::assert_consistent(&change, |session| self.sessions.get(session));
+            }
             self.apply_one(change, segment);
         }
         // Unreferenced messages are removed last, because a later change of the same record may add them to a queue.
@@ -327,8 +330,8 @@ impl StoreState {
             "a message was released more often than it was referenced"
         );
         if let Some(stored) = stored {
-            stored.references = stored.references.saturating_sub(1);
-            self.references = self.references.saturating_sub(1);
+            stored.references -= 1;
+            self.references -= 1;
         }
         self.touch(id);
     }
@@ -343,6 +346,7 @@ impl StoreState {
         if let Entry::Occupied(stored) = self.messages.entry(id)
             && stored.get().references == 0
         {
+            debug_assert_eq!(stored.get().in_tails, 0, "a tail has a removed message");
             self.live_bytes -= stored.remove().message.as_ref().map_or(0, message_bytes);
         }
     }

@@ -72,7 +72,9 @@ impl Scan {
                 progress(record.len() as u64);
                 let mut reader = RecordReader(record);
                 while !reader.0.is_empty() {
-                    scan.apply(Change::read(&mut reader, &mut scratch)?, segment);
+                    let change = Change::read(&mut reader, &mut scratch)?;
+                    scan.state.check(&change)?;
+                    scan.apply(change, segment);
                 }
                 Ok(())
             });

@@ -102,7 +102,8 @@ fn read_page(reader: &mut RecordReader<'_>) -> Result<Page, RecordError> {
         accepted_ms: reader.number()?,
         expires: WallTime(reader.number()?.wrapping_sub(1)),
     };
-    let is_plausible = page.messages <= page.length && page.length <= Page::MAX_LIST_BYTES;
+    let is_plausible =
+        (1..=page.length).contains(&page.messages) && page.length <= Page::MAX_LIST_BYTES;
     is_plausible
         .then_some(page)
         .ok_or(RecordError("invalid page"))

@@ -50,6 +50,7 @@ impl PageFileWriter {
 
     /// Adds a page, and returns its index in the result of [`PageFileWriter::finish`].
     pub fn add(&mut self, entries: &[PageEntry]) -> usize {
+        debug_assert!(!entries.is_empty(), "a page needs a message");
         let start = begin_block(&mut self.lists);
         let mut slots = Vec::with_capacity(entries.len());
         for entry in entries {
@@ -98,6 +99,7 @@ impl PageFileWriter {
 
     /// Passes the content of the file to `store`, which returns the file's number. Returns the pages.
     pub fn finish(mut self, store: impl FnOnce(&[u8]) -> u64) -> Vec<Page> {
+        debug_assert!(u32::try_from(self.bytes()).is_ok(), "offsets have 32 bits");
         let lists_at = self.messages.len() as u32;
         self.messages.extend_from_slice(&self.lists);
         let file = store(&self.messages);

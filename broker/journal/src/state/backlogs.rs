@@ -60,6 +60,7 @@ impl StoreState {
         page: Page,
         content: &[Option<PageEntry>],
     ) -> Change<'static> {
+        debug_assert_eq!(content.len(), page.messages as usize);
         let first = MessageId::from_u64(self.last_message + 1).expect("the sum is at least 1");
         let loaded = LoadedPage { page, first };
         let (mut entries, mut messages) = (Vec::new(), Vec::new());
@@ -182,7 +183,7 @@ impl StoreState {
         let contents = self.segments.entry(segment).or_default();
         contents.loaded_pages.push(loaded);
         self.files.keep_until(loaded.page.file, segment);
-        let last = (loaded.first.get() - 1).saturating_add(loaded.page.messages.into());
+        let last = loaded.first.get() - 1 + u64::from(loaded.page.messages);
         self.last_message = self.last_message.max(last);
         let is_known = self.sessions.contains_key(&session);
         let mut messages = messages.into_iter();
@@ -238,8 +239,12 @@ impl StoreState {
             record.bytes,
             &mut record.backlog.get_or_insert_default().pages,
         );
-        let start = replaced.start.min(pages.len());
-        for page in pages.drain(start..replaced.end.clamp(start, pages.len())) {
+        debug_assert!(
+            replaced.end <= pages.len(),
+            "the backlog lacks the pages {replaced:?}"
+        );
+        let start = replaced.start;
+        for page in pages.drain(replaced) {
             self.files.remove_page(&page);
             messages += u64::from(page.messages);
             record.bytes -= Page::RECORD_BYTES;
@@ -326,8 +331,10 @@ impl StoreState {
             let before = tail_bytes(stored.message.as_ref(), stored.in_tails);
             stored.in_tails -= 1;
             let freed = before - tail_bytes(stored.message.as_ref(), stored.in_tails);
-            // While a log is read, the content of a message can follow its entries.
-            self.tail_bytes = self.tail_bytes.saturating_sub(freed);
+            // While a log is read, the content of a message can follow its entries, so tails are measured at the end.
+            if !self.recovering {
+                self.tail_bytes -= freed;
+            }
         }
     }
 

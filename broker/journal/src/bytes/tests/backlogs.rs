@@ -121,3 +121,21 @@ fn entries_for_backlogs_follow_as_a_change_of_their_own() {
     encoded.write(&change(Cow::default()), FormatVersion::NEWEST, &mut large);
     assert_eq!(large, bytes);
 }
+
+#[test]
+fn a_record_for_a_page_that_the_backlog_lacks_is_an_error() {
+    for (change, _) in changes_of_backlogs().into_iter().take(2) {
+        let mut bytes = Vec::new();
+        change.write(FormatVersion::NEWEST, &mut bytes);
+        let mut state = StoreState::recovering();
+        // The snapshot of an unknown session may follow.
+        state.read(&bytes, 1, &mut Vec::new()).unwrap();
+        let snapshot = Change::SessionSnapshot {
+            session: SessionId::new(0, 200),
+            record: Cow::Owned(record()),
+        };
+        state.apply([snapshot], 1);
+        let error = state.read(&bytes, 1, &mut Vec::new()).unwrap_err();
+        assert!(error.to_string().contains("lacks the page"), "{error}");
+    }
+}
