@@ -7,13 +7,11 @@ use std::time::Duration;
 use dunlin_router::FeedSession;
 use dunlin_session::Message;
 use tokio::task::yield_now;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
-/// Maximum time for which a reader waits until a replica has repaired a damaged file.
-const REPAIR_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// Pause before a page is read again that was being written, moved or repaired.
-const RETRY_INTERVAL: Duration = Duration::from_millis(5);
+/// Limits for the growing pause before a page is read again that was being written, moved or repaired.
+const MIN_PAUSE: Duration = Duration::from_millis(5);
+const MAX_PAUSE: Duration = Duration::from_millis(200);
 
 /// Reads a session whose messages have offsets.
 #[derive(Clone)]
@@ -22,10 +20,10 @@ pub(crate) struct Reader {
 }
 
 impl Reader {
-    /// Returns the next messages in a range with their offsets, and advances the range. Messages that are gone or damaged are
+    /// Returns the next messages in a range with their offsets, and advances the range. Messages that are gone or beyond repair are
     /// left out. Fails if the session has ended, because its messages may continue on another node.
     pub async fn next(&self, range: &mut Range<u64>) -> io::Result<Vec<(u64, Message)>> {
-        let deadline = Instant::now() + REPAIR_TIMEOUT;
+        let mut pause = MIN_PAUSE;
         let mut excerpt = self.session.read_from_memory(range.start);
         // A long scan in memory must not delay other feeds.
         yield_now().await;
@@ -33,12 +31,13 @@ impl Reader {
             if let Some(excerpt) = excerpt {
                 break excerpt;
             }
-            let (session, offset, may_repair) =
-                (self.session.clone(), range.start, Instant::now() < deadline);
-            let read = move || session.read_blocking(offset, may_repair);
+            let session = self.session.clone();
+            let offset = range.start;
+            let read = move || session.read_blocking(offset);
             excerpt = self.session.router().read_files(read).await?;
             if excerpt.is_none() {
-                sleep(RETRY_INTERVAL).await;
+                sleep(pause).await;
+                pause = MAX_PAUSE.min(2 * pause);
             }
         };
         if excerpt.messages.is_empty() && (excerpt.first < range.start || self.session.has_ended())

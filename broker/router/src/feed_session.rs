@@ -212,8 +212,8 @@ impl FeedSession {
     ///
     /// # Errors
     /// The disk has failed.
-    pub fn read_blocking(&self, offset: u64, may_repair: bool) -> io::Result<Option<Excerpt>> {
-        (self.router.store).read_history(self.session.id, offset, may_repair)
+    pub fn read_blocking(&self, offset: u64) -> io::Result<Option<Excerpt>> {
+        (self.router.store).read_history(self.session.id, offset)
     }
 }
 

@@ -13,7 +13,7 @@ use std::io;
 use std::ops::Range;
 
 use dunlin_journal::CompactionItem;
-use dunlin_log::Urgency;
+use dunlin_log::{RepairState, Urgency};
 
 use crate::DiskStore;
 use crate::journal::Journal;
@@ -77,6 +77,10 @@ impl DiskStore {
 
     /// Removes cleared segments and unused files, unless a backup needs them. Returns whether they were removed.
     fn remove_segments(&self, segments: Range<u64>, files: &[u64]) -> io::Result<bool> {
+        debug_assert!(
+            !segments.is_empty() && files.iter().all(|file| *file < segments.end),
+            "{files:?} cannot be removed with the segments {segments:?}"
+        );
         let pins = self.pins.lock();
         // A backup must not fill the disk. It fails instead.
         if pins.contain(segments.end - 1) && self.log.low_space_reason().is_none() {
@@ -105,14 +109,40 @@ impl DiskStore {
         (is_large || from < journal.compaction.forced_before) && !journal.state.is_behind_log()
     }
 
-    /// Has the whole log compacted if that frees more space in unused files of backlogs than it writes.
+    /// Returns whether a damaged file waits for its repair, or for the compaction that replaces it.
+    pub fn is_healing(&self) -> bool {
+        let mut repairs = self.damage.files().into_values();
+        repairs.any(|repair| repair == RepairState::Pending) || self.has_replaceable_damage()
+    }
+
+    /// Returns whether a file is beyond repair, but all its live data is in memory, so that compaction replaces it.
+    fn has_replaceable_damage(&self) -> bool {
+        let mut failed = self.damage.files();
+        failed.retain(|_, repair| *repair == RepairState::Failed);
+        if failed.is_empty() {
+            return false;
+        }
+        let attachments = self.log.attachments();
+        let has_records = failed
+            .keys()
+            .any(|file| attachments.binary_search(file).is_err());
+        let journal = self.journal.lock();
+        let mut unused = journal.state.files.unused();
+        has_records || unused.any(|file| failed.contains_key(&file))
+    }
+
+    /// Has the whole log compacted if that frees more space in unused files of backlogs than it writes, or removes damage.
     pub(crate) fn reclaim_files(&self) {
+        let removes_damage = self.has_replaceable_damage();
         let mut journal = self.journal.lock();
         let unused = journal.state.files.unused();
         let bytes: u64 = unused.filter_map(|it| self.log.segment_bytes(it)).sum();
         let is_running = self.log.segment_range().0 < journal.compaction.forced_before;
-        if bytes > journal.state.live_bytes && !is_running {
+        if (removes_damage || bytes > journal.state.live_bytes) && !is_running {
             journal.compaction.forced_before = self.log.start_segment();
+        }
+        if removes_damage {
+            self.log.commit_now();
         }
     }
 

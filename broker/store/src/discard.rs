@@ -32,6 +32,7 @@ impl DiskStore {
         let mut journal = self.journal.lock();
         let state = &journal.state;
         let backlog = state.backlog(session)?;
+        debug_assert!(!backlog.is_empty(), "an empty backlog was not removed");
         let (pages, tail) = (backlog.pages.len(), backlog.tail.len());
         let page = match end {
             End::Oldest if pages > 0 => Some(0),

@@ -23,8 +23,8 @@ use dunlin_time::ClockReading;
 use parking_lot::Mutex;
 
 use crate::backlog_space::BacklogSpace;
+use crate::damage::Damage;
 use crate::journal::{Journal, SharedJournal};
-
 use crate::pager_signal::PagerSignal;
 use crate::pin::{Pins, SegmentPin};
 use crate::preload::Preload;
@@ -44,8 +44,8 @@ pub struct DiskStore {
     has_backlogs: AtomicBool,
     /// Disk budget of all backlogs, in bytes.
     pub(crate) backlog_limit: AtomicU64,
-    /// Number of messages that were dropped when the store was opened, because they are damaged.
-    pub(crate) damaged_at_start: usize,
+    pub(crate) damaged_at_start: recovery::DamageAtStart,
+    pub(crate) damage: Damage,
 }
 
 /// Tolerated difference in milliseconds between the system clock and the elapsed time. If it is larger, the system
@@ -75,11 +75,11 @@ impl DiskStore {
             progress,
         )?;
         let damaged_at_start = recovery::finish(&mut state, &*storage, log.segment_range().1)?;
-        for file in log.attachments() {
-            state.files.add_file(file);
-        }
+        recovery::match_files(&mut state, &log, &damaged_at_start)?;
+        let log = Arc::new(log);
         Ok(DiskStore {
-            log: Arc::new(log),
+            damage: Damage::new(log.clone()),
+            log,
             pins: Mutex::default(),
             pager: PagerSignal::new(),
             has_backlogs: state.format.has_backlogs().into(),
@@ -109,6 +109,11 @@ impl DiskStore {
     /// Returns the log that contains the store's data.
     pub fn log(&self) -> &Arc<Log> {
         &self.log
+    }
+
+    /// Returns the files in which damage was found since the store was opened.
+    pub fn damage(&self) -> &Damage {
+        &self.damage
     }
 
     /// Keeps compaction from removing segments of the log. Blocks while a segment is being removed.
@@ -331,20 +336,9 @@ impl Store for DiskStore {
         }
     }
 
-    fn read_history(
-        &self,
-        session: SessionId,
-        offset: u64,
-        may_repair: bool,
-    ) -> io::Result<Option<Excerpt>> {
+    fn read_history(&self, session: SessionId, offset: u64) -> io::Result<Option<Excerpt>> {
         let find = || history::part(&self.journal.lock().state, session, offset);
-        match find() {
-            HistoryPart::Memory(excerpt) => Ok(Some(excerpt)),
-            HistoryPart::Page(page, first) => {
-                let is_current = || matches!(find(), HistoryPart::Page(now, _) if now == page);
-                history::read_page(&self.log, (page, first), may_repair, is_current)
-            }
-        }
+        history::read(&self.damage, session, find)
     }
 
     fn snapshot_queue(&self, session: SessionId) -> Option<QueueSnapshot> {
@@ -354,8 +348,7 @@ impl Store for DiskStore {
 
     fn read_page(&self, page: Page) -> io::Result<Option<Vec<Option<Message>>>> {
         // The snapshot keeps the file, so a missing message is damaged.
-        let read = history::read_page(&self.log, (page, 0), true, || true)?;
-        Ok(read.map(|it| it.messages))
+        history::read_page(&self.damage, &page, || true)
     }
 
     fn prepend(&self, session: SessionId, deliveries: Vec<Delivery>) -> Amount {

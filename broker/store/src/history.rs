@@ -2,10 +2,10 @@
 
 use std::io;
 
-use dunlin_journal::{Excerpt, History, HistoryPart, Page, StoreState};
-use dunlin_log::{Log, RepairState};
-use dunlin_session::SessionId;
+use dunlin_journal::{Excerpt, History, HistoryPart, Page, PageEntry, StoreState};
+use dunlin_session::{Message, SessionId};
 
+use crate::damage::Damage;
 use crate::page_reader::PageReader;
 
 /// Returns the part of a session's history with an offset. A session that has ended has no messages.
@@ -14,24 +14,32 @@ pub(crate) fn part(state: &StoreState, session: SessionId, offset: u64) -> Histo
     part.unwrap_or_else(|| HistoryPart::Memory(Excerpt::default()))
 }
 
-/// Returns the messages of a page, or `None` if they aren't available yet. The pager can replace the page and remove its file
-/// at any time, which `is_current` tells. A damaged file is repaired first if `may_repair` is set.
+/// Returns the messages of a page as [`PageReader::read_or_repair`] does.
 pub(crate) fn read_page(
-    log: &Log,
-    (page, first): (Page, u64),
-    may_repair: bool,
-    is_current: impl FnOnce() -> bool,
+    damage: &Damage,
+    page: &Page,
+    is_current: impl Fn() -> bool,
+) -> io::Result<Option<Vec<Option<Message>>>> {
+    let entries = PageReader::default().read_or_repair(damage, page, is_current)?;
+    let message = |entry: Option<PageEntry>| Some(entry?.message);
+    Ok(entries.map(|entries| entries.into_iter().map(message).collect()))
+}
+
+/// Returns the messages of the part that `find` returns, or `None` if they aren't available yet.
+pub(crate) fn read(
+    damage: &Damage,
+    session: SessionId,
+    find: impl Fn() -> HistoryPart,
 ) -> io::Result<Option<Excerpt>> {
-    let read = || PageReader::default().read_written(log, &page);
-    let Some(mut entries) = read()? else {
+    let (page, first) = match find() {
+        HistoryPart::Memory(excerpt) => return Ok(Some(excerpt)),
+        HistoryPart::Page(page, first) => (page, first),
+    };
+    let is_current = || matches!(find(), HistoryPart::Page(now, _) if now == page);
+    let Some(messages) = read_page(damage, &page, is_current)? else {
         return Ok(None);
     };
-    if entries.iter().any(Option::is_none) {
-        if !is_current() || may_repair && log.repairs().request(page.file) == RepairState::Pending {
-            return Ok(None);
-        }
-        entries = read()?.unwrap_or(entries);
-    }
-    let messages = entries.into_iter().map(|it| Some(it?.message)).collect();
+    let lost = messages.iter().filter(|message| message.is_none());
+    damage.report_lost(session, &page, lost.count());
     Ok(Some(Excerpt { first, messages }))
 }

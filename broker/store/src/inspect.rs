@@ -17,6 +17,8 @@ pub struct StoreContents {
     /// Number and size of the log files, and whether a write was interrupted.
     pub found: RecoveryReport,
     pub state: StoreState,
+    /// Number of damaged messages that clients were receiving, for each file with some. `state` lacks them.
+    pub damaged_in_queues: BTreeMap<u64, usize>,
 }
 
 /// Amount of live data in a store.
@@ -57,8 +59,12 @@ pub fn inspect(
         },
         progress,
     )?;
-    recovery::finish(&mut state, storage, found.segments.1)?;
-    Ok(StoreContents { found, state })
+    let damaged_in_queues = recovery::finish(&mut state, storage, found.segments.1)?;
+    Ok(StoreContents {
+        found,
+        state,
+        damaged_in_queues,
+    })
 }
 
 impl StoreContents {
@@ -70,7 +76,11 @@ impl StoreContents {
         let backlogs = self.state.sessions.values().flat_map(|it| &it.backlog);
         let mut pages = Vec::from_iter(backlogs.flat_map(|it| &it.pages));
         pages.sort_unstable_by_key(|page| (page.file, page.offset));
-        let (mut reader, mut damaged) = (PageReader::default(), BTreeMap::new());
+        let mut reader = PageReader::default();
+        let mut damaged = BTreeMap::new();
+        for (&file, &messages) in &self.damaged_in_queues {
+            damaged.insert(segment_name(file), messages);
+        }
         for page in pages {
             for _ in reader.read(disk, page)?.iter().filter(|it| it.is_none()) {
                 *damaged.entry(segment_name(page.file)).or_default() += 1;

@@ -18,6 +18,7 @@
 mod backlog_space;
 mod budget;
 mod compact;
+mod damage;
 mod discard;
 mod disk;
 mod history;
@@ -33,10 +34,12 @@ mod prepend;
 mod recovery;
 mod restore;
 mod retention;
+mod scrub;
 #[cfg(test)]
 mod tests;
 
 pub use backlog_space::BacklogSpace;
+pub use damage::Damage;
 pub use disk::DiskStore;
 pub use inspect::{StoreContents, StoreTotals, inspect};
 pub use page_reader::PageReader;
@@ -44,3 +47,4 @@ pub use pager::{NextStep, Pager, PagerOptions};
 pub use pin::SegmentPin;
 pub use preload::Preload;
 pub use restore::RestoreSummary;
+pub use scrub::scrub_file;

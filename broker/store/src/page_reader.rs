@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 
 use dunlin_journal::{Page, PageEntry};
-use dunlin_log::{Attachment, Disk, Log};
+use dunlin_log::{Attachment, Disk, Log, RepairState, is_unreadable};
+
+use crate::damage::Damage;
 
 /// Maximum number of files that are kept open.
 const MAX_OPEN_FILES: usize = 32;
@@ -16,31 +18,49 @@ pub struct PageReader {
 }
 
 impl PageReader {
-    /// Like [`PageReader::read`] for an open log. Returns `None` while the file waits in the log's buffer, which lasts as long
-    /// as the disk is full or stalled.
-    pub(crate) fn read_written(
+    /// Like [`PageReader::read`] for an open store, but only lacks messages that no copy has. Returns `None` while the file waits
+    /// for its repair, or in the log's buffer, which lasts as long as the disk is full or stalled.
+    ///
+    /// The pager can replace a page and remove its file at any time, which is no damage. `is_current` tells that it hasn't.
+    pub(crate) fn read_or_repair(
         &mut self,
-        log: &Log,
+        damage: &Damage,
         page: &Page,
+        is_current: impl Fn() -> bool,
     ) -> io::Result<Option<Vec<Option<PageEntry>>>> {
+        let log = damage.log();
         if !is_written(log, page) {
             log.commit_now();
             return Ok(None);
         }
-        self.read(&**log.disk(), page).map(Some)
+        if damage.waits_for_repair(page) {
+            return Ok(None);
+        }
+        let entries = self.read(&**log.disk(), page)?;
+        if entries.iter().all(Option::is_some) {
+            return Ok(Some(entries));
+        }
+        // The repair may create the file, or change where its content starts.
+        self.open.remove(&page.file);
+        if !is_current() || damage.report_page(page) != RepairState::Failed {
+            return Ok(None);
+        }
+        // A failed repair may still have restored some messages.
+        let entries = self.read(&**log.disk(), page)?;
+        Ok(is_current().then_some(entries))
     }
 
-    /// Returns the messages of a page, with `None` for each one that is damaged or missing. The page must be from a record
+    /// Returns the messages of a page, with `None` for each one that is damaged, unreadable or missing. The page must be from a record
     /// that was read from this disk, because only then its file is known to be written.
     ///
     /// # Errors
-    /// The disk has failed. The messages may still be there.
+    /// The read has failed for a reason that may pass, such as too many open files.
     pub fn read(&mut self, disk: &dyn Disk, page: &Page) -> io::Result<Vec<Option<PageEntry>>> {
         page.read(|offset, into| {
             let read = self.file(disk, page.file);
             match read.and_then(|file| file.read(offset, into)) {
                 // The checksums show which messages are affected.
-                Err(error) if is_missing(&error) => Ok(()),
+                Err(error) if is_missing(&error) || is_unreadable(&error) => Ok(()),
                 read => read,
             }
         })

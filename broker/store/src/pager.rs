@@ -17,27 +17,21 @@ mod sweep_progress;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use dunlin_journal::{Amount, Page, PageEntry};
-use dunlin_log::RepairState;
 use dunlin_metrics::{Counter, Incident, Recipient, WorkerCounters};
 use dunlin_router::{MemoryPressure, Paging, QueueMemory, Router, Session};
 use dunlin_session::SessionId;
-use dunlin_time::Monotonic;
 
 use self::sweep_progress::Sweep;
 use crate::DiskStore;
 use crate::budget::Budget;
+use crate::damage::Loss;
 use crate::page_reader::PageReader;
 use crate::retention::Trimmer;
-
-/// Maximum time for which a queue waits for the repair of a damaged file, because no replica is reachable.
-const REPAIR_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Sizes that determine the memory use and the files of backlogs, in bytes.
 #[derive(Clone, Copy, Debug)]
@@ -102,8 +96,8 @@ pub struct Pager {
     budget: Budget,
     trimmer: Trimmer,
     reader: PageReader,
-    /// Damaged files, with the end of the wait for their repair.
-    repairs: BTreeMap<u64, Monotonic>,
+    /// Number of reads in the current step that wait for a repair.
+    waiting_reads: usize,
     /// Session whose tail was written last.
     last_spilled: SessionId,
     sweep: Sweep,
@@ -124,7 +118,7 @@ impl Pager {
             budget: Budget::default(),
             trimmer: Trimmer::default(),
             reader: PageReader::default(),
-            repairs: BTreeMap::new(),
+            waiting_reads: 0,
             last_spilled: SessionId::default(),
             sweep: Sweep::default(),
             error: None,
@@ -153,6 +147,7 @@ impl Pager {
         if !self.store.log.is_behind() && (self.spill() | self.sweep()) {
             next = NextStep::Now;
         }
+        self.report_damage();
         self.error.take().map_or(Ok(next), Err)
     }
 
@@ -177,44 +172,19 @@ impl Pager {
         });
     }
 
-    /// Returns the messages of a page, or `None` if the disk has failed or the file is being written or repaired.
+    /// Returns the messages of a page, or `None` if the read has failed or the file is being written or repaired.
     fn read(&mut self, page: &Page) -> Option<Vec<Option<PageEntry>>> {
-        if self.repairs.contains_key(&page.file) && self.waits_for_repair(page.file) {
-            return None;
+        let store = &self.store;
+        // A sweep may still list a page whose session has ended.
+        let is_current = || store.journal.lock().state.files.is_used(page.file);
+        let read = self.reader.read_or_repair(&store.damage, page, is_current);
+        if store.damage.waits_for_repair(page) {
+            self.waiting_reads += 1;
         }
-        let read = self
-            .reader
-            .read_written(&self.store.log, page)
-            .transpose()?;
-        let is_intact = read.as_ref().is_ok_and(|it| it.iter().all(Option::is_some));
-        if !is_intact && !self.repairs.contains_key(&page.file) {
-            let log = &self.store.log;
-            self.repairs
-                .retain(|file, _| log.segment_bytes(*file).is_some());
-            (self.repairs).insert(page.file, self.router.now().monotonic + REPAIR_TIMEOUT);
-            if self.waits_for_repair(page.file) {
-                return None;
-            }
-        }
-        read.map_err(|error| self.error = Some(error)).ok()
-    }
-
-    /// Returns whether a replica may still provide an intact copy of a damaged file. Each file is repaired only once.
-    fn waits_for_repair(&mut self, file: u64) -> bool {
-        let now = self.router.now().monotonic;
-        let Some(until) = self.repairs.get_mut(&file).filter(|until| now < **until) else {
-            return false;
-        };
-        let state = self.store.log.repairs().request(file);
-        if state != RepairState::Pending {
-            *until = now;
-            self.reader.close_files();
-            (self.counters).add(
-                Counter::FilesRepaired,
-                (state == RepairState::Repaired).into(),
-            );
-        }
-        state == RepairState::Pending
+        read.unwrap_or_else(|error| {
+            self.error = Some(error);
+            None
+        })
     }
 
     /// Returns the router's session with this ID, unless it has ended.
@@ -225,9 +195,25 @@ impl Pager {
         self.router.session(&client_id).filter(|it| it.id == id)
     }
 
-    fn report_damaged(&self, session: &Session, file: u64, messages: usize) {
+    /// Counts and logs the repairs and losses of all readers.
+    fn report_damage(&self) {
+        let unreported = self.store.damage.take_unreported();
+        self.counters
+            .add(Counter::FilesRepaired, unreported.repaired_backlog_files);
+        for loss in &unreported.losses {
+            self.report_loss(loss);
+        }
+    }
+
+    fn report_loss(&self, loss: &Loss) {
+        let messages = loss.messages;
         self.counters.add(Counter::DroppedDamaged, messages as u64);
-        let (client_id, file) = (&*session.client_id, dunlin_log::segment_name(file));
+        let journal = self.store.journal.lock();
+        let record = journal.state.sessions.get(&loss.session);
+        let client_id = record.map(|record| record.client_id.clone());
+        drop(journal);
+        let client_id = client_id.as_deref().unwrap_or_default();
+        let file = dunlin_log::segment_name(loss.file);
         let incidents = self.counters.incidents();
         incidents.record(Recipient(client_id), "damaged", || Incident {
             event: "message dropped",

@@ -9,6 +9,7 @@ const PAGES: usize = 16;
 
 /// Appends a file with at least one message to the log, and returns its pages.
 pub(crate) fn write_pages(log: &Log, deliveries: Vec<Delivery>) -> Vec<Page> {
+    debug_assert!(!deliveries.is_empty(), "a file needs a message");
     let entry = |(offset, delivery): (u32, Delivery)| PageEntry {
         entry: QueueEntry::from_delivery(&delivery),
         message: delivery.message,

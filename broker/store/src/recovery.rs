@@ -1,34 +1,35 @@
 //! Completes the state of a store after its log was read.
 
+use std::collections::BTreeMap;
+
 use dunlin_journal::StoreState;
-use dunlin_log::{Disk, OpenError, segment_name};
+use dunlin_log::{Disk, Log, OpenError, segment_name};
 
 use crate::page_reader::PageReader;
 
-/// Reads the pages that clients were receiving, and checks that the store has all messages and files that it refers to.
-/// `newest` is the last segment of the log. Returns the number of messages that were dropped because they are damaged.
+/// Number of damaged messages in each file, among those that clients were receiving when the store was closed.
+pub(crate) type DamageAtStart = BTreeMap<u64, usize>;
+
+/// Reads the pages that clients were receiving, and checks that the store has all messages that it refers to. `newest` is the last
+/// segment of the log.
 pub(crate) fn finish(
     state: &mut StoreState,
     disk: &dyn Disk,
     newest: u64,
-) -> Result<usize, OpenError> {
+) -> Result<DamageAtStart, OpenError> {
     let failed = |error| OpenError::Disk {
         operation: "reading a backlog".into(),
         error,
     };
-    let mut names = disk.list().map_err(failed)?;
-    names.sort_unstable();
-    let unread = state.unread_pages();
-    let used = state.files.used().map(|(file, _)| file);
-    let needed = used.chain(unread.iter().map(|it| it.page.file));
-    if let Some(file) = (needed.map(segment_name)).find(|it| names.binary_search(it).is_err()) {
-        return Err(OpenError::Missing { file });
-    }
-    let (mut reader, mut damaged) = (PageReader::default(), 0);
-    for loaded in unread {
+    let mut reader = PageReader::default();
+    let mut damaged = DamageAtStart::default();
+    for loaded in state.unread_pages() {
         let content = reader.read(disk, &loaded.page).map_err(failed)?;
         let messages = content.into_iter().map(|it| Some(it?.message));
-        damaged += state.fill_page(loaded, messages);
+        let lost = state.fill_page(loaded, messages);
+        if lost > 0 {
+            *damaged.entry(loaded.page.file).or_default() += lost;
+        }
     }
     state
         .finish_recovery()
@@ -38,4 +39,24 @@ pub(crate) fn finish(
             reason: missing.to_string(),
         })?;
     Ok(damaged)
+}
+
+/// Tells the log which files the store needs, so that missing ones can be repaired, and the store which files the log has.
+pub(crate) fn match_files(
+    state: &mut StoreState,
+    log: &Log,
+    damaged: &DamageAtStart,
+) -> Result<(), OpenError> {
+    let used = state.files.used().map(|(file, _)| file);
+    for file in used.chain(damaged.keys().copied()) {
+        log.expect_attachment(file)
+            .map_err(|error| OpenError::Disk {
+                operation: format!("replacing the missing file {}", segment_name(file)),
+                error,
+            })?;
+    }
+    for file in log.attachments() {
+        state.files.add_file(file);
+    }
+    Ok(())
 }

@@ -33,6 +33,12 @@ pub struct RestoreSummary {
 }
 
 impl DiskStore {
+    /// Returns the damaged files with messages that [`DiskStore::restore`] would drop. The log still refers to these messages, so
+    /// they are kept if the files are repaired and the store is opened again.
+    pub fn damaged_files(&self) -> Vec<u64> {
+        self.damaged_at_start.keys().copied().collect()
+    }
+
     /// Loads all live data into the router. Call it before the first client connects. Sessions whose clients were
     /// connected when the last process ended are restored as disconnected.
     pub fn restore(&self, router: &Router, now: Now, cells: &WorkerCounters) -> RestoreSummary {
@@ -42,7 +48,7 @@ impl DiskStore {
         router.reserve_numbers(state.last_session);
         let mut restored = RestoreSummary {
             sessions: state.sessions.len(),
-            damaged: self.damaged_at_start,
+            damaged: self.damaged_at_start.values().sum(),
             ..RestoreSummary::default()
         };
         let expired = restore_retained(state, router, now.wall, &mut restored);

@@ -117,7 +117,8 @@ fn oldest(state: &StoreState, backlog: &Backlog, since_ms: u64) -> Oldest {
 }
 
 fn is_outdated(store: &DiskStore, page: &Page, since_ms: u64) -> bool {
-    let Ok(Some(entries)) = PageReader::default().read_written(&store.log, page) else {
+    let Ok(Some(entries)) = PageReader::default().read_or_repair(&store.damage, page, || true)
+    else {
         return false;
     };
     let mut intact = entries.iter().flatten();

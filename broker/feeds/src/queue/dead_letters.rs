@@ -18,6 +18,9 @@ use crate::excerpt::Reader;
 use crate::link::Item;
 use crate::management::{ManageError, Selection};
 
+/// Time after which a list fails if its file waits for a repair.
+const LIST_TIMEOUT: Duration = Duration::from_secs(60);
+
 /// Maximum number of dead letters in one list, and in one step of a command.
 const MAX_LETTERS: usize = 1000;
 
@@ -69,11 +72,9 @@ impl DeadLetters {
         let (mut range, limit) = (from..self.session().offsets().end, limit.min(MAX_LETTERS));
         let (mut items, mut bytes) = (Vec::new(), 0);
         while !range.is_empty() && items.len() < limit && bytes < MAX_BYTES {
-            let letters = self
-                .reader
-                .next(&mut range)
-                .await
-                .map_err(|_| ManageError::Disk)?;
+            let Ok(Ok(letters)) = timeout(LIST_TIMEOUT, self.reader.next(&mut range)).await else {
+                return Err(ManageError::Disk);
+            };
             for (number, message) in letters.into_iter().take(limit - items.len()) {
                 bytes += message.memory_bytes();
                 items.push(Item {

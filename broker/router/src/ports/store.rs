@@ -75,17 +75,12 @@ pub trait Store: Send + Sync + 'static {
         Some(Excerpt::default())
     }
 
-    /// Returns some messages of a session's history around an offset, or `None` if they aren't available yet. With
-    /// `may_repair`, that includes damaged ones that a replica may have. Unlike most methods, this blocks on the disk.
+    /// Returns some messages of a session's history around an offset, or `None` if they aren't available yet. That
+    /// includes damaged ones that another copy may have. Unlike most methods, this blocks on the disk.
     ///
     /// # Errors
     /// The disk has failed.
-    fn read_history(
-        &self,
-        _session: SessionId,
-        _offset: u64,
-        _may_repair: bool,
-    ) -> io::Result<Option<Excerpt>> {
+    fn read_history(&self, _session: SessionId, _offset: u64) -> io::Result<Option<Excerpt>> {
         Ok(Some(Excerpt::default()))
     }
 

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use dunlin_journal::{Amount, Change, Page, PageEntry};
-use dunlin_metrics::Counter;
 use dunlin_router::ports::{Store, Urgency};
 use dunlin_router::{Bequest, Session};
 use dunlin_session::Delivery;
@@ -22,16 +21,24 @@ impl Pager {
     /// Loads a page for each of the sessions that have waited longest.
     pub(super) fn load(&mut self) -> NextStep {
         let mut has_loaded = false;
+        self.waiting_reads = 0;
         for _ in 0..self.paging.requests().min(MAX_LOADS) {
             if let Some(session) = self.paging.next_request() {
                 self.discard_excess(&session);
-                has_loaded |= !self.paging.needs_load(&session) || self.load_next(&session);
+                let is_served = if self.paging.needs_load(&session) {
+                    self.load_next(&session)
+                } else {
+                    true
+                };
+                has_loaded |= is_served;
                 self.paging.end_request(&session);
             }
         }
         match self.paging.requests() {
             0 => NextStep::WhenWoken,
             _ if has_loaded => NextStep::Now,
+            // A repair takes as long as a node is down.
+            requests if requests == self.waiting_reads => NextStep::WhenWoken,
             _ => NextStep::Soon,
         }
     }
@@ -90,7 +97,9 @@ impl Pager {
             };
             entries.extend(content.into_iter().flatten());
             let damaged = page.messages as usize - entries.len();
-            self.counters.add(Counter::DroppedDamaged, damaged as u64);
+            self.store
+                .damage
+                .report_lost(bequest.session, &page, damaged);
         }
         self.paging.pass_on(bequest, deliveries(entries), removal);
         true
@@ -138,13 +147,10 @@ impl Pager {
         let loaded = journal.state.load_page(session.id, page, &content);
         (self.store).append(&mut journal, &[loaded], None, Urgency::Later);
         drop(journal);
-        let (amount, intact) = (
-            Amount::from(&page),
-            deliveries(content.into_iter().flatten()),
-        );
-        if intact.len() < amount.messages {
-            self.report_damaged(session, page.file, amount.messages - intact.len());
-        }
+        let amount = Amount::from(&page);
+        let intact = deliveries(content.into_iter().flatten());
+        let damaged = amount.messages - intact.len();
+        self.store.damage.report_lost(session.id, &page, damaged);
         self.paging.load(session, amount, intact);
         true
     }

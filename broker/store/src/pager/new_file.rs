@@ -1,10 +1,10 @@
 //! Writes a file with pages of any number of backlogs, and replaces their earlier copies.
 
-use dunlin_journal::{Amount, Change, Page, PageEntry, PageFileWriter};
+use dunlin_journal::{Change, Page, PageEntry, PageFileWriter};
 use dunlin_router::ports::Urgency;
 use dunlin_session::{MessageId, SessionId};
 
-use super::{Pager, amount_of};
+use super::Pager;
 
 /// A file that is being assembled in memory.
 #[derive(Default)]
@@ -19,10 +19,8 @@ struct Replacement {
     /// Successive pages with the first messages.
     pages: Vec<Page>,
     from_tail: Vec<MessageId>,
-    /// Messages of `pages` that could not be read.
-    damaged: Amount,
-    /// Index of the new page in the file. `None` if all messages are damaged.
-    index: Option<usize>,
+    /// Index of the new page in the file.
+    index: usize,
 }
 
 impl Pager {
@@ -32,7 +30,7 @@ impl Pager {
         file.writer.bytes() >= self.options.file_bytes / 2 * 3
     }
 
-    /// Adds one page with the messages of `pages` and `tail`. Returns `false`, and adds nothing, if a page can't be read now.
+    /// Adds one page with the messages of `pages` and `tail`. Returns `false`, and adds nothing, if a page can't be read completely.
     pub(super) fn add_page(
         &mut self,
         file: &mut NewFile,
@@ -45,10 +43,12 @@ impl Pager {
             let Some(content) = self.read(page) else {
                 return false;
             };
+            // A damaged page stays, so that a stream keeps its offsets, and a later repair can still restore the messages.
+            if content.iter().any(Option::is_none) {
+                return false;
+            }
             entries.extend(content.into_iter().flatten());
         }
-        let expected: Amount = pages.iter().map(Amount::from).sum();
-        let damaged = expected.without(amount_of(&entries));
         let all = if entries.is_empty() {
             tail
         } else {
@@ -59,8 +59,7 @@ impl Pager {
             session,
             pages: pages.into(),
             from_tail: tail.iter().filter_map(|it| it.entry.message).collect(),
-            damaged,
-            index: (!all.is_empty()).then(|| file.writer.add(all)),
+            index: file.writer.add(all),
         });
         true
     }
@@ -72,15 +71,13 @@ impl Pager {
             written = file.writer.finish(|content| self.store.log.attach(content));
         }
         for replacement in file.replacements {
-            let (session, old) = (replacement.session, &replacement.pages);
-            let page = replacement.index.map(|index| written[index]);
-            if self.replace_pages(session, old, replacement.from_tail, page)
-                && replacement.damaged.messages > 0
-                && let Some(session) = self.session(session)
-            {
-                self.report_damaged(&session, old[0].file, replacement.damaged.messages);
-                self.paging.load(&session, replacement.damaged, Vec::new());
-            }
+            let Replacement {
+                session,
+                pages,
+                from_tail,
+                index,
+            } = replacement;
+            self.replace_pages(session, &pages, from_tail, Some(written[index]));
         }
         if let Some(page) = written.first() {
             self.store.journal.lock().state.files.add_file(page.file);
@@ -108,6 +105,10 @@ impl Pager {
         let Some(start) = start else {
             return false;
         };
+        debug_assert!(
+            backlog.pages.range(start..).take(old.len()).eq(old),
+            "the replaced pages don't follow each other"
+        );
         let stored = Change::PageStored {
             session,
             replaced: start..start + old.len(),

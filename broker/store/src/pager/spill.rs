@@ -62,7 +62,9 @@ impl Pager {
             let joins = |page: &&Page| {
                 total += page.memory_bytes as usize;
                 let is_small = page.memory_bytes as usize <= similar;
-                is_small && total <= self.options.page_bytes && is_written(&self.store.log, page)
+                let is_readable = is_written(&self.store.log, page)
+                    && self.store.damage.state(page.file).is_none();
+                is_small && total <= self.options.page_bytes && is_readable
             };
             let earlier = backlog.pages.iter().rev().skip(count).take_while(joins);
             let sizes: Vec<_> = earlier.map(|page| page.memory_bytes as usize).collect();

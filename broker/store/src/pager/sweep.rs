@@ -1,9 +1,10 @@
-//! Frees disk space: drops expired pages, and moves pages out of files that are mostly unused.
+//! Frees disk space: drops expired pages, and moves pages out of files that are mostly unused or beyond repair.
 
 use std::ops::Bound::{self, Excluded, Unbounded};
 use std::time::Duration;
 
 use dunlin_journal::Amount;
+use dunlin_log::RepairState;
 use dunlin_metrics::Counter;
 use dunlin_router::report_expired;
 use dunlin_session::SessionId;
@@ -51,7 +52,15 @@ impl Pager {
         let (log, sweep) = (&self.store.log, &mut self.sweep);
         let before = std::mem::take(&mut sweep.candidates);
         let (mut small, mut sparse) = (Vec::new(), Vec::new());
+        let damaged = self.store.damage.files();
+        sweep.evacuated.retain(|file| damaged.contains_key(file));
         for (file, used) in used {
+            if let Some(&repair) = damaged.get(&file) {
+                if repair == RepairState::Failed && !sweep.evacuated.contains(&file) {
+                    sparse.push(file);
+                }
+                continue;
+            }
             let size = log.segment_bytes(file).unwrap_or(0);
             let list = if 2 * used + FILE_OVERHEAD_BYTES < size {
                 &mut sparse
@@ -71,6 +80,11 @@ impl Pager {
         let fitting = log.free_bytes().unwrap_or(u64::MAX) / self.options.file_bytes as u64;
         let count = fitting.min(MAX_SPARSE_FILES as u64) as usize;
         sweep.sparse = sparse.into_iter().take(count).collect();
+        let evacuated = sweep
+            .sparse
+            .iter()
+            .filter(|file| damaged.contains_key(file));
+        sweep.evacuated.extend(evacuated);
         sweep.search_from = (has_expired || !sweep.sparse.is_empty()).then_some(Unbounded);
     }
 
@@ -110,7 +124,7 @@ impl Pager {
                 && let Some(session) = self.session(id)
             {
                 report_expired(&session, None, &self.counters);
-                let others = u64::from(page.messages).saturating_sub(1);
+                let others = u64::from(page.messages) - 1;
                 self.counters.add(Counter::DroppedExpired, others);
                 self.paging.load(&session, Amount::from(&page), Vec::new());
             }

@@ -15,6 +15,8 @@ pub(super) struct Sweep {
     pub candidates: BTreeMap<u64, u64>,
     /// Files whose pages are moved.
     pub sparse: BTreeSet<u64>,
+    /// Files beyond repair whose intact pages were moved already.
+    pub evacuated: BTreeSet<u64>,
     /// Sessions that remain to be searched.
     pub search_from: Option<Bound<SessionId>>,
     /// Pages that the search has found.

@@ -1,11 +1,12 @@
 //! Tests of backlogs with a real router, through restarts, power failures and damage.
 
 mod broker;
+mod damage;
 
 use std::time::Duration;
 
 use dunlin_journal::QueuePart;
-use dunlin_log::{FaultyDisk, MemoryDisk, OpenError, segment_name};
+use dunlin_log::{FaultyDisk, MemoryDisk, segment_name};
 use dunlin_metrics::Counter;
 use dunlin_router::ports::Store;
 use proptest::prelude::*;
@@ -214,15 +215,6 @@ fn damage_loses_only_its_own_message() {
         assert_eq!(received, Vec::from_iter((0..25).chain(26..1000)));
         assert_eq!(broker.total(Counter::DroppedDamaged), 1);
     }
-}
-
-#[test]
-fn a_missing_file_is_named_at_the_start() {
-    let disk = MemoryDisk::default();
-    let name = segment_name(with_backlog(&disk, 1000).store.log.attachments()[1]);
-    dunlin_log::Disk::remove(&disk, &name).unwrap();
-    let error = Broker::start(disk, OPTIONS).err().unwrap();
-    assert!(matches!(&error, OpenError::Missing { file } if *file == name));
 }
 
 #[derive(Clone, Debug)]

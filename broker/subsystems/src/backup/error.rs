@@ -36,6 +36,8 @@ pub(super) enum StoreError {
         "the disk is almost full, so old parts of the store were deleted during the backup; free some space"
     )]
     Compacted,
+    #[error("{0} was found damaged; try again when `dunlin store scrub` has repaired it")]
+    Damaged(String),
     #[error(transparent)]
     Io(#[from] io::Error),
 }

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_backup::chunks;
-use dunlin_log::Log;
+use dunlin_log::{Log, RepairState, read_readable, segment_name};
 use dunlin_net::ByteStream;
 use dunlin_router::Router;
-use dunlin_store::{DiskStore, SegmentPin};
+use dunlin_store::{DiskStore, SegmentPin, scrub_file};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::spawn_blocking;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::error::StoreError;
 use super::protocol::{CUT, Reply, SEND};
@@ -19,6 +19,8 @@ use crate::storage::Storage;
 
 /// Time for which a backup waits until the latest changes are written. Acknowledged changes always are.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Time for which a backup waits for the repair of a file before it fails. The collecting node waits longer.
+const REPAIR_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The store of this process, as a part of backups.
 #[derive(Clone)]
@@ -32,7 +34,7 @@ impl LocalStore {
     pub async fn serve(self, mut stream: Box<dyn ByteStream>) {
         let stream = &mut *stream;
         let outcome = match self.cut(stream).await {
-            Ok((disk, pin, segments)) => send(stream, disk.log(), &pin, segments).await,
+            Ok((disk, pin, segments)) => send(stream, disk, &pin, segments).await,
             Err(StoreError::Io(error)) => Err(error.into()),
             Err(refusal) => {
                 let written = Reply::Refused(refusal.to_string()).write(stream).await;
@@ -80,20 +82,71 @@ impl LocalStore {
 
 async fn send(
     stream: &mut dyn ByteStream,
-    log: &Arc<Log>,
+    disk: &Arc<DiskStore>,
     pin: &SegmentPin,
     segments: Vec<(u64, u64)>,
 ) -> Result<(), StoreError> {
     expect(stream, SEND).await?;
+    let newest = segments.last().map(|(segment, _)| *segment);
     for (segment, bytes) in segments {
+        let full_bytes = (Some(segment) != newest).then_some(bytes);
+        let has_lost_data = repair(disk, segment, full_bytes).await?;
         for (offset, length) in chunks(bytes) {
-            let log = log.clone();
+            let log = disk.log().clone();
+            let read = if has_lost_data { read_remains } else { read };
             let chunk = spawn_blocking(move || read(&log, segment, offset, length)).await;
             stream.write_all(&chunk.map_err(io::Error::other)??).await?;
         }
         pin.release_before(segment + 1);
     }
     Ok(stream.flush().await?)
+}
+
+/// Verifies a file, and has it repaired if necessary. Returns whether it belongs to a backlog and stays damaged, so that a restore
+/// drops and counts some messages. `full_bytes` is the announced length, unless the log was still writing the file.
+async fn repair(
+    disk: &Arc<DiskStore>,
+    segment: u64,
+    full_bytes: Option<u64>,
+) -> Result<bool, StoreError> {
+    let store = disk.clone();
+    let checked = spawn_blocking(move || scrub_file(&store, segment)).await;
+    checked
+        .map_err(io::Error::other)??
+        .ok_or(StoreError::Compacted)?;
+    let deadline = Instant::now() + REPAIR_TIMEOUT;
+    let mut state = disk.damage().state(segment);
+    while state == Some(RepairState::Pending) && Instant::now() < deadline {
+        sleep(REPAIR_TIMEOUT / 200).await;
+        state = disk.damage().state(segment);
+    }
+    let log = disk.log();
+    let is_backlog = log.attachments().binary_search(&segment).is_ok();
+    // A repair can make a file longer than the backup has announced.
+    let is_cut_short =
+        is_backlog && full_bytes.is_some() && log.segment_bytes(segment) > full_bytes;
+    match state {
+        None if !is_cut_short => Ok(false),
+        Some(RepairState::Failed) if is_backlog && !is_cut_short => Ok(true),
+        _ => Err(StoreError::Damaged(segment_name(segment))),
+    }
+}
+
+/// Reads a part of a damaged file, with zeros for all that is lost.
+fn read_remains(
+    log: &Log,
+    segment: u64,
+    offset: u64,
+    length: usize,
+) -> Result<Vec<u8>, StoreError> {
+    let mut chunk = vec![0; length];
+    match log.open_segment(segment) {
+        Ok(file) => drop(read_readable(&*file, offset, &mut chunk)?),
+        Err(error) if error.kind() != ErrorKind::NotFound => return Err(error.into()),
+        Err(_) if log.segment_bytes(segment).is_none() => return Err(StoreError::Compacted),
+        Err(_) => {}
+    }
+    Ok(chunk)
 }
 
 fn read(log: &Log, segment: u64, offset: u64, length: usize) -> Result<Vec<u8>, StoreError> {

@@ -1,0 +1,52 @@
+//! Verifies the files of an open store.
+
+use std::io::{self, ErrorKind};
+
+use dunlin_log::{CheckedSegment, Log, is_segment_intact};
+
+use crate::DiskStore;
+
+/// Reads a file from the device, and reports the result to [`DiskStore::damage`]. Returns `None` if the store no longer has the
+/// file. Unlike a [`Scrub`](dunlin_log::Scrub), an open store knows which files of backlogs must exist, and their lengths.
+///
+/// # Errors
+/// The read has failed for a reason that may pass, such as too many open files.
+pub fn scrub_file(store: &DiskStore, segment: u64) -> io::Result<Option<CheckedSegment>> {
+    let log = &store.log;
+    let Some(bytes) = log.segment_bytes(segment) else {
+        return Ok(None);
+    };
+    let is_intact = verify(log, segment, bytes)?;
+    if is_intact {
+        store.damage.report_intact(segment);
+    } else {
+        // Compaction holds this lock from the removal of a file until the log has forgotten it.
+        drop(store.pins.lock());
+        if log.segment_bytes(segment).is_none() {
+            return Ok(None);
+        }
+        if segment == log.end().segment {
+            // If the file was deleted, the writer would not use the one that the repair creates.
+            log.start_segment();
+            log.commit_now();
+        }
+        store.damage.report(segment);
+    }
+    Ok(Some(CheckedSegment {
+        segment,
+        bytes,
+        is_intact,
+    }))
+}
+
+fn verify(log: &Log, segment: u64, bytes: u64) -> io::Result<bool> {
+    let file = match log.open_segment(segment) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(false),
+        file => file?,
+    };
+    file.evict();
+    let is_intact = file.len()? >= bytes && is_segment_intact(&**log.disk(), segment)?;
+    // A scrub would otherwise displace the cached data that clients need.
+    file.evict();
+    Ok(is_intact)
+}
