@@ -29,6 +29,21 @@ groups:
           description: >-
             Writes or syncs keep taking more than a second. Check the volume and its I/O limits. See "Slow disks" in the
             manual (operate/slow-disks.md).
+      - alert: DunlinFilesDamaged
+        expr: dunlin_scrub_damaged_files{$pods} > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.pod }} has damaged files that are not repaired"
+          description: >-
+            Start all nodes that are down, and run `dunlin store scrub`. See "Scrubbing" in the manual (operate/scrub.md).
+      - alert: DunlinDiskUnreliable
+        expr: increase(dunlin_scrub_repaired_files_total{$pods}[1h]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "The disk of {{ $labels.pod }} has damaged files in the last hour"
+          description: >-
+            The files were repaired or replaced. Replace the disk if this happens again.
       - alert: DunlinMemoryFull
         expr: dunlin_short_of_memory{$pods} == 1
         for: 2m

@@ -36,6 +36,7 @@ mod call;
 mod clients;
 mod cluster;
 mod context;
+mod damage;
 mod explain;
 mod feed_state;
 mod feeds;

@@ -8,6 +8,7 @@ mod limits;
 mod plugins;
 mod process;
 mod queues;
+mod scrub;
 pub mod stats;
 mod store;
 mod tenants;

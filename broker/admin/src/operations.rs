@@ -4,5 +4,6 @@ pub mod backup;
 pub mod bridges;
 pub mod listeners;
 pub mod plugins;
+pub mod scrub;
 pub mod settings;
 pub mod tenants;

@@ -21,6 +21,7 @@ pub mod history;
 pub mod messages;
 pub mod operations;
 pub mod overview;
+pub mod scrub;
 pub mod tenants;
 pub mod topics;
 pub mod user_transfer;

@@ -27,6 +27,7 @@ mod reference;
 mod response_body;
 mod restore;
 mod screen;
+mod scrub;
 mod store;
 mod table;
 mod template;

@@ -19,6 +19,7 @@ use crate::sections::opentelemetry::OpenTelemetryConfig;
 use crate::sections::plugin::PluginConfig;
 use crate::sections::presence::PresenceConfig;
 use crate::sections::rate_limits::RateLimitConfig;
+use crate::sections::scrub::ScrubConfig;
 use crate::sections::tenants::TenantConfig;
 
 section! {
@@ -69,6 +70,8 @@ section! {
         pub tenants: Vec<TenantConfig> = Vec::new(),
         /// Events about clients that connect and disconnect.
         pub presence: PresenceConfig = PresenceConfig::default(),
+        /// Background checks of the files in `data_dir`.
+        pub scrub: ScrubConfig = ScrubConfig::default(),
         /// Session settings.
         pub sessions: SessionsConfig = SessionsConfig::default(),
         /// Log settings.

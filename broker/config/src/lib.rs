@@ -64,6 +64,7 @@ pub use sections::plugin::{KeySetConfig, OnFailure, PluginConfig, PluginGrants, 
 pub use sections::plugin_tls::PluginTls;
 pub use sections::presence::PresenceConfig;
 pub use sections::rate_limits::{RateLimitConfig, RateScope};
+pub use sections::scrub::ScrubConfig;
 pub use sections::tenants::TenantConfig;
 pub use snapshot::{ConfigSnapshot, FileCopies};
 

@@ -13,4 +13,5 @@ pub mod plugin;
 pub mod plugin_tls;
 pub mod presence;
 pub mod rate_limits;
+pub mod scrub;
 pub mod tenants;

@@ -36,6 +36,7 @@ pub async fn shut_down(mut broker: Broker, signals: &mut Signals) {
     tracing::info!(connections = before, ?drain_timeout, "stopping");
     broker.supervisor.notify_stopping();
     admin.is_stopping.set(true);
+    admin.scrubber.stop();
     admin.cluster.start_draining();
     admin.listeners.borrow_mut().close_all();
     admin.bridges.borrow_mut().stop();
@@ -89,7 +90,8 @@ pub async fn shut_down(mut broker: Broker, signals: &mut Signals) {
     admin.storage.save_clock(broker.clock.read());
     broker.store_threads.close();
     let deadline = deadline.max(Instant::now() + FINAL_COMMIT_TIMEOUT);
-    let written = timeout_at(deadline, wait_until(|| broker.store_threads.are_finished())).await;
+    let is_closed = || broker.store_threads.are_finished() && admin.scrubber.has_stopped();
+    let written = timeout_at(deadline, wait_until(is_closed)).await;
     if written.is_err() {
         tracing::warn!(
             bytes = broker.store_threads.unwritten_bytes(),

@@ -35,6 +35,7 @@ use dunlin_subsystems::process::pid_file::PidFile;
 use dunlin_subsystems::process::supervisor::Supervisor;
 use dunlin_subsystems::process::usage::{CpuUsage, resident_memory_bytes};
 use dunlin_subsystems::process::workers::{Heartbeat, Workers};
+use dunlin_subsystems::scrub::Scrubber;
 use dunlin_subsystems::storage::restore::{Restored, complete_staging, restore};
 use dunlin_subsystems::storage::{Storage, StoreThreads};
 use dunlin_subsystems::telemetry::{self, Collector, Resource};
@@ -124,6 +125,7 @@ pub async fn start(
         feeds,
         topic_history,
     } = start_core(&loaded, &startup, preload).await?;
+    let scrubber = Scrubber::start(config, &storage, &cluster).map_err(Error::StoreThreads)?;
     let failover = Failover::start(&cluster, &router, &loaded);
     let disk = DiskWatch::start(config, cluster.disk_reporter()).map_err(Error::StoreThreads)?;
     let limits = AcceptLimits::from_config(config);
@@ -241,6 +243,8 @@ pub async fn start(
         storage,
         disk,
         recovery_time,
+        scrubber,
+        last_loss: Cell::default(),
         listeners,
         bridges: remote_systems,
         access,

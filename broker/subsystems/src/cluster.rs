@@ -11,6 +11,7 @@
 //!    bootstrap   join   identity   creates and joins clusters
 //!    restored                      first start with data from a backup
 //!    stores                        lists the stores for a backup
+//!    scrub                         checks and repairs replicas and metadata
 //!    status   nodes   metrics      describe the cluster to operators
 //!  failover                        `Failover`, the interface for moving sessions between machines
 //!    instances   instance          child processes that serve the sessions of other nodes
@@ -51,6 +52,7 @@ mod removal;
 mod replication;
 mod restored;
 mod returning;
+mod scrub;
 mod start;
 mod status;
 mod stores;
@@ -71,5 +73,6 @@ pub use membership::Cluster;
 pub use recover::recover;
 pub use returning::prepare_data_dir;
 pub use view::{
-    Alternatives, ClusterCommand, ClusterWait, OwnCondition, Recovery, ServedStore, leader_metric,
+    Alternatives, ClusterCommand, ClusterWait, LocalReplica, OwnCondition, Recovery, ServedStore,
+    leader_metric,
 };

@@ -3,6 +3,7 @@
 //! ```text
 //!  referenced_files                             validates the files that a configuration refers to
 //!  backup                                       collects the stores of all nodes
+//!  scrub                                        finds damaged files, and has them repaired
 //!  feeds                                        definitions of queues and streams, and their thread
 //!  managed_access                               users, rules, queues and streams that operators edit while the broker runs
 //!  housekeeping  bridges  listeners  cluster
@@ -45,6 +46,7 @@ pub mod plugins;
 pub mod plugins;
 pub mod process;
 pub mod referenced_files;
+pub mod scrub;
 pub mod storage;
 pub mod telemetry;
 pub mod topic_history;

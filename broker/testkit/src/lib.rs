@@ -9,6 +9,7 @@
 pub mod backlog;
 mod client;
 mod daemon;
+pub mod damage;
 pub mod durable;
 pub mod families;
 pub mod fleet;

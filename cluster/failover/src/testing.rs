@@ -58,6 +58,7 @@ pub(crate) fn view_of(state: &ClusterState, node: u64) -> ClusterView {
         conditions: Default::default(),
         memory: Default::default(),
         stalled: Default::default(),
+        damage: Default::default(),
         term: 1,
         voters: Vec::new(),
         applied: Default::default(),

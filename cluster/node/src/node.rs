@@ -444,6 +444,11 @@ impl Node {
         self.metadata.send(MetadataEvent::SetMemory(memory));
     }
 
+    /// Describes the unrepaired damage of this node to the others. Call it periodically, with an empty text if there is none.
+    pub fn set_damage(&self, text: String) {
+        self.metadata.send(MetadataEvent::SetDamage(text));
+    }
+
     /// Creates a join token that admits `nodes` nodes, from 1 to
     /// [`MAX_TOKEN_NODES`](crate::MAX_TOKEN_NODES), and is valid for
     /// [`TOKEN_LIFETIME`](crate::TOKEN_LIFETIME).

@@ -38,6 +38,7 @@ pub(crate) fn find(
     let mut problems = members::find(ClusterHealth { view, peers });
     problems.extend(memory::find(&view.state, &view.memory));
     problems.extend(files(&view.state));
+    problems.extend(damage(view));
     problems.extend(clocks(view));
     problems.extend(paths(&view.state, peers));
     problems.extend(routes(view));
@@ -99,6 +100,18 @@ fn files(state: &ClusterState) -> Vec<ClusterProblem> {
         })
     };
     names.into_iter().filter_map(problem).collect()
+}
+
+fn damage(view: &ClusterView) -> Vec<ClusterProblem> {
+    let problem = |(node, text): (&NodeId, &String)| {
+        let name = &view.state.member(*node).ok()?.node.name;
+        (!text.is_empty()).then(|| ClusterProblem {
+            kind: ClusterProblemKind::Damage,
+            subject: name.clone(),
+            text: format!("{name} has damaged files: {text}"),
+        })
+    };
+    view.damage.iter().filter_map(problem).collect()
 }
 
 fn clocks(view: &ClusterView) -> Vec<ClusterProblem> {

@@ -12,7 +12,7 @@ use crate::cluster::{nodes, status};
 use crate::http::reply::Answer;
 use crate::messages::{drops, publish, retained, topics, trace};
 use crate::metrics::stats;
-use crate::operations::{backup, bridges, listeners, plugins, settings, tenants};
+use crate::operations::{backup, bridges, listeners, plugins, scrub, settings, tenants};
 use crate::overview::{alarms, events, exchange, history, summary};
 use crate::route::Route;
 use crate::topics::{list as topic_list, values};
@@ -52,6 +52,7 @@ pub static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
         status::routes(),
         settings::routes(),
         backup::routes(),
+        scrub::routes(),
         stats::routes(),
         vec![Route::get(
             "openapi.json",

@@ -22,6 +22,7 @@ pub async fn exchange_conditions(admin: Rc<Admin>) {
     }
     let collect = async {
         loop {
+            admin.cluster.report_damage(crate::damage::describe(&admin));
             let titles = admin.cluster.problem_titles().await;
             admin.cluster_problems.replace(titles);
             admin.alternatives.set(admin.cluster.alternatives().await);

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use dunlin_config::{Config, LoadedConfig};
 use dunlin_connection::{Admissions, Traces, stored_tenants};
@@ -17,6 +17,7 @@ use dunlin_subsystems::feeds::Declarations;
 use dunlin_subsystems::listeners::Listeners;
 use dunlin_subsystems::managed_access::store::AccessStore;
 use dunlin_subsystems::process::usage::CpuUsage;
+use dunlin_subsystems::scrub::Scrubber;
 use dunlin_subsystems::storage::Storage;
 use dunlin_subsystems::topic_history::TopicHistory;
 
@@ -48,6 +49,10 @@ pub struct Admin {
     pub recovery_time: Duration,
     /// Speed of the disk of `data_dir`.
     pub disk: DiskWatch,
+    /// Background checks of the stored files.
+    pub scrubber: Rc<Scrubber>,
+    /// Number of damaged messages that were dropped, and when this number was first seen.
+    pub last_loss: Cell<Option<(u64, Instant)>>,
     /// Open MQTT listeners.
     pub listeners: Rc<RefCell<Listeners>>,
     /// Bridges to other brokers, and webhooks.
@@ -98,6 +103,7 @@ impl Admin {
         let history_bytes = loaded.config.admin.topic_history_bytes;
         self.topic_history.set_budget(history_bytes.0);
         self.feeds.set_configured(&loaded.config);
+        self.scrubber.configure(&loaded.config.scrub);
         self.config.replace(loaded);
         self.update_tenants();
     }

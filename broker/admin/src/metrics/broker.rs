@@ -18,6 +18,7 @@ pub fn counters(admin: &Admin) -> Vec<MetricSample> {
     };
     let mut counters: Vec<_> = Counter::ALL.iter().map(total).collect();
     counters.extend(store::counters(&admin.storage));
+    counters.extend(super::scrub::counters(admin));
     counters
 }
 
@@ -109,5 +110,6 @@ pub fn gauges(admin: &Admin) -> Vec<MetricSample> {
         MetricSample::new("uptime_seconds", "Time since the broker started.", uptime),
     ];
     gauges.extend(store::gauges(&admin.storage, admin.recovery_time));
+    gauges.extend(super::scrub::gauges(admin));
     gauges
 }

@@ -35,6 +35,7 @@ const MIN_PASSWORD_WAIT: Duration = Duration::from_secs(3);
 pub async fn current(admin: &Admin, sessions: &[Arc<Session>]) -> Vec<Problem> {
     let mut problems = resources(admin);
     problems.extend(backlogs::find(admin));
+    problems.extend(crate::damage::problems(admin));
     problems.extend(super::tenants::find(admin));
     problems.extend(password_queue(admin));
     if let Some(status) = admin.cluster.brief_status().await {
@@ -186,7 +187,7 @@ fn nodes(status: &Cluster) -> Vec<Problem> {
     };
     // Each node reports its own disk and configuration, and unreachable voters are listed as nodes.
     let troubles =
-        troubles().filter(|it| !["disk", "configuration", "voters"].contains(&&*it.kind));
+        troubles().filter(|it| !["damage", "disk", "configuration", "voters"].contains(&&*it.kind));
     let troubles = troubles.map(|it| {
         let kind = match &*it.kind {
             "stall" => DISK_STALLED.into(),

@@ -36,6 +36,7 @@ mod real_clients;
 mod recovery;
 mod reference;
 mod removal;
+mod repair;
 mod replicas;
 mod replication;
 mod secret;

@@ -17,6 +17,7 @@ mod hung;
 mod inflight;
 mod kill;
 mod random;
+mod scrub;
 mod small_disk;
 mod start;
 mod sync;

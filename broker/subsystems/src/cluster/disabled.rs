@@ -12,10 +12,12 @@ use std::borrow::Cow;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io;
+use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use dunlin_api::cluster::Cluster as ClusterStatus;
+use dunlin_api::scrub::ScrubPass;
 use dunlin_config::{Config, LoadedConfig};
 use dunlin_connection::{PreAuthenticated, SessionLocator};
 use dunlin_feeds::{Feeds, SingleNode, supervise};
@@ -36,7 +38,8 @@ use error::NOT_BUILT;
 pub use error::{ClusterError, CommandError};
 use view::ClusterNodes;
 pub use view::{
-    Alternatives, ClusterCommand, ClusterWait, OwnCondition, Recovery, ServedStore, leader_metric,
+    Alternatives, ClusterCommand, ClusterWait, LocalReplica, OwnCondition, Recovery, ServedStore,
+    leader_metric,
 };
 
 /// Maximum number of nodes that one join token admits.
@@ -321,6 +324,28 @@ impl Member {
 impl Cluster {
     pub fn has_id(&self, _: &str) -> bool {
         false
+    }
+
+    pub(crate) fn local_replicas(&self, _: &Path) -> io::Result<Vec<LocalReplica>> {
+        Ok(Vec::new())
+    }
+
+    pub(crate) async fn repair_replica(
+        &self,
+        _: &LocalReplica,
+        _: &[u64],
+    ) -> io::Result<(Vec<u64>, Vec<u64>)> {
+        Err(io::Error::other(NOT_BUILT))
+    }
+
+    pub(crate) async fn scrub_metadata(&self) -> io::Result<ScrubPass> {
+        Ok(ScrubPass::default())
+    }
+
+    pub fn report_damage(&self, _: Option<String>) {}
+
+    pub fn repair_bytes(&self) -> u64 {
+        0
     }
 
     pub async fn served_stores(&self) -> Result<Option<Vec<ServedStore>>, CommandError> {

@@ -62,6 +62,16 @@ pub struct ServedStore {
     pub incarnation: u64,
 }
 
+/// Replica that this node keeps for another one.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LocalReplica {
+    /// ID of the session store.
+    pub store: u16,
+    /// Path of the directory relative to `data_dir`.
+    pub name: String,
+    pub path: std::path::PathBuf,
+}
+
 /// Condition of this broker, which it reports to the other nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OwnCondition {

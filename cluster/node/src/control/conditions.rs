@@ -1,4 +1,4 @@
-//! Exchange of [`NodeCondition`]s and [`NodeMemory`] between nodes.
+//! Exchange of [`NodeCondition`]s, [`NodeMemory`] and reports of damage between nodes.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -19,6 +19,8 @@ pub(crate) struct Conditions {
     pub by_node: BTreeMap<NodeId, NodeCondition>,
     /// Last reported memory use of this node, and of each member with a link.
     pub memory: BTreeMap<NodeId, NodeMemory>,
+    /// Last reported damage of this node, and of each member with a link.
+    pub damage: BTreeMap<NodeId, String>,
     /// Time when this node's condition was last sent. `None` if another node may not know it.
     sent_at: Option<Instant>,
 }
@@ -30,6 +32,7 @@ impl Conditions {
             channel,
             by_node: BTreeMap::new(),
             memory: BTreeMap::new(),
+            damage: BTreeMap::new(),
             sent_at: None,
         }
     }
@@ -51,6 +54,15 @@ impl Conditions {
         }
     }
 
+    /// Records the damage of this node, and sends it to the other members if all of them can read it.
+    pub fn report_damage(&mut self, text: String, state: &ClusterState) {
+        self.damage.insert(self.me, text.clone());
+        let frame = ControlFrame::Damage { text };
+        if frame.introduced_in() <= state.version() {
+            self.channel.send_to_all(state, &frame);
+        }
+    }
+
     /// Causes this node's condition to be sent at the next tick, because there is a new link.
     pub fn connected(&mut self) {
         self.sent_at = None;
@@ -59,6 +71,7 @@ impl Conditions {
     /// Forgets the condition of a node without a link, except for its machine.
     pub fn disconnected(&mut self, node: NodeId) {
         self.memory.remove(&node);
+        self.damage.remove(&node);
         if let Some(condition) = self.by_node.get_mut(&node) {
             let NodeCondition { machine, host, .. } = std::mem::take(condition);
             (condition.machine, condition.host) = (machine, host);
@@ -72,6 +85,7 @@ impl Conditions {
         let is_member = |node: &NodeId| *node == me || state.member(*node).is_ok();
         self.by_node.retain(|node, _| is_member(node));
         self.memory.retain(|node, _| is_member(node));
+        self.damage.retain(|node, _| is_member(node));
         let is_due = self.sent_at.is_none_or(|at| now - at > REPEAT_INTERVAL);
         let Some(condition) = self.by_node.get(&me).filter(|_| is_due).cloned() else {
             return;

@@ -299,6 +299,10 @@ impl Metadata {
             MetadataEvent::SetDisk(disk) => {
                 self.slow_disks.record(self.member.node_id(), disk, now)
             }
+            MetadataEvent::SetDamage(text) => {
+                let state = self.member.state_machine.state();
+                self.conditions.report_damage(text, state);
+            }
             MetadataEvent::SetMemory(memory) => {
                 let state = self.member.state_machine.state();
                 self.conditions.report_memory(memory, state);
@@ -376,6 +380,7 @@ impl Metadata {
             conditions: self.conditions.by_node.clone(),
             memory: self.conditions.memory.clone(),
             stalled: self.slow_disks.stalled(),
+            damage: self.conditions.damage.clone(),
             state: self.cached_state.clone(),
             leader: self.consensus.leader(),
             term: self.consensus.term(),

@@ -100,6 +100,7 @@ fn control_frames_have_the_bytes_of_version_1() {
             "47 07 05 ac 02 01 02",
         ),
         (ControlFrame::Campaign {}, "48"),
+        (ControlFrame::Damage { text: "bad".into() }, "5f 'bad'"),
     ]);
 }
 

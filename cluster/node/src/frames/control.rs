@@ -112,6 +112,8 @@ pub(crate) enum ControlFrame {
     Campaign {},
     /// [State](dunlin_log::DiskState) of the sender's disk, repeated until the disk is healthy.
     Disk { is_slow: bool, is_stalled: bool },
+    /// Description of the unrepaired damage in the files of the sender. Empty if there is none.
+    Damage { text: String },
 }
 
 /// Large frames that can be delayed: snapshots of the metadata, and retained messages.
@@ -171,6 +173,7 @@ wire_enum! {
         71 LogStatus { status } since 5
         72 Campaign {} since 5
         81 Disk { is_slow is_stalled } since 5
+        95 Damage { text } since 5
     }
     BulkFrame {
         1 SnapshotChunk { chunk }

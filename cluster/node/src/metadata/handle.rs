@@ -28,6 +28,8 @@ pub(crate) enum MetadataEvent {
     SetMemory(NodeMemory),
     /// Records the state of this node's disk.
     SetDisk(DiskState),
+    /// Reports the damaged files of this node to the other nodes.
+    SetDamage(String),
     Command(Command, Option<Reply>),
     /// Commands that must be in one log entry. The reply contains the result of the first command.
     CommandBatch(Vec<Command>, Reply),

@@ -25,6 +25,8 @@ pub struct ClusterView {
     pub memory: BTreeMap<NodeId, NodeMemory>,
     /// Members whose disk is stalled.
     pub stalled: BTreeSet<NodeId>,
+    /// Last reported damage of this node, and of other members with a link. Empty for those without any.
+    pub damage: BTreeMap<NodeId, String>,
     pub term: u64,
     /// Voters in the current Raft configuration.
     pub voters: Vec<NodeId>,

@@ -20,6 +20,7 @@ impl ClusterProblem {
             ClusterProblemKind::Configuration => {
                 format!("{subject} has rejected its configuration")
             }
+            ClusterProblemKind::Damage => format!("{subject} has damaged files"),
             ClusterProblemKind::Disk => format!("the disk of {subject} is full"),
             ClusterProblemKind::Files => format!("{subject} differs between nodes"),
             ClusterProblemKind::Leader => "the cluster has no leader".into(),
@@ -48,6 +49,7 @@ impl ClusterProblem {
             ClusterProblemKind::Configuration => {
                 format!("{subject} no longer reports a rejected configuration")
             }
+            ClusterProblemKind::Damage => format!("{subject} no longer reports damaged files"),
             ClusterProblemKind::Disk => format!("{subject} no longer reports a full disk"),
             ClusterProblemKind::Files => format!("{subject} is the same on all nodes again"),
             ClusterProblemKind::Leader => "the cluster has a leader again".into(),
@@ -85,6 +87,8 @@ pub enum ClusterProblemKind {
     Clock,
     /// A node has refused to reload its configuration.
     Configuration,
+    /// A node has damaged files that are not repaired yet.
+    Damage,
     /// The disk of a node is full.
     Disk,
     /// Files that affect clients differ between nodes.
@@ -117,6 +121,7 @@ impl ClusterProblemKind {
         Self::Authority,
         Self::Clock,
         Self::Configuration,
+        Self::Damage,
         Self::Disk,
         Self::Files,
         Self::Leader,
@@ -137,6 +142,7 @@ impl ClusterProblemKind {
             Self::Authority => "authority",
             Self::Clock => "clock",
             Self::Configuration => "configuration",
+            Self::Damage => "damage",
             Self::Disk => "disk",
             Self::Files => "files",
             Self::Leader => "leader",

@@ -79,6 +79,7 @@ impl Metadata {
             }
             ControlFrame::Condition { condition } => self.conditions.record(from, condition),
             ControlFrame::Memory { memory } => drop(self.conditions.memory.insert(from, memory)),
+            ControlFrame::Damage { text } => drop(self.conditions.damage.insert(from, text)),
             ControlFrame::Clock { unix_ms } => {
                 let missed = self.peer_info.receive_time(from, unix_ms);
                 self.lease

@@ -1,0 +1,96 @@
+//! Describes damaged files and the messages that were lost with them, for alarms and the status of the cluster.
+
+use std::time::{Duration, Instant};
+
+use dunlin_api::overview::Problem;
+use dunlin_metrics::Counter;
+use dunlin_text::display::format_thousands;
+
+use crate::context::Admin;
+
+/// Maximum number of files that a description names.
+const MAX_NAMED: usize = 3;
+/// Time for which lost messages are reported. Their file is often deleted within seconds.
+const LOSS_REPORT_TIME: Duration = Duration::from_secs(3600);
+
+/// Returns the problems of this node's files.
+pub fn problems(admin: &Admin) -> Vec<Problem> {
+    let found = [
+        ("store_damaged", "Damaged files", describe(admin)),
+        (
+            "messages_damaged",
+            "Damaged messages were dropped",
+            recent_loss(admin),
+        ),
+        (
+            "scrub_failing",
+            "Files cannot be checked",
+            scrub_error(admin),
+        ),
+    ];
+    let mut problems = Vec::new();
+    for (kind, title, text) in found {
+        if let Some(text) = text {
+            problems.push(Problem::new(
+                kind,
+                &admin.name,
+                title,
+                text + ".",
+                &["settings"],
+            ));
+        }
+    }
+    problems
+}
+
+/// Names the files that are not repaired yet, and the remedy. Returns `None` if there are none.
+pub fn describe(admin: &Admin) -> Option<String> {
+    let mut status = admin.scrubber.status(&admin.name);
+    if status.damaged.is_empty() && status.waiting_for.is_empty() {
+        return None;
+    }
+    if status.damaged.len() > MAX_NAMED {
+        let others = status.damaged.split_off(MAX_NAMED);
+        status.damaged.push(format!("and {} more", others.len()));
+    }
+    let files = if status.damaged.is_empty() {
+        "A file".into()
+    } else {
+        status.damaged.join(", ")
+    };
+    Some(if status.waiting_for.is_empty() {
+        format!(
+            "{files} in data_dir. No intact copy was found so far. Queued messages that no copy has are dropped when a client \
+             gets to them. Check the disk, and run `dunlin store scrub`"
+        )
+    } else {
+        format!(
+            "{files} in data_dir. The repair and the affected queues wait for {}. Start each of these nodes, or remove it if \
+             it is lost",
+            status.waiting_for.join(", ")
+        )
+    })
+}
+
+fn recent_loss(admin: &Admin) -> Option<String> {
+    let total = admin.router.metrics().total(Counter::DroppedDamaged);
+    let last_loss = &admin.last_loss;
+    if total > last_loss.get().map_or(0, |(known, _)| known) {
+        last_loss.set(Some((total, Instant::now())));
+    }
+    let (_, noticed_at) = last_loss.get()?;
+    (noticed_at.elapsed() < LOSS_REPORT_TIME).then(|| {
+        format!(
+            "Queued messages without an intact copy since the start: {}. The log has the details. Check the disk",
+            format_thousands(total)
+        )
+    })
+}
+
+fn scrub_error(admin: &Admin) -> Option<String> {
+    let last = admin.scrubber.status(&admin.name).last?;
+    let error = last.errors.first()?;
+    Some(format!(
+        "The last scrub has failed at {error}. Remove the cause, and run `dunlin store scrub`"
+    ))
+}

@@ -1,0 +1,140 @@
+//! `dunlin store scrub`: has all nodes check and repair their files, and waits for the result.
+
+mod stopped;
+
+use std::path::Path;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use dunlin_api::scrub::{NodeScrub, Scrubs};
+use dunlin_text::display::format_bytes;
+use serde_json::json;
+
+use crate::arguments::ApiOptions;
+use crate::commands::api_client::{ApiClient, with_query};
+use crate::commands::output::{cell, count, missing_nodes, names, parse, show};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+/// Time for which a node may fail to respond during its scrub.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Scrubs the running broker or cluster, or only one `node` of it.
+///
+/// # Errors
+/// Damage remains, some files were not checked, or the broker cannot be reached.
+pub fn running(options: &ApiOptions, node: Option<&str>) -> Result<(), String> {
+    let client = ApiClient::new(options)?;
+    let path = with_query("store/scrub", &[("node", node)]);
+    let started: Scrubs = parse(&client.post(&path)?)?;
+    let mut scrubs = wait_for_results(&client, &path, &started)?;
+    // A node that has missed the request only has the results of an earlier scrub.
+    scrubs
+        .nodes
+        .retain(|node| !started.missing.contains(&node.node));
+    scrubs.missing.extend(started.missing);
+    scrubs.missing.sort();
+    scrubs.missing.dedup();
+    report(
+        options,
+        &scrubs,
+        "check the disk, and start all nodes that are down",
+    )
+}
+
+/// Checks the data directory of a stopped broker without changing it.
+///
+/// # Errors
+/// The directory is damaged, in use, or cannot be read.
+pub fn stopped(options: &ApiOptions, directory: &Path) -> Result<(), String> {
+    let scrubs = Scrubs {
+        nodes: vec![stopped::check(directory)?],
+        missing: Vec::new(),
+    };
+    let remedy = "a node of a cluster repairs itself when it starts; for a single broker, run `dunlin store repair`";
+    report(options, &scrubs, remedy)
+}
+
+fn wait_for_results(client: &ApiClient, path: &str, started: &Scrubs) -> Result<Scrubs, String> {
+    let mut printed_at = Instant::now();
+    let mut all_responded_at = Instant::now();
+    loop {
+        sleep(POLL_INTERVAL);
+        let scrubs: Scrubs = parse(&client.get(path)?)?;
+        let have_responded = scrubs
+            .missing
+            .iter()
+            .all(|node| started.missing.contains(node));
+        if have_responded {
+            all_responded_at = Instant::now();
+        }
+        let is_complete = have_responded || all_responded_at.elapsed() > RESPONSE_TIMEOUT;
+        if is_complete && !scrubs.nodes.iter().any(is_busy) {
+            return Ok(scrubs);
+        }
+        if printed_at.elapsed() >= PROGRESS_INTERVAL {
+            printed_at = Instant::now();
+            for node in &scrubs.nodes {
+                if let Some(pass) = &node.running {
+                    eprintln!("{}: {} checked", cell(&node.node), format_bytes(pass.bytes));
+                }
+            }
+        }
+    }
+}
+
+/// Returns whether a result is still to come. After a restart, the first scrub of a node replaces the requested one.
+fn is_busy(node: &NodeScrub) -> bool {
+    node.requested || (node.last.is_none() && node.running.is_some())
+}
+
+fn report(options: &ApiOptions, scrubs: &Scrubs, remedy: &str) -> Result<(), String> {
+    show(options, &json!(scrubs), |scrubs: Scrubs| {
+        let nodes: String = scrubs.nodes.iter().map(describe).collect();
+        nodes + &missing_nodes("result", &scrubs.missing)
+    })?;
+    let damaged: usize = scrubs.nodes.iter().map(|node| node.damaged.len()).sum();
+    if damaged > 0 {
+        return Err(format!(
+            "damage remains in {}: {remedy}",
+            count(damaged, "file")
+        ));
+    }
+    let is_checked = |node: &NodeScrub| {
+        node.last
+            .as_ref()
+            .is_some_and(|last| last.errors.is_empty())
+    };
+    if !scrubs.missing.is_empty() || !scrubs.nodes.iter().all(is_checked) {
+        return Err(
+            "some files were not checked: remove the cause, and run the command again".into(),
+        );
+    }
+    Ok(())
+}
+
+fn describe(node: &NodeScrub) -> String {
+    let pass = node.last.clone().unwrap_or_default();
+    let mut text = format!(
+        "{}: checked {} ({}), {} repaired, {} damaged\n",
+        cell(&node.node),
+        count(pass.files as usize, "file"),
+        format_bytes(pass.bytes),
+        pass.repaired.len(),
+        node.damaged.len()
+    );
+    let lists = [
+        ("repaired", &pass.repaired),
+        ("damaged", &node.damaged),
+        ("error", &pass.errors),
+    ];
+    for (label, lines) in lists {
+        for line in lines {
+            text += &format!("  {label:<9} {}\n", cell(line));
+        }
+    }
+    if !node.waiting_for.is_empty() {
+        text += &format!("  The repair waits for {}.\n", names(&node.waiting_for));
+    }
+    text
+}

@@ -1,0 +1,99 @@
+//! Checks the data directory of a stopped broker without changing it.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use dunlin_api::scrub::{NodeScrub, ScrubPass};
+use dunlin_log::{Directory, OpenError, Scrub, segment_name, segment_numbers};
+use dunlin_store::inspect;
+use dunlin_text::timestamps::unix_millis;
+
+use crate::commands::output::at;
+
+/// Folders of a data directory that contain further logs.
+const CLUSTER_FOLDERS: [&str; 3] = ["cluster", "copies", "stand-ins"];
+
+struct Check<'a> {
+    data_dir: &'a Path,
+    pass: ScrubPass,
+    damaged: BTreeSet<String>,
+}
+
+/// Returns the result in the form in which a running node reports it.
+pub(super) fn check(data_dir: &Path) -> Result<NodeScrub, String> {
+    let locked = Directory::open(data_dir)
+        .map_err(|error| format!("{error}\nTo scrub a running broker, leave out the directory"))?;
+    let mut check = Check {
+        data_dir,
+        pass: ScrubPass {
+            started_at: unix_millis(SystemTime::now()),
+            ..ScrubPass::default()
+        },
+        damaged: BTreeSet::new(),
+    };
+    check.log(Path::new("")).map_err(at(data_dir))?;
+    check.backlogs(&locked).map_err(at(data_dir))?;
+    for folder in CLUSTER_FOLDERS {
+        check
+            .logs_below(Path::new(folder))
+            .map_err(at(&data_dir.join(folder)))?;
+    }
+    Ok(NodeScrub {
+        node: data_dir.display().to_string(),
+        last: Some(check.pass),
+        damaged: check.damaged.into_iter().collect(),
+        ..NodeScrub::default()
+    })
+}
+
+impl Check<'_> {
+    fn logs_below(&mut self, folder: &Path) -> io::Result<()> {
+        let entries = match fs::read_dir(self.data_dir.join(folder)) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+            entries => entries?,
+        };
+        for entry in entries {
+            let entry = entry?;
+            if entry.file_type()?.is_dir() {
+                self.logs_below(&folder.join(entry.file_name()))?;
+            }
+        }
+        self.log(folder)
+    }
+
+    fn log(&mut self, folder: &Path) -> io::Result<()> {
+        let path = self.data_dir.join(folder);
+        let directory = Directory::open_unlocked(&path).map_err(io::Error::other)?;
+        if segment_numbers(&directory)?.is_empty() && !path.join(dunlin_log::END_MARK).exists() {
+            return Ok(());
+        }
+        for checked in Scrub::new(Arc::new(directory))? {
+            let checked = checked?;
+            self.pass.files += 1;
+            self.pass.bytes += checked.bytes;
+            if !checked.is_intact {
+                let file = folder.join(segment_name(checked.segment));
+                self.damaged.insert(file.display().to_string());
+            }
+        }
+        Ok(())
+    }
+
+    /// Finds missing files of backlogs, which only the records of the store name.
+    fn backlogs(&mut self, directory: &Directory) -> io::Result<()> {
+        match inspect(directory, &mut |_| ()) {
+            Ok(contents) => self
+                .damaged
+                .extend(contents.damaged_backlogs(directory)?.into_keys()),
+            Err(OpenError::Damaged { file, .. } | OpenError::Missing { file }) => {
+                self.damaged.insert(file);
+            }
+            Err(error) => self.pass.errors.push(error.to_string()),
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,155 @@
+//! Damage on one node loses nothing while another one has an intact copy.
+
+use std::fs::{self, File};
+use std::path::PathBuf;
+use std::process::Command;
+
+use dunlin_testkit::Daemon;
+use dunlin_testkit::backlog::{drain, fill};
+use dunlin_testkit::damage::{FileKind, damage_message, find_message, scrub};
+use rustix::process::Signal;
+
+use crate::failover::{WAIT, create_session, expect_even_replicas, follower, resume};
+use crate::nodes::{NO_FAILOVER, cluster_command, three_nodes_with};
+
+const MESSAGES: u32 = 300;
+/// Setting with which a queue keeps only about 130 messages in memory.
+const SMALL_FILES: &str = "limits.disk = \"16MiB\"\n";
+/// A message that is in the file of a backlog with [`SMALL_FILES`].
+const PAGED: u32 = 200;
+
+/// Returns the owner of the empty session `away`, the node with its replica, and the third node.
+fn cluster(settings: &str) -> [Daemon; 3] {
+    // With `min_copies`, a slow machine can't leave the replica outdated.
+    let common = "cluster.name = \"n{node}\"\ncluster.min_copies = 2\nscrub.interval = \"0s\"\n";
+    let mut nodes = three_nodes_with(&format!("{common}{settings}"));
+    expect_even_replicas(&nodes);
+    create_session(&nodes[0], "away");
+    let holder = follower(&nodes, 0);
+    nodes.swap(1, holder);
+    nodes
+}
+
+fn filled_cluster(settings: &str) -> [Daemon; 3] {
+    let nodes = cluster(settings);
+    fill(&mut nodes[0].client("publisher"), 0..MESSAGES);
+    nodes
+}
+
+fn data(node: &Daemon) -> PathBuf {
+    node.file("dunlin-data")
+}
+
+/// Returns the replica of the first node's store.
+fn replica(holder: &Daemon) -> PathBuf {
+    data(holder).join("copies/1")
+}
+
+fn truncate(owner: &Daemon) {
+    let (path, at) = find_message(&data(owner), FileKind::Records, 20);
+    let file = File::options().write(true).open(path).expect("a file");
+    file.set_len(at).expect("a shorter file");
+}
+
+#[test]
+fn a_truncated_log_gets_its_end_from_the_replica() {
+    let [mut owner, _holder, third] = filled_cluster(NO_FAILOVER);
+    owner.crash();
+    truncate(&owner);
+    owner.start_again();
+    drain(&mut resume(&third, "away"), 0..MESSAGES);
+}
+
+#[test]
+fn a_rolled_back_directory_gets_the_later_messages_from_the_replica() {
+    let [mut owner, _holder, third] = cluster(NO_FAILOVER);
+    let mut publisher = owner.client("publisher");
+    fill(&mut publisher, 0..20);
+    let older = owner.file("older");
+    owner.signal(Signal::STOP);
+    let copied = Command::new("cp")
+        .arg("-a")
+        .arg(data(&owner))
+        .arg(&older)
+        .status();
+    owner.signal(Signal::CONT);
+    assert!(copied.expect("a process").success());
+    fill(&mut publisher, 20..MESSAGES);
+    owner.crash();
+    fs::remove_dir_all(data(&owner)).expect("a directory");
+    fs::rename(older, data(&owner)).expect("a directory");
+    owner.start_again();
+    drain(&mut resume(&third, "away"), 0..MESSAGES);
+}
+
+#[test]
+fn a_truncated_log_waits_for_the_node_with_its_replica() {
+    let [mut owner, mut holder, third] = filled_cluster(NO_FAILOVER);
+    let name = crate::nodes::own_status(&holder)["name"].clone();
+    owner.crash();
+    holder.crash();
+    truncate(&owner);
+    owner.begin_again();
+    WAIT.ok(|| {
+        let (status, text) = owner.http("GET", "/readyz", "");
+        assert_eq!(status, 503, "{text}");
+        let names_node = text.contains(name.as_str().expect("a name"));
+        (names_node && text.contains("copy"))
+            .then_some(())
+            .ok_or(text)
+    });
+    holder.start_again();
+    owner.expect_start();
+    drain(&mut resume(&third, "away"), 0..MESSAGES);
+}
+
+#[test]
+fn a_damaged_replica_does_not_block_its_owner() {
+    let [mut owner, mut holder, third] = filled_cluster("");
+    damage_message(&replica(&holder), FileKind::Records, 20);
+    owner.crash();
+    holder.expect_log("damaged");
+    owner.start_again();
+    drain(&mut resume(&third, "away"), 0..MESSAGES);
+}
+
+#[test]
+fn a_failover_instance_waits_for_the_owners_copy_of_a_damaged_backlog() {
+    let [mut owner, holder, third] = filled_cluster(SMALL_FILES);
+    damage_message(&replica(&holder), FileKind::Backlog, PAGED);
+    owner.crash();
+    let mut client = resume(&holder, "away");
+    let received = PAGED - 8;
+    drain(&mut client, 0..received);
+    WAIT.ok(|| {
+        let status = cluster_command(&third, &["status"]);
+        let waits = status.contains("has damaged files") && status.contains("wait for n0");
+        waits.then_some(()).ok_or(status)
+    });
+    drop(client);
+    owner.start_again();
+    drain(&mut resume(&owner, "away"), received..MESSAGES);
+}
+
+#[test]
+fn a_scrub_repairs_the_stores_and_replicas_of_all_nodes() {
+    let [mut owner, holder, third] = filled_cluster(SMALL_FILES);
+    let own = damage_message(&data(&owner), FileKind::Backlog, PAGED - 40);
+    let copied = damage_message(&replica(&holder), FileKind::Backlog, PAGED);
+    let (missing, _) = find_message(&replica(&holder), FileKind::Backlog, PAGED + 30);
+    fs::remove_file(&missing).expect("a file");
+    let (code, output) = scrub(&third);
+    assert_eq!(code, Some(0), "{output}");
+    for file in [own, format!("copies/1/{copied}")] {
+        assert!(output.contains(&format!("repaired  {file}")), "{output}");
+    }
+    assert!(missing.exists(), "{output}");
+    assert!((1..1 << 20).contains(&owner.metric("repair_fetched_bytes_total")));
+    owner.crash();
+    drain(&mut resume(&holder, "away"), 0..MESSAGES);
+    let (code, output) = scrub(&third);
+    assert!(
+        code == Some(1) && output.contains("No result from n0"),
+        "{output}"
+    );
+}

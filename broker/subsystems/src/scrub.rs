@@ -1,0 +1,146 @@
+//! Reads all files of this process in the background, so that damage is repaired while another copy is intact.
+//!
+//! ```text
+//!  Scrubber ── settings, requests ──▶ pass.rs ── damaged files ──▶ repair.rs ──▶ other nodes
+//!      ▲                                 │                             │
+//!      ╰─────────── progress.rs ◀────────┴─────────────────────────────╯
+//! ```
+
+mod pace;
+mod pass;
+mod progress;
+mod repair;
+
+use std::cell::RefCell;
+use std::io;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::thread::{Builder, JoinHandle};
+
+use dunlin_api::scrub::{NodeScrub, ScrubPass};
+use dunlin_config::{Config, ScrubConfig};
+use dunlin_log::segment_name;
+use parking_lot::Mutex;
+use tokio::runtime;
+use tokio::sync::{Notify, mpsc, watch};
+use tokio::task::LocalSet;
+
+use self::pass::{DocumentRequest, Orders, Passes};
+use self::progress::Progress;
+pub use self::progress::ScrubTotals;
+use self::repair::Repairer;
+use crate::cluster::Cluster;
+use crate::storage::Storage;
+
+/// Controls the thread that scrubs. Dropping it stops the thread.
+pub struct Scrubber {
+    storage: Storage,
+    orders: watch::Sender<Orders>,
+    progress: Arc<Mutex<Progress>>,
+    documents: RefCell<Option<mpsc::Receiver<DocumentRequest>>>,
+    stop: Arc<Notify>,
+    thread: JoinHandle<()>,
+}
+
+impl Scrubber {
+    /// Starts the thread and its first pass. Call this after replication has started, or repairs would fail at once.
+    ///
+    /// # Errors
+    /// The thread cannot be started.
+    pub fn start(config: &Config, storage: &Storage, cluster: &Cluster) -> io::Result<Rc<Self>> {
+        let (orders, received_orders) = watch::channel(Orders {
+            settings: config.scrub.clone(),
+            requests: 0,
+        });
+        let (document_requests, documents) = mpsc::channel(1);
+        let progress = Arc::<Mutex<Progress>>::default();
+        let repairer = Repairer::new(config, storage, cluster, progress.clone());
+        let passes = Passes::new(repairer, received_orders, document_requests);
+        let stop = Arc::new(Notify::new());
+        let stopped = stop.clone();
+        let runtime = runtime::Builder::new_current_thread()
+            .enable_time()
+            .build()?;
+        let run = move || {
+            LocalSet::new().block_on(&runtime, async {
+                tokio::select! {
+                    biased;
+                    () = stopped.notified() => {}
+                    () = passes.run() => {}
+                }
+            });
+        };
+        Ok(Rc::new(Scrubber {
+            storage: storage.clone(),
+            orders,
+            progress,
+            documents: RefCell::new(Some(documents)),
+            stop,
+            thread: Builder::new().name("scrub".into()).spawn(run)?,
+        }))
+    }
+
+    /// Lets each pass call `check` on this thread, which owns the managed users and the bans. No pass ends before this call.
+    pub fn check_documents_with(&self, check: impl AsyncFn() -> ScrubPass + 'static) {
+        let requests = self.documents.take();
+        let mut requests = requests.expect("a broker opens its documents once");
+        tokio::task::spawn_local(async move {
+            while let Some(reply) = requests.recv().await {
+                // Sending fails if the broker is stopping.
+                let _ = reply.send(check().await);
+            }
+        });
+    }
+
+    /// Applies reloaded settings, also to the running pass.
+    pub fn configure(&self, settings: &ScrubConfig) {
+        self.orders
+            .send_modify(|orders| orders.settings = settings.clone());
+    }
+
+    /// Has all files checked from now on. A pass that nobody has requested starts over.
+    pub fn request(&self) {
+        self.orders.send_modify(|orders| orders.requests += 1);
+    }
+
+    /// Returns the state of the scrub, and all known damage, also if a reader has found it. `node` is the name of this node.
+    pub fn status(&self, node: &str) -> NodeScrub {
+        let progress = self.progress.lock();
+        let mut status = NodeScrub {
+            node: node.into(),
+            requested: progress.served_requests < self.orders.borrow().requests,
+            running: progress.running.clone(),
+            last: progress.last.clone(),
+            damaged: progress.damaged_in_replicas.clone(),
+            waiting_for: Vec::new(),
+        };
+        drop(progress);
+        if let Storage::Disk(disk) = &self.storage {
+            let own = disk.damage().files().into_keys();
+            status.damaged.extend(own.map(segment_name));
+            status.waiting_for = disk.log().repairs().awaited();
+        }
+        status
+    }
+
+    /// Returns the sums of all passes of this process.
+    pub fn totals(&self) -> ScrubTotals {
+        self.progress.lock().totals
+    }
+
+    /// Tells the thread to stop after the current file.
+    pub fn stop(&self) {
+        self.stop.notify_one();
+    }
+
+    /// Returns whether the thread has stopped, and no longer uses the data directory.
+    pub fn has_stopped(&self) -> bool {
+        self.thread.is_finished()
+    }
+}
+
+impl Drop for Scrubber {
+    fn drop(&mut self) {
+        self.stop();
+    }
+}

@@ -1,0 +1,241 @@
+//! Reads all files, one after the other.
+
+use std::io;
+use std::ops::ControlFlow::{self, Break, Continue};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use dunlin_api::scrub::ScrubPass;
+use dunlin_config::ScrubConfig;
+use dunlin_log::{Directory, Scrub, segment_name};
+use dunlin_store::{DiskStore, scrub_file};
+use dunlin_text::timestamps::unix_millis;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::yield_now;
+use tokio::time::{Instant, timeout};
+
+use super::pace;
+use super::repair::Repairer;
+use crate::cluster::LocalReplica;
+use crate::storage::Storage;
+
+/// Bytes that the first pass reads without a pause, because damage is most likely after a crash.
+const BURST_BYTES: u64 = 128 << 20;
+/// Longest time between two checks of the open repairs.
+const TICK: Duration = Duration::from_secs(1);
+/// Time for which a pass waits at its end for repairs, which continue afterwards.
+const REPAIR_WAIT: Duration = Duration::from_secs(20);
+/// Time in which the pager moves the intact pages out of a file that is beyond repair.
+const SWEEP_WAIT: Duration = Duration::from_secs(3);
+
+/// Asks the main thread to check the files of the managed users and the bans.
+pub(super) type DocumentRequest = oneshot::Sender<ScrubPass>;
+
+/// Input of the scrub's thread.
+pub(super) struct Orders {
+    pub settings: ScrubConfig,
+    /// Number of passes that operators have requested.
+    pub requests: u64,
+}
+
+pub(super) struct Passes {
+    repairer: Repairer,
+    orders: watch::Receiver<Orders>,
+    documents: mpsc::Sender<DocumentRequest>,
+    /// Value of [`Orders::requests`] when the last pass began.
+    requests: u64,
+    /// Whether an operator waits for the running pass. Further requests then get the next one.
+    is_requested: bool,
+    burst_bytes: u64,
+}
+
+impl Passes {
+    pub fn new(
+        repairer: Repairer,
+        orders: watch::Receiver<Orders>,
+        documents: mpsc::Sender<DocumentRequest>,
+    ) -> Self {
+        Passes {
+            repairer,
+            orders,
+            documents,
+            requests: 0,
+            is_requested: false,
+            burst_bytes: BURST_BYTES,
+        }
+    }
+
+    /// Runs each pass when it is due. Never returns.
+    pub async fn run(mut self) {
+        let progress = self.repairer.progress.clone();
+        loop {
+            self.wait_until_due().await;
+            let requests = self.orders.borrow().requests;
+            self.is_requested = requests > self.requests;
+            self.requests = requests;
+            progress.lock().running = Some(ScrubPass {
+                started_at: unix_millis(SystemTime::now()),
+                ..ScrubPass::default()
+            });
+            if self.check_all().await.is_continue() {
+                progress.lock().finish_pass(requests);
+                self.burst_bytes = 0;
+            } else {
+                progress.lock().running = None;
+            }
+        }
+    }
+
+    async fn wait_until_due(&mut self) {
+        let ended_at = Instant::now();
+        let last = self.repairer.progress.lock().last.clone();
+        while self.orders.borrow().requests == self.requests {
+            let pause = pace::pause_after(&self.orders.borrow().settings, last.as_ref());
+            let remaining = pause.map_or(TICK, |pause| pause.saturating_sub(ended_at.elapsed()));
+            if remaining.is_zero() {
+                return;
+            }
+            self.wait(remaining).await;
+        }
+    }
+
+    async fn check_all(&mut self) -> ControlFlow<()> {
+        let Storage::Disk(store) = self.repairer.storage.clone() else {
+            return Continue(());
+        };
+        if self.is_requested {
+            store.damage().retry();
+        }
+        // Replicas come first, because a start has read none of their files.
+        let replicas = self
+            .repairer
+            .cluster
+            .local_replicas(&self.repairer.data_dir);
+        for replica in self.or_report("replicas", replicas).into_iter().flatten() {
+            self.check_replica(&replica).await?;
+        }
+        self.check_store(&store).await?;
+        let metadata = self.repairer.cluster.scrub_metadata().await;
+        if let Some(checked) = self.or_report("cluster metadata", metadata) {
+            self.add(checked).await?;
+        }
+        let documents = self.check_documents().await;
+        if let Some(checked) = self.or_report("users and bans", documents) {
+            self.add(checked).await?;
+        }
+        self.wait_for_repairs(&store).await;
+        Continue(())
+    }
+
+    async fn wait_for_repairs(&mut self, store: &DiskStore) {
+        let began_at = Instant::now();
+        while !store.damage().files().is_empty() {
+            let limit = if store.is_healing() {
+                REPAIR_WAIT
+            } else {
+                SWEEP_WAIT
+            };
+            if began_at.elapsed() >= limit {
+                break;
+            }
+            self.wait(TICK / 10).await;
+        }
+        self.repairer.follow_up().await;
+    }
+
+    async fn check_replica(&mut self, replica: &LocalReplica) -> ControlFlow<()> {
+        self.repairer.repair_replica(replica, None).await;
+        let directory = Directory::open_unlocked(&replica.path).map_err(io::Error::other);
+        let scrub = directory.and_then(|directory| Scrub::new(Arc::new(directory)));
+        // The replica can be deleted or become a failover instance at any time.
+        if !replica.path.exists() {
+            return Continue(());
+        }
+        for checked in self.or_report(&replica.name, scrub).into_iter().flatten() {
+            if !replica.path.exists() {
+                break;
+            }
+            if let Some(checked) = self.or_report(&replica.name, checked) {
+                if !checked.is_intact {
+                    self.repairer
+                        .repair_replica(replica, Some(checked.segment))
+                        .await;
+                }
+                self.count(1, checked.bytes).await?;
+            }
+        }
+        Continue(())
+    }
+
+    async fn check_store(&mut self, store: &DiskStore) -> ControlFlow<()> {
+        for (segment, _) in store.log().extents().into_iter().rev() {
+            let checked = scrub_file(store, segment);
+            if let Some(Some(checked)) = self.or_report(&segment_name(segment), checked) {
+                if !checked.is_intact {
+                    self.repairer.watch(segment);
+                }
+                self.count(1, checked.bytes).await?;
+            }
+        }
+        Continue(())
+    }
+
+    async fn check_documents(&self) -> io::Result<ScrubPass> {
+        let (reply, checked) = oneshot::channel();
+        self.documents.send(reply).await.map_err(io::Error::other)?;
+        checked.await.map_err(io::Error::other)
+    }
+
+    /// Adds the results for files that their owner has checked and repaired.
+    async fn add(&mut self, checked: ScrubPass) -> ControlFlow<()> {
+        for file in checked.repaired {
+            self.repairer.progress.lock().add_repaired(file);
+        }
+        for error in checked.errors {
+            self.repairer.progress.lock().add_error(error);
+        }
+        self.count(checked.files, checked.bytes).await
+    }
+
+    /// Counts checked files, and pauses as `scrub.rate` demands. Breaks if the pass is no longer wanted.
+    async fn count(&mut self, files: u64, bytes: u64) -> ControlFlow<()> {
+        self.repairer.progress.lock().add_checked(files, bytes);
+        let free_bytes = self.burst_bytes.min(bytes);
+        self.burst_bytes -= free_bytes;
+        let read_at = Instant::now();
+        // Without a pause, the thread would not notice that the broker stops.
+        yield_now().await;
+        while self.is_wanted() {
+            let pause = pace::read_time(&self.orders.borrow().settings, bytes - free_bytes);
+            let remaining = pause.saturating_sub(read_at.elapsed());
+            if remaining.is_zero() {
+                return Continue(());
+            }
+            self.wait(remaining).await;
+        }
+        Break(())
+    }
+
+    fn is_wanted(&self) -> bool {
+        let orders = self.orders.borrow();
+        let is_scheduled = orders.requests == self.requests && !orders.settings.interval.is_zero();
+        self.is_requested || is_scheduled
+    }
+
+    /// Waits for new orders, but at most for `time` or one tick. Then continues the open repairs.
+    async fn wait(&mut self, time: Duration) {
+        // The caller checks both the time and the orders.
+        let _ = timeout(time.min(TICK), self.orders.changed()).await;
+        self.repairer.follow_up().await;
+    }
+
+    fn or_report<T>(&self, subject: &str, result: io::Result<T>) -> Option<T> {
+        if let Err(error) = &result {
+            self.repairer
+                .progress
+                .lock()
+                .add_error(format!("{subject}: {error}"));
+        }
+        result.ok()
+    }
+}

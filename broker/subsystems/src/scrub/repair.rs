@@ -1,0 +1,149 @@
+//! Follows damaged files until they are repaired, and repeats repairs that have failed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use dunlin_config::Config;
+use dunlin_log::{RepairState, segment_name};
+use dunlin_store::DiskStore;
+use parking_lot::Mutex;
+
+use super::progress::Progress;
+use crate::cluster::{Cluster, LocalReplica};
+use crate::storage::Storage;
+
+/// Limits for the growing pause before a repair is repeated. Each attempt can transfer the file.
+const MIN_RETRY_PAUSE: Duration = Duration::from_secs(1);
+const MAX_RETRY_PAUSE: Duration = Duration::from_secs(120);
+
+pub(super) struct Repairer {
+    pub data_dir: PathBuf,
+    pub storage: Storage,
+    pub cluster: Cluster,
+    pub progress: Arc<Mutex<Progress>>,
+    /// Damaged files of the own store, and whether the failure of their repair is logged.
+    own: BTreeMap<u64, bool>,
+    /// Replicas whose last repair was incomplete, with the files that are known to be damaged.
+    replicas: BTreeMap<LocalReplica, BTreeSet<u64>>,
+    retry_pause: Duration,
+    retried_at: Instant,
+}
+
+impl Repairer {
+    pub fn new(
+        config: &Config,
+        storage: &Storage,
+        cluster: &Cluster,
+        progress: Arc<Mutex<Progress>>,
+    ) -> Self {
+        Repairer {
+            data_dir: config.data_dir.clone(),
+            storage: storage.clone(),
+            cluster: cluster.clone(),
+            progress,
+            own: BTreeMap::new(),
+            replicas: BTreeMap::new(),
+            retry_pause: MIN_RETRY_PAUSE,
+            retried_at: Instant::now(),
+        }
+    }
+
+    /// Follows the repair of a file of the own store.
+    pub fn watch(&mut self, segment: u64) {
+        if !self.own.contains_key(&segment) {
+            self.note_new_damage(&segment_name(segment));
+        }
+        self.own.entry(segment).or_default();
+    }
+
+    /// Repairs a file of a replica. Without one, fetches the missing files, and repeats the repairs that have failed.
+    pub async fn repair_replica(&mut self, replica: &LocalReplica, segment: Option<u64>) {
+        let mut damaged = self.replicas.remove(replica).unwrap_or_default();
+        let wanted = match segment {
+            Some(segment) => vec![segment],
+            None => Vec::from_iter(damaged.iter().copied()),
+        };
+        if let Some(segment) = segment
+            && damaged.insert(segment)
+        {
+            self.note_new_damage(&file_in(replica, segment));
+        }
+        let repair = self.cluster.repair_replica(replica, &wanted).await;
+        let exists = replica.path.exists();
+        let mut progress = self.progress.lock();
+        match &repair {
+            Ok((repaired, remaining)) => {
+                damaged.retain(|segment| !wanted.contains(segment) && !repaired.contains(segment));
+                damaged.extend(remaining);
+                for &segment in repaired {
+                    progress.add_repaired(file_in(replica, segment));
+                }
+            }
+            Err(error) if exists => progress.add_error(format!("{}: {error}", replica.name)),
+            // The replica was deleted, or has become a failover instance, which checks its own files.
+            Err(_) => {}
+        }
+        if exists && (repair.is_err() || !damaged.is_empty()) {
+            self.replicas.insert(replica.clone(), damaged);
+        }
+        progress.damaged_in_replicas.clear();
+        for (replica, damaged) in &self.replicas {
+            let files = damaged.iter().map(|&segment| file_in(replica, segment));
+            progress.damaged_in_replicas.extend(files);
+        }
+    }
+
+    /// Logs the results of repairs, and repeats the failed ones if that is due.
+    pub async fn follow_up(&mut self) {
+        let Storage::Disk(store) = self.storage.clone() else {
+            return;
+        };
+        self.follow_own(&store);
+        if self.own.is_empty() && self.replicas.is_empty() {
+            self.retry_pause = MIN_RETRY_PAUSE;
+        } else if self.retried_at.elapsed() >= self.retry_pause {
+            store.damage().retry();
+            for replica in Vec::from_iter(self.replicas.keys().cloned()) {
+                self.repair_replica(&replica, None).await;
+            }
+            self.retried_at = Instant::now();
+            self.retry_pause = MAX_RETRY_PAUSE.min(2 * self.retry_pause);
+        }
+    }
+
+    fn follow_own(&mut self, store: &DiskStore) {
+        let damaged = store.damage().files();
+        for (&segment, &repair) in &damaged {
+            self.watch(segment);
+            if repair == RepairState::Failed && self.own.insert(segment, true) == Some(false) {
+                tracing::error!(
+                    file = segment_name(segment),
+                    "a damaged file has no intact copy, keeping all that is readable or in memory: check the disk"
+                );
+            }
+        }
+        self.own.retain(|segment, _| {
+            let is_damaged = damaged.contains_key(segment);
+            if !is_damaged {
+                self.progress.lock().add_repaired(segment_name(*segment));
+            }
+            is_damaged
+        });
+    }
+
+    fn note_new_damage(&mut self, file: &str) {
+        tracing::warn!(
+            file,
+            "found a damaged file in data_dir, trying to repair it"
+        );
+        self.retry_pause = MIN_RETRY_PAUSE;
+        self.retried_at = Instant::now();
+    }
+}
+
+/// Returns the path of a replica's file in the data directory.
+fn file_in(replica: &LocalReplica, segment: u64) -> String {
+    format!("{}/{}", replica.name, segment_name(segment))
+}
