@@ -77,7 +77,7 @@ pub enum Command {
     Passwd(PasswdOptions),
     /// Migrate from Mosquitto: the whole service with --install, or a single file
     ImportMosquitto(ImportOptions),
-    /// Inspect the data directory of a stopped broker, without changing it
+    /// Inspect, scrub or repair stored data
     Store {
         /// Store command
         #[command(subcommand)]
@@ -351,6 +351,17 @@ pub enum StoreCommand {
     Check {
         /// Data directory
         directory: PathBuf,
+    },
+    /// Check and repair all files of a running broker or cluster; exits with 1 if damage remains
+    Scrub {
+        /// Data directory of a stopped broker, to check it without changing it
+        #[arg(conflicts_with_all = ["node", "admin", "config"])]
+        directory: Option<PathBuf>,
+        /// Scrub only this node
+        #[arg(long, value_name = "NAME")]
+        node: Option<String>,
+        #[command(flatten)]
+        api: ApiOptions,
     },
     /// Print sessions, retained messages and messages, one JSON object per line
     Dump {

@@ -5,6 +5,8 @@ use std::io;
 use crate::disk::{Disk, DiskFile, read_exact_at};
 use crate::format::{Frame, HEADER_BYTES, LENGTH_BYTES, SegmentHeader, SegmentKind, file_name};
 
+use crate::disk::{BLOCK_BYTES, read_readable};
+
 /// Content of a segment that [`Log::attach`](crate::Log::attach) has written.
 ///
 /// An attachment is written, synced and replicated in order with the records of the log. It is never replayed, and stays
@@ -19,14 +21,13 @@ impl Attachment {
     /// Opens the attachment with this segment number.
     ///
     /// # Errors
-    /// The disk failed, or the file is missing ([`io::ErrorKind::NotFound`]) or too short
-    /// ([`io::ErrorKind::UnexpectedEof`]).
+    /// The disk failed, or the file is missing ([`io::ErrorKind::NotFound`]).
     pub fn open(disk: &dyn Disk, segment: u64) -> io::Result<Self> {
         let file = disk.open(&file_name(segment))?;
         let (mut frame, mut end) = ([0; HEADER_BYTES as usize], HEADER_BYTES);
         // Markers precede the batch if segments were dropped while it didn't fit on the disk.
         loop {
-            read_exact_at(&*file, end, &mut frame)?;
+            read_around_damage(&*file, end, &mut frame)?;
             end += HEADER_BYTES;
             if !Frame::is_marker(&frame) {
                 let start = end + LENGTH_BYTES as u64;
@@ -35,12 +36,12 @@ impl Attachment {
         }
     }
 
-    /// Fills `into` with the content from `offset`.
+    /// Fills `into` with the content from `offset`, and with zeros where the file is unreadable or too short.
     ///
     /// # Errors
-    /// The disk failed, or the file is too short ([`io::ErrorKind::UnexpectedEof`]).
+    /// The disk failed in another way.
     pub fn read(&self, offset: u64, into: &mut [u8]) -> io::Result<()> {
-        read_exact_at(&*self.file, self.start + offset, into)
+        read_around_damage(&*self.file, self.start + offset, into)
     }
 }
 
@@ -52,6 +53,19 @@ pub(crate) fn kind_of(file: &dyn DiskFile) -> io::Result<Option<SegmentKind>> {
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(None),
         Err(error) => Err(error),
     }
+}
+
+fn read_around_damage(file: &dyn DiskFile, offset: u64, into: &mut [u8]) -> io::Result<()> {
+    if read_exact_at(file, offset, into).is_ok() {
+        return Ok(());
+    }
+    into.fill(0);
+    // With reads that end where blocks do, a bad block takes nothing from its neighbours.
+    let boundary = offset.next_multiple_of(BLOCK_BYTES);
+    let (head, rest) = into.split_at_mut(into.len().min((boundary - offset) as usize));
+    read_readable(file, offset, head)?;
+    read_readable(file, boundary, rest)?;
+    Ok(())
 }
 
 #[cfg(test)]

@@ -60,7 +60,9 @@ impl PageReader {
             let read = self.file(disk, page.file);
             match read.and_then(|file| file.read(offset, into)) {
                 // The checksums show which messages are affected.
-                Err(error) if is_missing(&error) || is_unreadable(&error) => Ok(()),
+                Err(error) if error.kind() == ErrorKind::NotFound || is_unreadable(&error) => {
+                    Ok(())
+                }
                 read => read,
             }
         })
@@ -84,8 +86,4 @@ impl PageReader {
 /// Returns whether the log has written the file of a page.
 pub(crate) fn is_written(log: &Log, page: &Page) -> bool {
     page.file < log.end().segment
-}
-
-fn is_missing(error: &io::Error) -> bool {
-    matches!(error.kind(), ErrorKind::NotFound | ErrorKind::UnexpectedEof)
 }

@@ -11,21 +11,19 @@ mod pass;
 mod progress;
 mod repair;
 
-use std::cell::RefCell;
 use std::io;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::thread::{Builder, JoinHandle};
 
-use dunlin_api::scrub::{NodeScrub, ScrubPass};
+use dunlin_api::scrub::NodeScrub;
 use dunlin_config::{Config, ScrubConfig};
 use dunlin_log::segment_name;
 use parking_lot::Mutex;
 use tokio::runtime;
-use tokio::sync::{Notify, mpsc, watch};
+use tokio::sync::{Notify, watch};
 use tokio::task::LocalSet;
 
-use self::pass::{DocumentRequest, Orders, Passes};
+use self::pass::{Orders, Passes};
 use self::progress::Progress;
 pub use self::progress::ScrubTotals;
 use self::repair::Repairer;
@@ -37,7 +35,6 @@ pub struct Scrubber {
     storage: Storage,
     orders: watch::Sender<Orders>,
     progress: Arc<Mutex<Progress>>,
-    documents: RefCell<Option<mpsc::Receiver<DocumentRequest>>>,
     stop: Arc<Notify>,
     thread: JoinHandle<()>,
 }
@@ -47,15 +44,14 @@ impl Scrubber {
     ///
     /// # Errors
     /// The thread cannot be started.
-    pub fn start(config: &Config, storage: &Storage, cluster: &Cluster) -> io::Result<Rc<Self>> {
+    pub fn start(config: &Config, storage: &Storage, cluster: &Cluster) -> io::Result<Self> {
         let (orders, received_orders) = watch::channel(Orders {
             settings: config.scrub.clone(),
             requests: 0,
         });
-        let (document_requests, documents) = mpsc::channel(1);
         let progress = Arc::<Mutex<Progress>>::default();
         let repairer = Repairer::new(config, storage, cluster, progress.clone());
-        let passes = Passes::new(repairer, received_orders, document_requests);
+        let passes = Passes::new(repairer, received_orders);
         let stop = Arc::new(Notify::new());
         let stopped = stop.clone();
         let runtime = runtime::Builder::new_current_thread()
@@ -70,26 +66,13 @@ impl Scrubber {
                 }
             });
         };
-        Ok(Rc::new(Scrubber {
+        Ok(Scrubber {
             storage: storage.clone(),
             orders,
             progress,
-            documents: RefCell::new(Some(documents)),
             stop,
             thread: Builder::new().name("scrub".into()).spawn(run)?,
-        }))
-    }
-
-    /// Lets each pass call `check` on this thread, which owns the managed users and the bans. No pass ends before this call.
-    pub fn check_documents_with(&self, check: impl AsyncFn() -> ScrubPass + 'static) {
-        let requests = self.documents.take();
-        let mut requests = requests.expect("a broker opens its documents once");
-        tokio::task::spawn_local(async move {
-            while let Some(reply) = requests.recv().await {
-                // Sending fails if the broker is stopping.
-                let _ = reply.send(check().await);
-            }
-        });
+        })
     }
 
     /// Applies reloaded settings, also to the running pass.

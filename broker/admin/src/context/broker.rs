@@ -50,7 +50,7 @@ pub struct Admin {
     /// Speed of the disk of `data_dir`.
     pub disk: DiskWatch,
     /// Background checks of the stored files.
-    pub scrubber: Rc<Scrubber>,
+    pub scrubber: Scrubber,
     /// Number of damaged messages that were dropped, and when this number was first seen.
     pub last_loss: Cell<Option<(u64, Instant)>>,
     /// Open MQTT listeners.

@@ -14,6 +14,7 @@ use dunlin_subsystems::storage::version;
 use dunlin_time::Clock;
 
 use crate::arguments::StoreCommand;
+use crate::commands::scrub;
 
 /// Interval between progress messages while a store is read.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
@@ -25,17 +26,25 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 pub fn store(command: &StoreCommand) -> Result<(), String> {
     let path = match command {
         StoreCommand::Check { directory } | StoreCommand::Dump { directory, .. } => directory,
+        StoreCommand::Scrub {
+            directory,
+            node,
+            api,
+        } => {
+            let Some(directory) = directory else {
+                return scrub::running(api, node.as_deref());
+            };
+            expect_store(directory)?;
+            return scrub::stopped(api, directory);
+        }
     };
     let contents = read(path, matches!(command, StoreCommand::Check { .. }))?;
     let mut out = io::BufWriter::new(io::stdout().lock());
-    let written = match command {
-        StoreCommand::Check { .. } => check::write(
-            &mut out,
-            path,
-            &contents,
-            Clock::resume(contents.state.clock()).now().wall,
-        ),
-        StoreCommand::Dump { payloads, .. } => dump::write(&mut out, &contents, *payloads),
+    let written = if let StoreCommand::Dump { payloads, .. } = command {
+        dump::write(&mut out, &contents, *payloads)
+    } else {
+        let now = Clock::resume(contents.state.clock()).now().wall;
+        check::write(&mut out, path, &contents, now)
     };
     match written.and_then(|()| out.flush()) {
         // The reader of the output, such as `head`, has closed the pipe.

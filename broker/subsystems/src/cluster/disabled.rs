@@ -338,7 +338,7 @@ impl Cluster {
         Err(io::Error::other(NOT_BUILT))
     }
 
-    pub(crate) async fn scrub_metadata(&self) -> io::Result<ScrubPass> {
+    pub(crate) fn scrub_metadata(&self) -> io::Result<ScrubPass> {
         Ok(ScrubPass::default())
     }
 

@@ -41,15 +41,19 @@ impl Cluster {
     }
 
     /// Checks and repairs the metadata log, the certificates and the list of members.
-    pub(crate) async fn scrub_metadata(&self) -> io::Result<ScrubPass> {
+    pub(crate) fn scrub_metadata(&self) -> io::Result<ScrubPass> {
         let Some(node) = self.node() else {
             return Ok(ScrubPass::default());
         };
-        let checked = node.scrub_metadata().await?;
+        let checked = node.scrub_metadata()?;
         Ok(ScrubPass {
             files: checked.files,
             bytes: checked.bytes,
-            repaired: checked.repaired,
+            repaired: checked
+                .repaired
+                .iter()
+                .map(|file| format!("cluster/{file}"))
+                .collect(),
             ..ScrubPass::default()
         })
     }

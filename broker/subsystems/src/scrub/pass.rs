@@ -10,13 +10,14 @@ use dunlin_config::ScrubConfig;
 use dunlin_log::{Directory, Scrub, segment_name};
 use dunlin_store::{DiskStore, scrub_file};
 use dunlin_text::timestamps::unix_millis;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::watch;
 use tokio::task::yield_now;
 use tokio::time::{Instant, timeout};
 
 use super::pace;
 use super::repair::Repairer;
 use crate::cluster::LocalReplica;
+use crate::documents;
 use crate::storage::Storage;
 
 /// Bytes that the first pass reads without a pause, because damage is most likely after a crash.
@@ -28,9 +29,6 @@ const REPAIR_WAIT: Duration = Duration::from_secs(20);
 /// Time in which the pager moves the intact pages out of a file that is beyond repair.
 const SWEEP_WAIT: Duration = Duration::from_secs(3);
 
-/// Asks the main thread to check the files of the managed users and the bans.
-pub(super) type DocumentRequest = oneshot::Sender<ScrubPass>;
-
 /// Input of the scrub's thread.
 pub(super) struct Orders {
     pub settings: ScrubConfig,
@@ -41,7 +39,6 @@ pub(super) struct Orders {
 pub(super) struct Passes {
     repairer: Repairer,
     orders: watch::Receiver<Orders>,
-    documents: mpsc::Sender<DocumentRequest>,
     /// Value of [`Orders::requests`] when the last pass began.
     requests: u64,
     /// Whether an operator waits for the running pass. Further requests then get the next one.
@@ -50,15 +47,10 @@ pub(super) struct Passes {
 }
 
 impl Passes {
-    pub fn new(
-        repairer: Repairer,
-        orders: watch::Receiver<Orders>,
-        documents: mpsc::Sender<DocumentRequest>,
-    ) -> Self {
+    pub fn new(repairer: Repairer, orders: watch::Receiver<Orders>) -> Self {
         Passes {
             repairer,
             orders,
-            documents,
             requests: 0,
             is_requested: false,
             burst_bytes: BURST_BYTES,
@@ -115,14 +107,12 @@ impl Passes {
             self.check_replica(&replica).await?;
         }
         self.check_store(&store).await?;
-        let metadata = self.repairer.cluster.scrub_metadata().await;
+        let metadata = self.repairer.cluster.scrub_metadata();
         if let Some(checked) = self.or_report("cluster metadata", metadata) {
             self.add(checked).await?;
         }
-        let documents = self.check_documents().await;
-        if let Some(checked) = self.or_report("users and bans", documents) {
-            self.add(checked).await?;
-        }
+        let documents = documents::check(&self.repairer.data_dir, true);
+        self.add(documents).await?;
         self.wait_for_repairs(&store).await;
         Continue(())
     }
@@ -178,12 +168,6 @@ impl Passes {
             }
         }
         Continue(())
-    }
-
-    async fn check_documents(&self) -> io::Result<ScrubPass> {
-        let (reply, checked) = oneshot::channel();
-        self.documents.send(reply).await.map_err(io::Error::other)?;
-        checked.await.map_err(io::Error::other)
     }
 
     /// Adds the results for files that their owner has checked and repaired.

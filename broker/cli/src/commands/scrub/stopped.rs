@@ -10,6 +10,7 @@ use std::time::SystemTime;
 use dunlin_api::scrub::{NodeScrub, ScrubPass};
 use dunlin_log::{Directory, OpenError, Scrub, segment_name, segment_numbers};
 use dunlin_store::inspect;
+use dunlin_subsystems::documents;
 use dunlin_text::timestamps::unix_millis;
 
 use crate::commands::output::at;
@@ -27,13 +28,14 @@ struct Check<'a> {
 pub(super) fn check(data_dir: &Path) -> Result<NodeScrub, String> {
     let locked = Directory::open(data_dir)
         .map_err(|error| format!("{error}\nTo scrub a running broker, leave out the directory"))?;
+    let mut pass = documents::check(data_dir, false);
+    pass.started_at = unix_millis(SystemTime::now());
+    // These files could be repaired, but aren't.
+    let damaged = pass.repaired.drain(..).collect();
     let mut check = Check {
         data_dir,
-        pass: ScrubPass {
-            started_at: unix_millis(SystemTime::now()),
-            ..ScrubPass::default()
-        },
-        damaged: BTreeSet::new(),
+        pass,
+        damaged,
     };
     check.log(Path::new("")).map_err(at(data_dir))?;
     check.backlogs(&locked).map_err(at(data_dir))?;
