@@ -117,7 +117,7 @@ pub enum ClusterProblemKind {
 
 impl ClusterProblemKind {
     /// All categories of problems, sorted by name.
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 16] = [
         Self::Authority,
         Self::Clock,
         Self::Configuration,
