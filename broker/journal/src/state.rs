@@ -174,7 +174,11 @@ impl StoreState {
                 let record = SessionRecord::new(client_id.into(), expiry, will);
                 self.insert(session, record, segment);
             }
-            Change::SessionEnded { session } => self.remove(session),
+            Change::SessionEnded { session } => {
+                // No ID in the log is used again, or a repair could give the messages of this session to another one.
+                self.last_session = self.last_session.max(session);
+                self.remove(session);
+            }
             Change::PageStored {
                 session,
                 replaced,
@@ -280,6 +284,8 @@ impl StoreState {
     }
 
     fn add_references(&mut self, id: MessageId, count: u32) {
+        // A record can outlive the content of its message. Its ID must not name another message if a repair revives it.
+        self.last_message = self.last_message.max(id.get());
         self.messages.entry(id).or_default().references += count;
         self.references += u64::from(count);
     }

@@ -12,7 +12,7 @@
 //! router has its own copy of the queues and retained messages. Only the store has the backlog of a long queue: the
 //! [`Pager`] writes it to files, and passes its messages to the router when the client needs them.
 //!
-//! Start reading in `disk.rs`. [`inspect()`] reads a store for command-line tools.
+//! Start reading in `disk.rs`. [`inspect()`] reads a store for command-line tools, and [`Salvage`] repairs one.
 #![forbid(unsafe_code)]
 
 mod backlog_space;
@@ -35,6 +35,7 @@ mod recovery;
 mod restore;
 mod retention;
 mod scrub;
+mod salvage;
 #[cfg(test)]
 mod tests;
 
@@ -48,3 +49,4 @@ pub use pin::SegmentPin;
 pub use preload::Preload;
 pub use restore::RestoreSummary;
 pub use scrub::scrub_file;
+pub use salvage::{Salvage, SalvageReport, SessionCopy, SessionLoss};

@@ -15,7 +15,7 @@ mod spill;
 mod sweep;
 mod sweep_progress;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 use std::io;
 use std::sync::Arc;

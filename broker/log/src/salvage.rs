@@ -1,0 +1,263 @@
+//! Reads what remains of a damaged log, and replaces it with a new one.
+
+mod remains;
+mod successor;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::{fmt, io};
+
+use self::remains::Remains;
+pub use self::successor::{Precedence, Successor};
+use crate::disk::Disk;
+use crate::end::{EndState, LogEnd};
+use crate::format::{HEADER_BYTES, SegmentKind, file_name};
+use crate::image::{SegmentImage, segment_numbers};
+
+/// Number of batches that no lost end of a log exceeds.
+const MAX_LOST_BATCHES: u64 = 1 << 40;
+
+/// The files of a log that may be damaged. No process may write to the log meanwhile.
+pub struct LogSalvage<'a> {
+    disk: &'a dyn Disk,
+    end: LogEnd,
+    files: BTreeMap<u64, ScannedFile>,
+    /// Oldest segment that was not dropped, as far as the remains tell.
+    oldest: u64,
+    /// Newest segment, which may be missing.
+    newest: u64,
+    /// Highest position of a batch that was found.
+    position: u64,
+}
+
+struct ScannedFile {
+    /// `None` if the header is invalid.
+    kind: Option<SegmentKind>,
+    /// Position of the first batch, according to the header.
+    first: Option<u64>,
+    has_batch: bool,
+    damage: Option<FileDamage>,
+}
+
+/// Part of a damaged log.
+pub enum Salvaged<'a> {
+    Record(&'a [u8]),
+    /// An unknown number of records is lost here.
+    Gap,
+}
+
+/// The first thing that is wrong with a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FileDamage {
+    Missing,
+    Header,
+    Invalid { offset: u64, bytes: u64 },
+    Truncated,
+}
+
+impl fmt::Display for FileDamage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            FileDamage::Missing => f.write_str("the file is missing"),
+            FileDamage::Header => f.write_str("the header is invalid"),
+            FileDamage::Invalid { offset, bytes } => {
+                write!(f, "{bytes} bytes are invalid, starting at byte {offset}")
+            }
+            FileDamage::Truncated => f.write_str("the end is missing"),
+        }
+    }
+}
+
+impl<'a> LogSalvage<'a> {
+    /// Verifies all files. Calls `progress` with the percentage that is done.
+    ///
+    /// # Errors
+    /// The directory cannot be read, or a newer version has written a file.
+    pub fn scan(disk: &'a dyn Disk, progress: &mut dyn FnMut(usize)) -> io::Result<Self> {
+        let end = LogEnd::examine(disk)?;
+        let lost_end = end.marked.filter(|_| end.state == EndState::Lost);
+        let mut salvage = LogSalvage {
+            disk,
+            end,
+            files: BTreeMap::new(),
+            oldest: 1,
+            newest: lost_end.map_or(0, |marked| marked.segment),
+            position: 0,
+        };
+        let numbers = segment_numbers(disk)?;
+        for (index, &number) in numbers.iter().enumerate() {
+            progress(index * 100 / numbers.len());
+            salvage.scan_file(number, index + 1 == numbers.len())?;
+        }
+        Ok(salvage)
+    }
+
+    fn scan_file(&mut self, number: u64, is_last: bool) -> io::Result<()> {
+        let image = SegmentImage::read(self.disk, number)?;
+        let remains = Remains::of(number, image.bytes())?;
+        let may_be_torn = is_last && self.end.state == EndState::Complete;
+        let is_unfinished = remains.header.is_none() && image.bytes().len() as u64 <= HEADER_BYTES;
+        let invalid = remains.invalid_bytes(may_be_torn);
+        let damage = match remains.header {
+            None if is_unfinished && may_be_torn => None,
+            None => Some(FileDamage::Header),
+            Some(_) => invalid.map(|(offset, bytes)| FileDamage::Invalid { offset, bytes }),
+        };
+        if let Some(header) = remains.header {
+            self.oldest = self.oldest.max(header.oldest);
+        }
+        if let Some(last) = remains.batches.last() {
+            self.oldest = self.oldest.max(last.frame.oldest);
+            self.position = self.position.max(last.frame.position);
+        }
+        self.newest = self.newest.max(number);
+        let file = ScannedFile {
+            kind: remains.header.map(|header| header.kind),
+            first: remains.header.map(|header| header.first),
+            has_batch: remains.batches.iter().any(|batch| batch.frame.records > 0),
+            damage,
+        };
+        self.files.insert(number, file);
+        Ok(())
+    }
+
+    /// Returns what is wrong with an attachment whose content is needed.
+    pub fn attachment_damage(&self, number: u64) -> Option<FileDamage> {
+        match self.files.get(&number) {
+            None => Some(FileDamage::Missing),
+            Some(file) if file.damage.is_none() && !file.has_batch => Some(FileDamage::Truncated),
+            Some(file) => file.damage,
+        }
+    }
+
+    /// Returns the attachments that are intact.
+    pub fn intact_attachments(&self) -> impl Iterator<Item = u64> {
+        let numbers = self.files.keys().copied();
+        numbers.filter(|number| self.is_intact_attachment(*number))
+    }
+
+    fn is_intact_attachment(&self, number: u64) -> bool {
+        self.kind(number) == Some(SegmentKind::Attachment)
+            && self.attachment_damage(number).is_none()
+    }
+
+    fn kind(&self, number: u64) -> Option<SegmentKind> {
+        self.files.get(&number)?.kind
+    }
+
+    /// Passes all valid records and the gaps between them to `visit`, and returns the damaged files. A file without a header
+    /// counts as one with records, unless it is one of `attachments`.
+    ///
+    /// # Errors
+    /// The disk or `visit` has failed.
+    pub fn replay(
+        &self,
+        attachments: &BTreeSet<u64>,
+        visit: &mut dyn FnMut(Salvaged<'_>) -> io::Result<()>,
+    ) -> io::Result<BTreeMap<u64, FileDamage>> {
+        let mut damaged = BTreeMap::new();
+        for (&number, file) in &self.files {
+            let is_dropped = number < self.oldest && file.kind == Some(SegmentKind::Records);
+            if let Some(damage) = file.damage.filter(|_| !is_dropped) {
+                damaged.insert(number, damage);
+            }
+        }
+        let is_end_lost = self.end.state == EndState::Lost;
+        // A lost end may have dropped the segments before the first one with records.
+        let mut may_be_dropped = is_end_lost;
+        let mut next_position = None;
+        for number in self.oldest..=self.newest {
+            let file = self.files.get(&number);
+            let first = file.and_then(|file| file.first);
+            if next_position.is_some() && first.is_some() && first != next_position {
+                damaged.entry(number - 1).or_insert(FileDamage::Truncated);
+                visit(Salvaged::Gap)?;
+            }
+            let has_records = match self.kind(number) {
+                Some(kind) => kind == SegmentKind::Records,
+                None => !attachments.contains(&number),
+            };
+            if file.is_none() && (!may_be_dropped || number == self.newest) {
+                damaged.insert(number, FileDamage::Missing);
+            }
+            next_position = match file {
+                _ if !has_records => None,
+                Some(file) => {
+                    may_be_dropped = false;
+                    self.replay_file(number, file, first.or(next_position), visit)?
+                }
+                None => {
+                    visit(Salvaged::Gap)?;
+                    None
+                }
+            };
+        }
+        if is_end_lost {
+            if damaged.get(&self.newest) != Some(&FileDamage::Header) || !self.reaches_mark()? {
+                visit(Salvaged::Gap)?;
+            }
+            damaged.entry(self.newest).or_insert(FileDamage::Truncated);
+        }
+        Ok(damaged)
+    }
+
+    /// Returns whether the batches of the newest segment reach the end mark, regardless of its header.
+    fn reaches_mark(&self) -> io::Result<bool> {
+        let image = SegmentImage::read(self.disk, self.newest)?;
+        let end = Remains::of(self.newest, image.bytes())?.end() as u64;
+        Ok(self.end.marked.is_some_and(|marked| marked.offset <= end))
+    }
+
+    /// Returns the position of the batch that follows the file, if it is known.
+    fn replay_file(
+        &self,
+        number: u64,
+        file: &ScannedFile,
+        mut next_position: Option<u64>,
+        visit: &mut dyn FnMut(Salvaged<'_>) -> io::Result<()>,
+    ) -> io::Result<Option<u64>> {
+        let image = SegmentImage::read(self.disk, number)?;
+        let remains = Remains::of(number, image.bytes())?;
+        if file.damage.is_some() && remains.may_be_attachment() {
+            visit(Salvaged::Gap)?;
+            return Ok(None);
+        }
+        for batch in &remains.batches {
+            let is_marker = batch.frame.records == 0;
+            let follows = match next_position {
+                Some(next) => next == batch.frame.position + u64::from(is_marker),
+                None => batch.offset as u64 == HEADER_BYTES,
+            };
+            if !follows {
+                visit(Salvaged::Gap)?;
+            }
+            for record in batch.records() {
+                visit(Salvaged::Record(record))?;
+            }
+            next_position = Some(batch.frame.position + 1);
+        }
+        if file.damage.is_some() && remains.trailing_bytes() > 0 {
+            visit(Salvaged::Gap)?;
+        }
+        Ok(next_position)
+    }
+
+    /// Begins the log that replaces this one, and keeps its intact attachments.
+    pub fn successor(&self, precedence: Precedence, segment_bytes: u64) -> Successor<'a> {
+        let position = match precedence {
+            Precedence::OverOtherCopies => self.position + MAX_LOST_BATCHES,
+            Precedence::BelowOtherCopies => 0,
+        };
+        let numbers = self.files.keys().copied();
+        let replaced = numbers.filter(|number| !self.is_intact_attachment(*number));
+        let replaced = replaced.map(file_name).collect();
+        let old = self.oldest..=self.newest;
+        Successor::new(
+            self.disk,
+            old,
+            replaced,
+            position,
+            precedence,
+            segment_bytes,
+        )
+    }
+}

@@ -1,0 +1,196 @@
+//! Writes the log that replaces a damaged one.
+//!
+//! ```text
+//!  damaged log ┊ unused number ┊ new attachments, new records, marker
+//! ```
+//!
+//! As in a compaction, the live data is appended, and a marker then drops the old segments. Until then, the unused number
+//! keeps the log from being opened, so an interrupted repair is simply repeated. No existing segment changes.
+
+use std::io;
+use std::ops::RangeInclusive;
+
+use crate::disk::{Disk, DiskFile, SyncPoint};
+use crate::end::LogEnd;
+use crate::end_mark::END_MARK;
+use crate::format::{Frame, HEADER_BYTES, SegmentHeader, SegmentKind, file_name, push_record, tag};
+use crate::options::Options;
+
+/// Size from which a batch is written. Later damage costs whole batches.
+const BATCH_BYTES: usize = 16 << 10;
+
+/// Rank of a repaired log among the copies of its store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Precedence {
+    /// No other copy is intact. The log counts as the longest one.
+    OverOtherCopies,
+    /// Another copy may be intact. The log counts as short, and its end as unknown, so its node asks the others first.
+    BelowOtherCopies,
+}
+
+/// A log that is being written. Dropping it before [`Successor::commit`] removes its files. All methods fail if the disk does.
+pub struct Successor<'a> {
+    disk: &'a dyn Disk,
+    /// Files of the damaged log that are removed at the end.
+    replaced: Vec<String>,
+    /// New segments that are removed after an error.
+    uncommitted: Vec<u64>,
+    precedence: Precedence,
+    segment_bytes: u64,
+    seed: u64,
+    oldest: u64,
+    /// Number of the next segment.
+    next: u64,
+    /// Position of the last batch.
+    position: u64,
+    current: Option<OpenSegment>,
+    /// Records of the next batch, and their number.
+    body: Vec<u8>,
+    records: u32,
+}
+
+struct OpenSegment {
+    file: Box<dyn DiskFile>,
+    header: SegmentHeader,
+    end: u64,
+    synced: u64,
+}
+
+impl<'a> Successor<'a> {
+    pub(super) fn new(
+        disk: &'a dyn Disk,
+        old: RangeInclusive<u64>,
+        replaced: Vec<String>,
+        position: u64,
+        precedence: Precedence,
+        segment_bytes: u64,
+    ) -> Self {
+        Successor {
+            disk,
+            replaced,
+            uncommitted: Vec::new(),
+            precedence,
+            segment_bytes,
+            seed: Options::default().seed,
+            oldest: *old.start(),
+            next: old.end() + 2,
+            position,
+            current: None,
+            body: Vec::new(),
+            records: 0,
+        }
+    }
+
+    /// Writes an attachment, and returns its number. Attachments precede all records.
+    pub fn attach(&mut self, content: &[u8]) -> io::Result<u64> {
+        debug_assert_eq!(self.records, 0, "an attachment follows a record");
+        push_record(&mut self.body, content);
+        self.records = 1;
+        self.write_batch(SegmentKind::Attachment)?;
+        Ok(self.next - 1)
+    }
+
+    pub fn append(&mut self, record: &[u8]) -> io::Result<()> {
+        push_record(&mut self.body, record);
+        self.records += 1;
+        if self.body.len() >= BATCH_BYTES {
+            self.write_batch(SegmentKind::Records)?;
+        }
+        Ok(())
+    }
+
+    /// Replaces the damaged log with this one.
+    pub fn commit(mut self) -> io::Result<()> {
+        self.write_batch(SegmentKind::Records)?;
+        let mut last = self.segment(SegmentKind::Records)?;
+        last.sync()?;
+        let has_mark = self.disk.list()?.iter().any(|name| name == END_MARK);
+        if self.precedence == Precedence::BelowOtherCopies && has_mark {
+            self.disk.remove(END_MARK)?;
+            self.disk.sync_names(SyncPoint::Created)?;
+        }
+        // The marker may reach the disk even if writing it fails, so the new files must stay from here on.
+        let segments = std::mem::take(&mut self.uncommitted);
+        last.write(&[], 0, self.position, segments[0])?;
+        last.sync()?;
+        if self.precedence == Precedence::OverOtherCopies {
+            LogEnd::accept(self.disk)?;
+        }
+        for name in &self.replaced {
+            self.disk.remove(name)?;
+        }
+        self.disk.sync_names(SyncPoint::Dropping)
+    }
+
+    fn write_batch(&mut self, kind: SegmentKind) -> io::Result<()> {
+        let mut segment = self.segment(kind)?;
+        self.position += u64::from(self.records > 0);
+        segment.write(&self.body, self.records, self.position, self.oldest)?;
+        self.body.clear();
+        self.records = 0;
+        if kind == SegmentKind::Attachment || segment.end >= self.segment_bytes {
+            return segment.sync();
+        }
+        self.current = Some(segment);
+        Ok(())
+    }
+
+    /// Takes the segment that still has room, or creates the next one.
+    fn segment(&mut self, kind: SegmentKind) -> io::Result<OpenSegment> {
+        if let Some(current) = self.current.take() {
+            debug_assert_eq!(current.header.kind, kind, "an attachment follows a record");
+            return Ok(current);
+        }
+        let header = SegmentHeader {
+            kind,
+            segment: self.next,
+            first: self.position + 1,
+            oldest: self.oldest,
+            tag: tag(self.seed, self.next),
+        };
+        let file = self.disk.create(&file_name(self.next))?;
+        self.uncommitted.push(self.next);
+        self.next += 1;
+        file.write_at(0, &header.encode())?;
+        file.sync(SyncPoint::Header)?;
+        self.disk.sync_names(SyncPoint::Created)?;
+        Ok(OpenSegment {
+            file,
+            header,
+            end: HEADER_BYTES,
+            synced: HEADER_BYTES,
+        })
+    }
+}
+
+impl Drop for Successor<'_> {
+    fn drop(&mut self) {
+        // Newer files refer to older ones. The next repair replaces those that cannot be removed.
+        for &number in self.uncommitted.iter().rev() {
+            let removed = self.disk.remove(&file_name(number));
+            if removed
+                .and_then(|()| self.disk.sync_names(SyncPoint::Dropping))
+                .is_err()
+            {
+                return;
+            }
+        }
+    }
+}
+
+impl OpenSegment {
+    fn write(&mut self, body: &[u8], records: u32, position: u64, oldest: u64) -> io::Result<()> {
+        let frame = Frame::new(body, records, position, self.synced, oldest);
+        self.file
+            .write_at(self.end, &frame.encode(self.header.tag))?;
+        self.file.write_at(self.end + HEADER_BYTES, body)?;
+        self.end += frame.total_bytes();
+        Ok(())
+    }
+
+    fn sync(&mut self) -> io::Result<()> {
+        self.file.sync(SyncPoint::Finished)?;
+        self.synced = self.end;
+        Ok(())
+    }
+}

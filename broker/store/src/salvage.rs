@@ -1,0 +1,122 @@
+//! Builds a valid store from the readable parts of a damaged one. Decision 084 explains the design.
+//!
+//! ```text
+//!  records and gaps ──▶ replay ──▶ sessions with their parts ──▶ rebuild ──▶ new log
+//!  copy of sessions ──────╯                        backlog files ───╯
+//! ```
+
+mod numbering;
+mod pages;
+mod part;
+mod rebuild;
+mod replay;
+mod report;
+mod session_copy;
+#[cfg(test)]
+mod tests;
+mod uncertain;
+
+use std::collections::BTreeSet;
+use std::io;
+
+use dunlin_journal::{Change, Page, RecordReader};
+use dunlin_log::{Disk, LogSalvage, OutdatedMark, Precedence, Salvaged};
+
+use self::pages::Output;
+use self::rebuild::rebuild;
+use self::replay::{Replay, Replayed, unreadable};
+pub use self::report::{SalvageReport, SessionLoss};
+pub use self::session_copy::SessionCopy;
+
+/// A repair that is planned, but has changed nothing yet.
+pub struct Salvage<'a> {
+    disk: &'a dyn Disk,
+    log: LogSalvage<'a>,
+    replayed: Replayed,
+    report: SalvageReport,
+    now_ms: u64,
+}
+
+impl<'a> Salvage<'a> {
+    /// Reads all files of a store. `now_ms` is the system time, and `progress` gets the percentage that is done.
+    ///
+    /// # Errors
+    /// The directory cannot be read, or a newer version has written to the store.
+    pub fn plan(
+        disk: &'a dyn Disk,
+        copy: SessionCopy,
+        now_ms: u64,
+        progress: &mut dyn FnMut(usize),
+    ) -> io::Result<Self> {
+        let log = LogSalvage::scan(disk, progress)?;
+        let recorded = recorded_pages(&log)?;
+        let files = recorded.iter().chain(copy.pages()).map(|page| page.file);
+        let files = BTreeSet::from_iter(files);
+        let mut replay = Replay::new(&log, copy);
+        let damaged = log.replay(&files, &mut |part| replay.read(part))?;
+        let replayed = replay.finish(disk, &recorded.into_iter().collect())?;
+        let mut report = rebuild(disk, &log, &replayed, now_ms, &mut Output::default())?;
+        report.damaged_files.extend(damaged);
+        if report.has_lost_records {
+            let unassigned = log
+                .intact_attachments()
+                .filter(|file| !files.contains(file));
+            report.unassigned_files = unassigned.collect();
+        }
+        Ok(Salvage {
+            disk,
+            log,
+            replayed,
+            report,
+            now_ms,
+        })
+    }
+
+    pub fn report(&self) -> &SalvageReport {
+        &self.report
+    }
+
+    /// Replaces the log, and removes the damaged files. After an error or a crash, plan and apply the repair again.
+    ///
+    /// # Errors
+    /// The disk has failed or is full.
+    pub fn apply(self, precedence: Precedence, segment_bytes: u64) -> io::Result<SalvageReport> {
+        // A format without gaps can't keep the offsets around a lost message. The mark gives its streams new ones.
+        let needs_offsets = !self.replayed.state.format.has_gaps() && self.report.has_losses();
+        if self.report.has_lost_records || needs_offsets {
+            OutdatedMark(self.disk).set()?;
+        }
+        let mut successor = self.log.successor(precedence, segment_bytes);
+        let mut output = Output::to(&mut successor);
+        rebuild(
+            self.disk,
+            &self.log,
+            &self.replayed,
+            self.now_ms,
+            &mut output,
+        )?;
+        successor.commit()?;
+        Ok(self.report)
+    }
+}
+
+/// Returns all pages that a readable record names.
+fn recorded_pages(log: &LogSalvage<'_>) -> io::Result<Vec<Page>> {
+    let mut pages = Vec::new();
+    let mut scratch = Vec::new();
+    log.replay(&BTreeSet::new(), &mut |part| {
+        let Salvaged::Record(record) = part else {
+            return Ok(());
+        };
+        let mut reader = RecordReader(record);
+        while !reader.0.is_empty() {
+            match Change::read(&mut reader, &mut scratch).map_err(unreadable)? {
+                Change::PageStored { page, .. } => pages.extend(page),
+                Change::PageLoaded { loaded, .. } => pages.push(loaded.page),
+                _ => {}
+            }
+        }
+        Ok(())
+    })?;
+    Ok(pages)
+}

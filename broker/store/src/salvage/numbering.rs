@@ -1,0 +1,83 @@
+//! Keeps the offsets of a stream's messages where they are known, and gives unused ones to the rest.
+
+use std::collections::HashMap;
+
+use dunlin_journal::{Gaps, Offsets, Progress, SessionRecord};
+
+use super::part::{Part, PartKey};
+
+/// Offsets of a session at the last moment at which they were certain, and their conversion for the repaired session.
+#[derive(Clone, Default)]
+pub(super) struct Numbering {
+    /// Old number of the first message of each part.
+    numbers: HashMap<PartKey, u64>,
+    /// Old numbers that have been neither kept nor skipped.
+    old: Offsets,
+    /// Numbers of the kept messages.
+    new: Offsets,
+    gaps: Gaps,
+    /// Whether a message without a known offset was kept. Offsets rise, so all later ones need new offsets too.
+    has_jumped: bool,
+}
+
+impl Numbering {
+    /// Returns `None` if the messages of the session have no offsets.
+    pub fn of(record: &SessionRecord) -> Option<Self> {
+        let progress = record.progress.as_ref()?;
+        let old = progress.offsets?;
+        let mut numbers = HashMap::new();
+        let mut number = old.first;
+        for part in Part::all_of(record) {
+            numbers.insert(part.key(), number);
+            number += part.messages();
+        }
+        Some(Numbering {
+            numbers,
+            old,
+            new: Offsets {
+                end: old.first,
+                ..old
+            },
+            gaps: progress.gaps.clone(),
+            has_jumped: false,
+        })
+    }
+
+    /// Keeps `count` messages of a part, starting with the one at `index`.
+    pub fn keep(&mut self, part: &Part, index: u64, count: u64, now_ms: u64) {
+        let number = self.numbers.get(&part.key()).map(|first| first + index);
+        match number {
+            Some(number) if !self.has_jumped && number >= self.old.first => {
+                self.skip_until(number);
+                self.old.first += count;
+            }
+            _ => self.jump(now_ms),
+        }
+        self.new.end += count;
+    }
+
+    /// Sets the offsets of the repaired session.
+    pub fn finish(mut self, progress: &mut Progress, now_ms: u64) {
+        self.skip_until(self.old.end);
+        if self.new.epoch == 0 {
+            self.new.epoch = now_ms;
+        }
+        progress.offsets = Some(self.new);
+        progress.gaps = self.gaps;
+    }
+
+    fn jump(&mut self, now_ms: u64) {
+        if !self.has_jumped {
+            self.has_jumped = true;
+            self.skip_until(self.old.end);
+            self.gaps.skip_lost(self.new.first..self.new.end, now_ms);
+        }
+    }
+
+    fn skip_until(&mut self, number: u64) {
+        while self.old.first < number {
+            self.gaps.remove_message(self.new.end);
+            self.old.first += 1;
+        }
+    }
+}

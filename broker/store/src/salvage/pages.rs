@@ -1,0 +1,101 @@
+//! Reads pages from files that may be damaged, and writes new ones.
+
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::io;
+
+use dunlin_journal::{Page, PageEntry, PageFileWriter};
+use dunlin_log::{Attachment, Disk, MemoryDisk, SegmentImage, Successor, segment_name};
+
+/// Maximum number of files that are kept in memory.
+const MAX_CACHED_FILES: usize = 4;
+/// Size from which a new file is written.
+const FILE_BYTES: usize = 4 << 20;
+
+/// Reads whole files, so that an unreadable block only costs the messages in it.
+pub(super) struct PageSource<'a> {
+    disk: &'a dyn Disk,
+    /// The latest files, with `None` for those that have no content.
+    cached: VecDeque<(u64, Option<Attachment>)>,
+}
+
+impl<'a> PageSource<'a> {
+    pub fn new(disk: &'a dyn Disk) -> Self {
+        let cached = VecDeque::new();
+        PageSource { disk, cached }
+    }
+
+    /// Returns the messages of a page, with `None` for each one that is lost.
+    pub fn read(&mut self, page: &Page) -> io::Result<Vec<Option<PageEntry>>> {
+        let index = self.cached.iter().position(|(file, _)| *file == page.file);
+        if index.is_none() {
+            let image = SegmentImage::read(self.disk, page.file)?;
+            let memory = MemoryDisk::default();
+            memory.put(&segment_name(page.file), image.bytes().to_vec());
+            self.cached.truncate(MAX_CACHED_FILES - 1);
+            self.cached
+                .push_front((page.file, Attachment::open(&memory, page.file).ok()));
+        }
+        let (_, file) = &self.cached[index.unwrap_or(0)];
+        let Ok(content) = page.read(|offset, into| {
+            if let Some(file) = file {
+                // Only a short file makes this fail. The checksums show which messages are affected.
+                let _ = file.read(offset, into);
+            }
+            Ok::<_, Infallible>(())
+        });
+        Ok(content)
+    }
+}
+
+/// Destination of the repaired store. By default, it only counts bytes.
+#[derive(Default)]
+pub(super) struct Output<'s, 'a> {
+    log: Option<&'s mut Successor<'a>>,
+    file: PageFileWriter,
+    /// New pages whose file is written.
+    pub pages: Vec<Page>,
+    pub bytes: u64,
+}
+
+impl<'s, 'a> Output<'s, 'a> {
+    pub fn to(log: &'s mut Successor<'a>) -> Self {
+        Output {
+            log: Some(log),
+            ..Output::default()
+        }
+    }
+
+    /// Adds a page, and returns the index that it has in `pages` after [`Output::finish_file`].
+    pub fn add_page(&mut self, entries: &[PageEntry]) -> io::Result<usize> {
+        if self.file.bytes() >= FILE_BYTES {
+            self.finish_file()?;
+        }
+        Ok(self.pages.len() + self.file.add(entries))
+    }
+
+    pub fn finish_file(&mut self) -> io::Result<()> {
+        let file = std::mem::take(&mut self.file);
+        if file.bytes() == 0 {
+            return Ok(());
+        }
+        self.bytes += file.bytes() as u64;
+        let mut written = Ok(0);
+        let pages = file.finish(|content| {
+            if let Some(log) = &mut self.log {
+                written = log.attach(content);
+            }
+            *written.as_ref().unwrap_or(&0)
+        });
+        self.pages.extend(pages);
+        written.map(drop)
+    }
+
+    pub fn append(&mut self, record: &[u8]) -> io::Result<()> {
+        self.bytes += record.len() as u64;
+        match &mut self.log {
+            Some(log) => log.append(record),
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,451 @@
+//! Applies the records of a log with gaps.
+//!
+//! A session is certain from its creation or snapshot up to the next gap. After that, an [`UncertainBacklog`] takes the
+//! changes of its backlog. All other changes name what they affect, so the state can apply them as usual.
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::io;
+
+use dunlin_journal::{
+    Change, DeliveryState, FormatVersion, Page, ProgressChange, QueueEntry, QueuedDelivery,
+    RecordError, RecordReader, SessionRecord, StoreState,
+};
+use dunlin_log::{Disk, FileDamage, LogSalvage, Salvaged};
+use dunlin_router::STREAM_CLIENT_ID_PREFIX;
+use dunlin_session::{Message, MessageId, SessionId};
+
+use super::numbering::Numbering;
+use super::pages::PageSource;
+use super::part::Part;
+use super::session_copy::SessionCopy;
+use super::uncertain::UncertainBacklog;
+
+/// Segment to which all records are attributed. The state is never compacted.
+const SEGMENT: u64 = 1;
+/// Cluster version that has introduced backlogs.
+const BACKLOG_VERSION: u16 = 4;
+
+/// Everything that the readable records say.
+#[derive(Default)]
+pub(super) struct Replayed {
+    /// Messages, retained messages and the clock.
+    pub state: StoreState,
+    pub sessions: BTreeMap<SessionId, ReplayedSession>,
+    /// The last entries of pages in damaged files. The log may still have their messages.
+    pub page_entries: HashMap<Page, Vec<Option<QueueEntry>>>,
+    pub has_gaps: bool,
+    /// Number of message IDs that were assigned in gaps.
+    pub skipped_ids: u64,
+}
+
+pub(super) struct ReplayedSession {
+    /// State without messages. The client ID is empty if it is lost.
+    pub record: SessionRecord,
+    pub parts: Vec<Part>,
+    pub numbering: Option<Numbering>,
+}
+
+pub(super) struct Replay<'a> {
+    log: &'a LogSalvage<'a>,
+    result: Replayed,
+    copy: BTreeMap<SessionId, SessionRecord>,
+    uncertain: BTreeMap<SessionId, UncertainBacklog>,
+    ended: HashSet<SessionId>,
+    /// Whether no message was published since the last gap.
+    is_after_gap: bool,
+    scratch: Vec<u8>,
+}
+
+impl<'a> Replay<'a> {
+    pub fn new(log: &'a LogSalvage<'a>, copy: SessionCopy) -> Self {
+        let state = StoreState::recovering();
+        Replay {
+            log,
+            result: Replayed {
+                state,
+                ..Replayed::default()
+            },
+            copy: copy.0.sessions,
+            uncertain: BTreeMap::new(),
+            ended: HashSet::new(),
+            is_after_gap: false,
+            scratch: Vec::new(),
+        }
+    }
+
+    pub fn read(&mut self, part: Salvaged<'_>) -> io::Result<()> {
+        let Salvaged::Record(mut rest) = part else {
+            self.result.has_gaps = true;
+            self.is_after_gap = true;
+            for (id, record) in &self.result.state.sessions {
+                self.uncertain
+                    .entry(*id)
+                    .or_insert_with(|| UncertainBacklog::of(record));
+            }
+            return Ok(());
+        };
+        while !rest.is_empty() {
+            let mut reader = RecordReader(rest);
+            let change = Change::read(&mut reader, &mut self.scratch).map_err(unreadable)?;
+            let (encoded, following) = rest.split_at(rest.len() - reader.0.len());
+            rest = following;
+            self.observe(&change);
+            if self.apply_to_uncertain(&change) {
+                self.allow_backlogs();
+            } else {
+                // The state takes its format from the encoded changes.
+                let state = &mut self.result.state;
+                state
+                    .read(encoded, SEGMENT, &mut self.scratch)
+                    .map_err(unreadable)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Notes what a change shows about sessions and lost records.
+    fn observe(&mut self, change: &Change<'_>) {
+        match change {
+            Change::SessionCreated { session, .. } | Change::SessionSnapshot { session, .. } => {
+                self.uncertain.remove(session);
+                self.ended.remove(session);
+            }
+            Change::SessionEnded { session } => {
+                self.uncertain.remove(session);
+                self.ended.insert(*session);
+            }
+            Change::Published {
+                message, queued, ..
+            } => {
+                self.count_skipped(message.id());
+                self.observe_queued(message.id(), queued);
+            }
+            Change::Enqueued { message, queued } => self.observe_queued(Some(*message), queued),
+            Change::PageStored {
+                session,
+                from_tail,
+                page,
+                ..
+            } => {
+                self.expect_session(*session);
+                if let Some(page) = page
+                    && self.log.attachment_damage(page.file).is_some()
+                {
+                    self.remember_entries(*session, *page, from_tail);
+                }
+            }
+            Change::Unsubscribed { session, filter } => {
+                if let Some(copy) = self.copy.get_mut(session) {
+                    copy.subscriptions.retain(|(other, _)| **other != **filter);
+                }
+            }
+            Change::PageLoaded { session, .. }
+            | Change::SessionResumed { session, .. }
+            | Change::SessionDisconnected { session, .. }
+            | Change::Identified { session, .. }
+            | Change::Subscribed { session, .. }
+            | Change::Progressed { session, .. } => self.expect_session(*session),
+            _ => {}
+        }
+    }
+
+    fn count_skipped(&mut self, id: Option<MessageId>) {
+        let last = self.result.state.last_message();
+        if std::mem::take(&mut self.is_after_gap) && last > 0 {
+            self.result.skipped_ids += id.map_or(0, MessageId::get).saturating_sub(last + 1);
+        }
+    }
+
+    fn observe_queued(&mut self, message: Option<MessageId>, queued: &[QueuedDelivery]) {
+        for delivery in queued {
+            self.expect_session(delivery.session);
+            let Some(backlog) = self.uncertain.get_mut(&delivery.session) else {
+                continue;
+            };
+            if delivery.is_deferred() {
+                backlog.tail.push_back(QueueEntry {
+                    message,
+                    ..delivery.entry.clone()
+                });
+            } else if delivery.entry.qos as u8 > 0 {
+                backlog.bypass(message);
+            }
+        }
+    }
+
+    /// Creates a session whose first record is lost, or was compacted. In the second case, a snapshot or its end follows.
+    fn expect_session(&mut self, session: SessionId) {
+        if self.result.state.sessions.contains_key(&session) || self.ended.contains(&session) {
+            return;
+        }
+        let mut record = match self.copy.get(&session) {
+            Some(copy) => copy.clone(),
+            None => SessionRecord::new("".into(), u32::MAX, None),
+        };
+        record.backlog = None;
+        let record = Cow::Owned(record);
+        self.result
+            .state
+            .apply([Change::SessionSnapshot { session, record }], SEGMENT);
+        self.uncertain.insert(session, UncertainBacklog::default());
+    }
+
+    fn remember_entries(&mut self, session: SessionId, page: Page, from_tail: &[MessageId]) {
+        let tail = match (
+            self.uncertain.get(&session),
+            self.result.state.backlog(session),
+        ) {
+            (Some(backlog), _) => &backlog.tail,
+            (None, Some(backlog)) => &backlog.tail,
+            (None, None) => return,
+        };
+        let find = |id: &MessageId| {
+            tail.iter()
+                .find(|entry| entry.message == Some(*id))
+                .cloned()
+        };
+        let entries = from_tail.iter().map(find).collect();
+        self.result.page_entries.entry(page).or_insert(entries);
+    }
+
+    /// Applies a change to an uncertain backlog. Returns whether the state must not get the change.
+    fn apply_to_uncertain(&mut self, change: &Change<'_>) -> bool {
+        let (Change::PageStored { session, .. }
+        | Change::PageLoaded { session, .. }
+        | Change::TailLoaded { session, .. }
+        | Change::Dequeued { session, .. }
+        | Change::Progressed { session, .. }) = *change
+        else {
+            return false;
+        };
+        let Some(backlog) = self.uncertain.get_mut(&session) else {
+            return false;
+        };
+        match change {
+            Change::PageStored {
+                replaced,
+                from_tail,
+                page,
+                ..
+            } => match page {
+                Some(page) => backlog.store_page(replaced.clone(), from_tail, *page),
+                None => backlog.discard(replaced.clone(), from_tail),
+            },
+            Change::TailLoaded { messages, .. } => {
+                let enqueue = |mut entry: QueueEntry| {
+                    entry.state = DeliveryState::Pending;
+                    let message = entry.message?;
+                    let queued = Cow::Owned(vec![QueuedDelivery { session, entry }]);
+                    Some(Change::Enqueued { message, queued })
+                };
+                let changes = backlog.load_tail(messages).into_iter().filter_map(enqueue);
+                self.result.state.apply(changes, SEGMENT);
+            }
+            Change::PageLoaded { loaded, .. } => {
+                backlog.load_page(&loaded.page, loaded.first);
+                // The state adds the entries to the queue, for which it needs the page.
+                let stored = Change::PageStored {
+                    session,
+                    replaced: 0..0,
+                    from_tail: Vec::new(),
+                    page: Some(loaded.page),
+                };
+                self.result.state.apply([stored], SEGMENT);
+            }
+            Change::Dequeued { entry, .. } => {
+                backlog.delivered.insert((entry.message, entry.shared));
+            }
+            Change::Progressed {
+                change: ProgressChange::Consumed(messages),
+                ..
+            } => {
+                backlog
+                    .delivered
+                    .extend(messages.iter().map(|id| (Some(*id), false)));
+            }
+            _ => {}
+        }
+        matches!(
+            change,
+            Change::PageStored { .. } | Change::TailLoaded { .. }
+        )
+    }
+
+    fn allow_backlogs(&mut self) {
+        let format = &mut self.result.state.format;
+        *format = FormatVersion::for_cluster_version(BACKLOG_VERSION).max(*format);
+    }
+
+    /// Completes the sessions from their copy. `recorded` has the pages that readable records name.
+    pub fn finish(mut self, disk: &dyn Disk, recorded: &HashSet<Page>) -> io::Result<Replayed> {
+        let mut source = PageSource::new(disk);
+        self.read_loaded_pages(&mut source)?;
+        if self.result.has_gaps {
+            for session in Vec::from_iter(self.copy.keys().copied()) {
+                self.expect_session(session);
+            }
+        }
+        for (id, record) in std::mem::take(&mut self.result.state.sessions) {
+            let mut session = ReplayedSession {
+                parts: Part::all_of(&record).collect(),
+                numbering: Numbering::of(&record),
+                record,
+            };
+            match self.uncertain.remove(&id) {
+                // Without a gap, only late changes of an ended session lack their session.
+                Some(_) if !self.result.has_gaps => continue,
+                Some(backlog) => self.complete(id, &mut session, backlog, recorded, &mut source)?,
+                None => {}
+            }
+            let has_pages = session.parts.iter().any(|part| part.page().is_some());
+            if has_pages || session.numbering.is_some() || session.record.progress.is_some() {
+                self.allow_backlogs();
+            }
+            session.record.queue.clear();
+            session.record.backlog = None;
+            self.result.sessions.insert(id, session);
+        }
+        Ok(self.result)
+    }
+
+    fn read_loaded_pages(&mut self, source: &mut PageSource<'_>) -> io::Result<()> {
+        let state = &mut self.result.state;
+        for loaded in state.unread_pages() {
+            for (id, content) in loaded.ids().zip(source.read(&loaded.page)?) {
+                if let (Some(stored), Some(content)) = (state.messages.get_mut(&id), content) {
+                    content.message.set_id(id);
+                    stored.message = Some(content.message);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn complete(
+        &self,
+        id: SessionId,
+        session: &mut ReplayedSession,
+        mut backlog: UncertainBacklog,
+        recorded: &HashSet<Page>,
+        source: &mut PageSource<'_>,
+    ) -> io::Result<()> {
+        let record = &mut session.record;
+        // The client may have returned in the gap, so the expiry interval starts again.
+        record.disconnected_at = None;
+        forget_reused_packet_ids(record);
+        if let Some(copy) = self
+            .copy
+            .get(&id)
+            .filter(|copy| copy.client_id == record.client_id)
+        {
+            add_copied_state(record, copy);
+            let pages = copy.backlog.iter().flat_map(|backlog| &backlog.pages);
+            let exists =
+                |page: &Page| self.log.attachment_damage(page.file) != Some(FileDamage::Missing);
+            backlog.add_pages(&Vec::from_iter(pages.copied()), |page| {
+                !recorded.contains(page) && exists(page)
+            });
+        }
+        if session.numbering.is_some() || record.client_id.starts_with(STREAM_CLIENT_ID_PREFIX) {
+            session.numbering = Some(backlog.numbering.take().unwrap_or_default());
+        }
+        session.parts = backlog.into_parts(std::mem::take(&mut record.queue));
+        self.remove_paged_entries(&mut session.parts, recorded, source)
+    }
+
+    /// Removes the entries whose messages are also in a page that only the copy of the session has.
+    fn remove_paged_entries(
+        &self,
+        parts: &mut Vec<Part>,
+        recorded: &HashSet<Page>,
+        source: &mut PageSource<'_>,
+    ) -> io::Result<()> {
+        let mut deferred = HashMap::<_, Vec<usize>>::new();
+        for (index, part) in parts.iter().enumerate().rev() {
+            if let Part::Entry(entry) = part
+                && entry.state == DeliveryState::Deferred
+                && let Some(message) = entry.message.and_then(|id| self.result.state.message(id))
+            {
+                deferred.entry(content_of(message)).or_default().push(index);
+            }
+        }
+        let mut paged = HashSet::new();
+        for page in parts.iter().filter_map(Part::page) {
+            if !deferred.is_empty() && !recorded.contains(page) {
+                for content in source.read(page)?.iter().flatten() {
+                    paged.extend(
+                        deferred
+                            .get_mut(&content_of(&content.message))
+                            .and_then(Vec::pop),
+                    );
+                }
+            }
+        }
+        let numbered = std::mem::take(parts).into_iter().enumerate();
+        parts.extend(
+            numbered
+                .filter(|(index, _)| !paged.contains(index))
+                .map(|(_, part)| part),
+        );
+        Ok(())
+    }
+}
+
+/// Returns the error for a record that has a valid checksum, but cannot be decoded.
+pub(super) fn unreadable(error: RecordError) -> io::Error {
+    io::Error::other(format!(
+        "cannot read a record: {error}. Its checksum is valid, so use the newer version that wrote it"
+    ))
+}
+
+/// Returns what identifies a message without its ID.
+fn content_of(message: &Message) -> [Vec<u8>; 3] {
+    [
+        message.provenance(),
+        message.topic_bytes(),
+        message.payload(),
+    ]
+    .map(<[u8]>::to_vec)
+}
+
+fn add_copied_state(record: &mut SessionRecord, copy: &SessionRecord) {
+    if record.identity.is_none() {
+        record.identity.clone_from(&copy.identity);
+    }
+    for (filter, subscription) in &copy.subscriptions {
+        if let Err(index) = record
+            .subscriptions
+            .binary_search_by(|(other, _)| other.cmp(filter))
+        {
+            record
+                .subscriptions
+                .insert(index, (filter.clone(), *subscription));
+        }
+    }
+    for (filter, position) in copy
+        .progress
+        .iter()
+        .flat_map(|progress| &progress.positions)
+    {
+        let positions = &mut record.progress.get_or_insert_default().positions;
+        positions
+            .entry(filter.clone())
+            .or_insert_with(|| position.clone());
+    }
+}
+
+/// Leaves each packet ID to the last entry that has it. The acknowledgements of the others were in a gap.
+fn forget_reused_packet_ids(record: &mut SessionRecord) {
+    let mut used = HashSet::new();
+    for entry in record.queue.iter_mut().rev() {
+        if let DeliveryState::Sent(id) | DeliveryState::PubrecReceived(id) = entry.state
+            && !used.insert(id)
+        {
+            entry.state = DeliveryState::Pending;
+        }
+    }
+    record
+        .queue
+        .retain(|entry| entry.message.is_some() || entry.state != DeliveryState::Pending);
+}
