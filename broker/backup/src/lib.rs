@@ -34,4 +34,4 @@ pub use locations::Locations;
 pub use merge::{Merge, MergeSummary};
 pub use part::{InvalidPart, PART_FILE, Part};
 pub use source::Source;
-pub use staging::{Staging, complete_staging};
+pub use staging::{SESSIONS_FILE, Staging, complete_staging};

@@ -19,6 +19,9 @@ use dunlin_log::{Directory, create_private_directory, is_segment};
 use crate::error::StagingError;
 use crate::part::PART_FILE;
 
+/// File in which a broker keeps a copy of the sessions in its log.
+pub const SESSIONS_FILE: &str = "sessions.copy";
+
 const NEW: &str = "restore.new";
 const READY: &str = "restore.ready";
 const MOVING: &str = "restore.moving";
@@ -99,8 +102,9 @@ fn complete(data: &Path) -> io::Result<Option<PathBuf>> {
         let is_log = |name: &OsStr| name.to_str().is_some_and(is_segment);
         let has_log = new.iter().any(|name| is_log(name));
         for name in names(data)? {
+            let is_of_log = is_log(&name) || name == SESSIONS_FILE;
             let is_of_cluster = OF_CLUSTER.iter().any(|it| name == *it);
-            if is_of_cluster || has_log && is_log(&name) || new.contains(&name) && name != LOCK {
+            if is_of_cluster || has_log && is_of_log || new.contains(&name) && name != LOCK {
                 create_private_directory(&old)?;
                 fs::rename(data.join(&name), old.join(&name))?;
             }

@@ -371,6 +371,20 @@ pub enum StoreCommand {
         #[arg(long)]
         payloads: bool,
     },
+    /// Keep everything readable of a damaged store, set the damaged files aside, and list what is lost
+    Repair {
+        /// Data directory of a stopped broker, or the directory of a replica in it
+        directory: PathBuf,
+        /// Print the report without changing anything
+        #[arg(long)]
+        dry_run: bool,
+        /// Repair a node of a cluster that has not tried its replicas yet
+        #[arg(long)]
+        force: bool,
+        /// Has no effect, because the command asks no questions
+        #[arg(long, short, hide = true)]
+        yes: bool,
+    },
 }
 
 /// Options of `dunlin passwd`.

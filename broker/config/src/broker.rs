@@ -46,6 +46,9 @@ section! {
         /// crashes and power loss. With `"os"`, they survive crashes of the broker, but power loss
         /// may destroy those of the last seconds. Use `"os"` if throughput matters more.
         pub durability: Durability = Durability::Fsync,
+        /// Whether a broker that can't start because of damaged files repairs them like `dunlin store repair`,
+        /// which gives up the data in the damaged parts. A node of a cluster tries its replicas first.
+        pub auto_repair: bool = false,
         /// Cluster settings.
         pub cluster: ClusterConfig = ClusterConfig::default(),
         /// Listeners. Defaults to one on `[::]:1883`.

@@ -6,6 +6,7 @@ const AT_START: &[&str] = &[
     "store",
     "data_dir",
     "durability",
+    "auto_repair",
     "limits.backpressure_timeout",
     "limits.disk",
     "limits.when_full",

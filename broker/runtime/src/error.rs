@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use dunlin_config::{FallbackError, InvalidConfig};
 use dunlin_subsystems::bridges::BridgeError;
+use dunlin_subsystems::clients::bans::BansError;
 use dunlin_subsystems::cluster::ClusterError;
 use dunlin_subsystems::logging::LogError;
 use dunlin_subsystems::managed_access::error::AccessError;
@@ -40,6 +41,8 @@ pub enum Error {
     Cluster(#[from] ClusterError),
     #[error(transparent)]
     Access(#[from] AccessError),
+    #[error(transparent)]
+    Bans(#[from] BansError),
     #[error(transparent)]
     Plugin(#[from] PluginError),
     #[error(transparent)]

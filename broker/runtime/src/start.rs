@@ -36,6 +36,7 @@ use dunlin_subsystems::process::supervisor::Supervisor;
 use dunlin_subsystems::process::usage::{CpuUsage, resident_memory_bytes};
 use dunlin_subsystems::process::workers::{Heartbeat, Workers};
 use dunlin_subsystems::scrub::Scrubber;
+use dunlin_subsystems::storage::damaged::LossNotice;
 use dunlin_subsystems::storage::restore::{Restored, complete_staging, restore};
 use dunlin_subsystems::storage::{Storage, StoreThreads};
 use dunlin_subsystems::telemetry::{self, Collector, Resource};
@@ -130,7 +131,7 @@ pub async fn start(
     let disk = DiskWatch::start(config, cluster.disk_reporter()).map_err(Error::StoreThreads)?;
     let limits = AcceptLimits::from_config(config);
     let admissions = Admissions::new(limits.admission);
-    if let Some(path) = bans::restore(config, &admissions) {
+    if let Some(path) = bans::restore(config, &admissions, router.cluster().is_some())? {
         spawn_local(bans::save_on_change(
             path,
             admissions.clone(),
@@ -245,6 +246,7 @@ pub async fn start(
         recovery_time,
         scrubber,
         last_loss: Cell::default(),
+        loss_notice: LossNotice::watch(&config.data_dir),
         listeners,
         bridges: remote_systems,
         access,

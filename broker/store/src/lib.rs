@@ -34,8 +34,8 @@ mod prepend;
 mod recovery;
 mod restore;
 mod retention;
-mod scrub;
 mod salvage;
+mod scrub;
 #[cfg(test)]
 mod tests;
 
@@ -48,5 +48,5 @@ pub use pager::{NextStep, Pager, PagerOptions};
 pub use pin::SegmentPin;
 pub use preload::Preload;
 pub use restore::RestoreSummary;
-pub use scrub::scrub_file;
 pub use salvage::{Salvage, SalvageReport, SessionCopy, SessionLoss};
+pub use scrub::scrub_file;

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!  referenced_files                             validates the files that a configuration refers to
+//!  documents                                    checks the files with managed users and bans
 //!  backup                                       collects the stores of all nodes
 //!  scrub                                        finds damaged files, and has them repaired
 //!  feeds                                        definitions of queues and streams, and their thread
@@ -14,6 +15,7 @@
 //!  disk_watch                                   detects a stalled disk
 //!  births                                       birth certificates of Sparkplug B
 //!  local_nodes  local_token                     files through which commands find the brokers of this machine
+//!  protected_file                               small files with a second copy
 //!  version
 //! ```
 //!
@@ -30,6 +32,7 @@ pub mod cluster;
 #[cfg(feature = "cluster")]
 pub mod cluster;
 pub mod disk_watch;
+pub mod documents;
 pub mod feeds;
 pub mod housekeeping;
 pub mod internal_connections;
@@ -45,6 +48,7 @@ pub mod plugins;
 #[cfg(feature = "plugins")]
 pub mod plugins;
 pub mod process;
+pub mod protected_file;
 pub mod referenced_files;
 pub mod scrub;
 pub mod storage;

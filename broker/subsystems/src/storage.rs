@@ -1,22 +1,26 @@
 //! The store for sessions and retained messages, and its threads.
 
+pub mod damaged;
 mod disk_budget;
 pub mod error;
 mod maintenance;
+mod opening;
+pub mod repair;
 mod reserve;
 pub mod restore;
+mod session_file;
 pub mod standby;
 pub mod version;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{Sender, channel};
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::{Builder, JoinHandle};
 use std::time::{Duration, Instant};
 
 use dunlin_config::{Config, LoadedConfig};
 use dunlin_journal::FormatVersion;
-use dunlin_log::{Directory, Durability, Options};
+use dunlin_log::{Directory, Durability, Options, RecoveryProgress};
 use dunlin_metrics::WorkerCounters;
 use dunlin_router::Router;
 use dunlin_router::ports::{NoStore, Store};
@@ -29,8 +33,6 @@ use self::error::StorageError;
 use self::reserve::Reserve;
 use crate::wiring;
 
-/// Size in bytes of the files (segments) that make up the store's log. Disk space is reclaimed in whole segments.
-const SEGMENT_BYTES: u64 = 16 * 1024 * 1024;
 /// Interval at which the progress of loading the store is logged.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// Exit code of the broker after a disk failure (EX_IOERR).
@@ -71,7 +73,7 @@ impl Storage {
     pub fn open(
         config: &Config,
         progress: &RestoreProgress,
-        preload: Preload,
+        mut preload: Preload,
     ) -> Result<Self, StorageError> {
         if config.store == dunlin_config::StoreKind::Memory {
             return Ok(Storage::Memory);
@@ -86,32 +88,31 @@ impl Storage {
                 dunlin_config::Durability::Fsync => Durability::Fsync,
                 dunlin_config::Durability::Os => Durability::Os,
             },
-            segment_bytes: SEGMENT_BYTES,
+            segment_bytes: repair::SEGMENT_BYTES,
             low_space_bytes: config.limits.disk_reserve.0,
             ..Options::default()
         };
         let mut logged_at = Instant::now();
         let directory = Arc::new(directory);
         let clock = Clock::start();
-        let disk = DiskStore::open_preloaded(directory, options, preload, clock, &mut |read| {
+        let mut report = |read: RecoveryProgress| {
             let percent = read.bytes * 100 / read.total_bytes.max(1);
             progress.set(percent);
             if logged_at.elapsed() >= PROGRESS_INTERVAL {
                 logged_at = Instant::now();
                 tracing::info!(percent, records = read.records, "loading data_dir");
             }
-        });
-        let disk =
-            disk.map_err(|error| StorageError::Open(path.clone(), version::explain(&error, path)))?;
-        version::record(path);
-        if let Some(torn) = &disk.recovery_report().torn_write {
-            tracing::warn!(
-                file = torn.file,
-                offset = torn.offset,
-                bytes = torn.bytes,
-                "removed an incomplete write after a crash; its changes were not acknowledged to clients, except with durability = \"os\""
-            );
-        }
+        };
+        let disk = opening::open(&directory, config.auto_repair, &mut || {
+            let preload = std::mem::take(&mut preload);
+            DiskStore::open_preloaded(
+                directory.clone(),
+                options.clone(),
+                preload,
+                clock,
+                &mut report,
+            )
+        })?;
         Ok(Storage::Disk(Arc::new(disk)))
     }
 
@@ -198,7 +199,7 @@ impl Storage {
             .spawn(move || write(&writer))?;
         Ok(StoreThreads {
             disk: Some(disk.clone()),
-            compacting: None,
+            running: Vec::new(),
             threads: vec![write],
         })
     }
@@ -224,8 +225,8 @@ impl Storage {
 #[derive(Default)]
 pub struct StoreThreads {
     disk: Option<Arc<DiskStore>>,
-    /// Dropping this sender stops the compaction of the store.
-    compacting: Option<Sender<()>>,
+    /// Dropping these senders stops the threads that maintain the store.
+    running: Vec<Sender<()>>,
     threads: Vec<JoinHandle<()>>,
 }
 
@@ -243,8 +244,16 @@ impl StoreThreads {
         let Some(disk) = self.disk.clone() else {
             return Ok(());
         };
-        let (compacting, keep_running) = channel();
-        self.compacting = Some(compacting);
+        // In a cluster, replicas are the second copy, and a failback can replace the sessions while this node is down.
+        if router.cluster().is_none() {
+            let store = disk.clone();
+            let data_dir = loaded.config.data_dir.clone();
+            let keep_running = self.until_closed();
+            let copy = move || session_file::keep_updated(&store, &data_dir, &keep_running);
+            self.threads
+                .push(Builder::new().name("session-copy".into()).spawn(copy)?);
+        }
+        let keep_running = self.until_closed();
         let memory = wiring::effective_limits(&loaded.config).memory_bytes;
         let mut reserve = Reserve::new(loaded);
         reserve.fill();
@@ -260,9 +269,16 @@ impl StoreThreads {
         Ok(())
     }
 
+    /// Returns a channel that [`StoreThreads::close`] disconnects.
+    fn until_closed(&mut self) -> Receiver<()> {
+        let (running, keep_running) = channel();
+        self.running.push(running);
+        keep_running
+    }
+
     /// Tells the threads of the store to write all pending changes and to stop.
     pub fn close(&mut self) {
-        self.compacting = None;
+        self.running.clear();
         if let Some(disk) = &self.disk {
             disk.close();
         }

@@ -19,6 +19,7 @@ use dunlin_subsystems::managed_access::store::AccessStore;
 use dunlin_subsystems::process::usage::CpuUsage;
 use dunlin_subsystems::scrub::Scrubber;
 use dunlin_subsystems::storage::Storage;
+use dunlin_subsystems::storage::damaged::LossNotice;
 use dunlin_subsystems::topic_history::TopicHistory;
 
 use super::{ActiveConfig, AdminTls, AdminTokens, LiveStats, MqttEndpoint};
@@ -53,6 +54,8 @@ pub struct Admin {
     pub scrubber: Scrubber,
     /// Number of damaged messages that were dropped, and when this number was first seen.
     pub last_loss: Cell<Option<(u64, Instant)>>,
+    /// Loss of data that a start has found.
+    pub loss_notice: LossNotice,
     /// Open MQTT listeners.
     pub listeners: Rc<RefCell<Listeners>>,
     /// Bridges to other brokers, and webhooks.

@@ -89,6 +89,20 @@ fn resources(admin: &Admin) -> Vec<Problem> {
             &["settings"],
         ));
     }
+    if let Some(file) = admin.loss_notice.file() {
+        let text = format!(
+            "The broker has started with a damaged store, and acknowledged messages may be lost. Check the disk, read {}, and \
+             delete that file to clear this alarm.",
+            file.display()
+        );
+        problems.push(Problem::new(
+            "data_lost",
+            &admin.name,
+            "Stored data was lost",
+            text,
+            &["settings"],
+        ));
+    }
     if let Some(error) = admin.config.rejection() {
         let text = format!(
             "{error}. The broker keeps its previous configuration. Correct the error: without --fallback-config, it prevents a restart."

@@ -7,11 +7,10 @@ use std::path::{Path, PathBuf};
 use std::time::{Instant, SystemTime};
 
 use dunlin_backup::{
-    ACCESS_ENTRY, BANS_ENTRY, CHUNK_BYTES, Encoder, Entry, FileError, Manifest, SavedStore, chunks,
-    complete_staging, verify,
+    CHUNK_BYTES, Encoder, Entry, FileError, Manifest, SavedStore, chunks, complete_staging, verify,
 };
 use dunlin_log::{Directory, Disk, is_segment};
-use dunlin_subsystems::version;
+use dunlin_subsystems::{documents, version};
 use dunlin_text::display::format_bytes;
 use dunlin_text::timestamps::unix_millis;
 use serde_json::json;
@@ -87,17 +86,26 @@ fn save_directory(data: &Path, output: &mut dyn Write) -> Result<Manifest, Strin
         begin: None,
     };
     let mut files = directory.list().map_err(at(data))?;
-    files.retain(|name| is_segment(name) || [ACCESS_ENTRY, BANS_ENTRY].contains(&name.as_str()));
+    files.retain(|name| is_segment(name));
     files.sort_unstable();
     let mut entries = Vec::new();
-    for name in files.iter().cloned() {
-        let path = data.join(&name);
-        let bytes = path.metadata().map_err(at(&path))?.len();
-        entries.push(if is_segment(&name) {
-            store.file(&name, bytes)
-        } else {
-            Entry { name, bytes }
-        });
+    for name in &files {
+        let path = data.join(name);
+        entries.push(store.file(name, path.metadata().map_err(at(&path))?.len()));
+    }
+    let mut contents = Vec::new();
+    for file in documents::files(data) {
+        if let Some(content) = file.verify().map_err(at(&file.path))?.content {
+            let name = file
+                .path
+                .file_name()
+                .unwrap_or_default()
+                .display()
+                .to_string();
+            let bytes = content.len() as u64;
+            entries.push(Entry { name, bytes });
+            contents.push(content);
+        }
     }
     let manifest = Manifest {
         began_at: unix_millis(SystemTime::now()),
@@ -127,6 +135,14 @@ fn save_directory(data: &Path, output: &mut dyn Write) -> Result<Manifest, Strin
             done += length as u64;
             bar.set(done, total);
         }
+    }
+    for chunk in contents
+        .iter()
+        .flat_map(|content| content.chunks(CHUNK_BYTES))
+    {
+        output
+            .write_all(&encoder.data(chunk))
+            .map_err(cannot_write)?;
     }
     output.write_all(&encoder.end()).map_err(cannot_write)?;
     Ok(manifest)

@@ -13,6 +13,7 @@ use dunlin_backup::{ACCESS_ENTRY, Archive, BANS_ENTRY, Merge, PART_FILE, Part, S
 use dunlin_config::StoreKind;
 use dunlin_log::{Directory, Disk, replace_file};
 use dunlin_subsystems::managed_access::file as access_file;
+use dunlin_subsystems::protected_file;
 use dunlin_text::printable::printable;
 use dunlin_text::timestamps::{format_utc, unix_millis};
 
@@ -135,13 +136,16 @@ fn unpack(
     let tenants =
         record_tenants(&mut document, &merged, archive.manifest.began_at).map_err(at(path))?;
     if let Some(target) = target {
-        let mut files = vec![
+        let documents = [
             (ACCESS_ENTRY, access_file::encode(&document)),
             (BANS_ENTRY, bans.unwrap_or_else(|| b"[]".into())),
         ];
-        files.extend((part != Part::WHOLE).then(|| (PART_FILE, format!("{part}\n").into())));
-        for (name, content) in files {
-            replace_file(&target.join(name), &content).map_err(at(target))?;
+        for (name, content) in documents {
+            protected_file::write(&target.join(name), &content).map_err(at(target))?;
+        }
+        if part != Part::WHOLE {
+            replace_file(&target.join(PART_FILE), format!("{part}\n").as_bytes())
+                .map_err(at(target))?;
         }
     }
     if merged.damaged > 0 {

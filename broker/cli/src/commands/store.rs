@@ -1,16 +1,18 @@
-//! `dunlin store`: inspects the data directory of a stopped broker without changing it.
+//! `dunlin store`: inspects or repairs the data directory of a stopped broker.
 
 mod check;
 mod dump;
+mod repair;
 
 use std::fs;
 use std::io::{self, ErrorKind, Write};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use dunlin_log::{Directory, RecoveryProgress};
+use dunlin_log::{Directory, EndState, LogEnd, RecoveryProgress};
 use dunlin_store::{StoreContents, inspect};
-use dunlin_subsystems::storage::version;
+use dunlin_subsystems::documents;
+use dunlin_subsystems::storage::repair::{advice, describe_lost_end, explain};
 use dunlin_time::Clock;
 
 use crate::arguments::StoreCommand;
@@ -24,8 +26,20 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// # Errors
 /// The directory contains no store, is in use or is damaged. The error suggests a fix.
 pub fn store(command: &StoreCommand) -> Result<(), String> {
-    let path = match command {
-        StoreCommand::Check { directory } | StoreCommand::Dump { directory, .. } => directory,
+    let mut out = io::BufWriter::new(io::stdout().lock());
+    let written = match command {
+        StoreCommand::Check { directory } => {
+            let (contents, end) = read(directory, true)?;
+            let now = Clock::resume(contents.state.clock()).now().wall;
+            check::write(&mut out, directory, &contents, end, now)
+        }
+        StoreCommand::Dump {
+            directory,
+            payloads,
+        } => {
+            let (contents, _) = read(directory, false)?;
+            dump::write(&mut out, &contents, *payloads)
+        }
         StoreCommand::Scrub {
             directory,
             node,
@@ -37,14 +51,15 @@ pub fn store(command: &StoreCommand) -> Result<(), String> {
             expect_store(directory)?;
             return scrub::stopped(api, directory);
         }
-    };
-    let contents = read(path, matches!(command, StoreCommand::Check { .. }))?;
-    let mut out = io::BufWriter::new(io::stdout().lock());
-    let written = if let StoreCommand::Dump { payloads, .. } = command {
-        dump::write(&mut out, &contents, *payloads)
-    } else {
-        let now = Clock::resume(contents.state.clock()).now().wall;
-        check::write(&mut out, path, &contents, now)
+        StoreCommand::Repair {
+            directory,
+            dry_run,
+            force,
+            ..
+        } => {
+            expect_store(directory)?;
+            return repair::repair(directory, *dry_run, *force);
+        }
     };
     match written.and_then(|()| out.flush()) {
         // The reader of the output, such as `head`, has closed the pipe.
@@ -53,7 +68,7 @@ pub fn store(command: &StoreCommand) -> Result<(), String> {
     }
 }
 
-fn read(path: &Path, checks_backlogs: bool) -> Result<StoreContents, String> {
+fn read(path: &Path, checks_all: bool) -> Result<(StoreContents, EndState), String> {
     expect_store(path)?;
     let directory = Directory::open(path).map_err(|error| error.to_string())?;
     let mut last_message = Instant::now();
@@ -64,9 +79,20 @@ fn read(path: &Path, checks_backlogs: bool) -> Result<StoreContents, String> {
         }
     });
     let shown = path.display();
-    let contents =
-        contents.map_err(|error| format!("{shown}: {}", version::explain(&error, path)))?;
-    if checks_backlogs {
+    let contents = contents.map_err(|error| format!("{shown}: {}", explain(&error, &directory)))?;
+    let end = LogEnd::examine(&directory).map_err(|error| format!("{shown}: {error}"))?;
+    if checks_all {
+        let documents = documents::check(path, false);
+        if let Some(error) = documents.errors.first() {
+            return Err(format!("{shown}: {error}"));
+        }
+        let document = documents
+            .repaired
+            .first()
+            .map(|file| format!("{file} is damaged or missing"));
+        if let Some(damage) = describe_lost_end(&end).or(document) {
+            return Err(format!("{shown}: {damage}. {}", advice(path)));
+        }
         let damaged = contents.damaged_backlogs(&directory);
         let damaged =
             damaged.map_err(|error| format!("{shown}: cannot read a backlog: {error}"))?;
@@ -83,7 +109,7 @@ fn read(path: &Path, checks_backlogs: bool) -> Result<StoreContents, String> {
             ));
         }
     }
-    Ok(contents)
+    Ok((contents, end.state))
 }
 
 /// Checks that the directory contains a store. Opening it would otherwise create the directory and

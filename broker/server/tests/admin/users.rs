@@ -302,6 +302,7 @@ fn a_change_that_cannot_be_stored_has_no_effect() {
     succeed(&daemon, "POST", "users", &user("ada"));
     daemon.crash();
     daemon.write(FILE, "{");
+    daemon.write(&format!("{FILE}.copy"), "{");
     daemon.launch_again();
     let (code, log) = daemon.last_words();
     assert!(code == Some(1) && log.contains("access.json"), "{log}");

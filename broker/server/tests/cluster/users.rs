@@ -255,6 +255,7 @@ fn a_large_import_is_one_change_on_all_nodes() {
     // This node has to read the parts from the metadata log again.
     nodes[2].crash();
     std::fs::remove_file(nodes[2].file("dunlin-data/access.json")).expect("a file");
+    nodes[2].write("dunlin-data/access.json.copy", "damaged");
     nodes[2].start_again();
     for (number, node) in nodes.iter().enumerate() {
         expect_version(node, &json!(2));

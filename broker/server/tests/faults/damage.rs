@@ -3,15 +3,12 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use dunlin_codec::Qos;
-use dunlin_testkit::{Daemon, binary};
+use dunlin_codec::{Qos, Version};
+use dunlin_testkit::{Client, Daemon, Wait, binary};
 
 /// Name of the first log file in a data directory.
 const FIRST: &str = "0000000000000001.log";
 const SECOND: &str = "0000000000000002.log";
-/// End of each error message about damaged data.
-const ADVICE: &str = "Restore the directory from a backup, or move it away to start with an empty \
-                      one";
 
 /// Stores retained messages with these payloads in a broker, kills it, and returns it.
 fn stored(payloads: &[Vec<u8>]) -> Daemon {
@@ -81,8 +78,37 @@ fn refused(daemon: &mut Daemon) -> String {
     what.to_owned()
 }
 
+fn advice(daemon: &Daemon) -> String {
+    format!(
+        "Run `dunlin store repair {}`",
+        daemon.file("dunlin-data").display()
+    )
+}
+
+/// Runs `dunlin store repair` without a terminal, and returns its output or its error.
+fn repair(daemon: &Daemon, options: &[&str]) -> Result<String, String> {
+    let mut command = Command::new(binary());
+    command.args(["store", "repair"]).args(options);
+    let output = command
+        .arg(daemon.file("dunlin-data"))
+        .output()
+        .expect("a process");
+    if output.status.success() {
+        Ok(String::from_utf8(output.stdout).expect("text"))
+    } else {
+        Err(String::from_utf8(output.stderr).expect("text"))
+    }
+}
+
+fn reports_loss(daemon: &Daemon) -> bool {
+    daemon
+        .http("GET", "/api/v1/overview", "")
+        .1
+        .contains("data_lost")
+}
+
 #[test]
-fn damage_in_the_middle_is_reported_with_its_position() {
+fn damage_in_the_middle_is_reported_and_repaired() {
     let mut daemon = small_store();
     let mut at = 0;
     change(&daemon, FIRST, |bytes| {
@@ -96,7 +122,20 @@ fn damage_in_the_middle_is_reported_with_its_position() {
     // byte.
     let offset: usize = offset.parse().expect("a number");
     assert!((at - 200..at).contains(&offset), "{at}: {said}");
-    assert!(rest.ends_with(ADVICE), "{said}");
+    assert!(rest.contains(&advice(&daemon)), "{said}");
+
+    let planned = repair(&daemon, &["--dry-run"]).expect("a report");
+    assert!(
+        planned.contains(FIRST) && planned.contains("retained messages: 9"),
+        "{planned}"
+    );
+    assert_eq!(refused(&mut daemon), said);
+    repair(&daemon, &[]).expect("a repair");
+    assert!(segment(&daemon, "damaged/repair-1").join(FIRST).exists());
+    assert!(repair(&daemon, &[]).expect("a report").contains("intact"));
+    daemon.start_again();
+    assert_eq!(daemon.metric("retained_messages"), 9);
+    assert!(repair(&daemon, &[]).expect_err("a lock").contains("in use"));
 }
 
 #[test]
@@ -108,21 +147,22 @@ fn damage_in_an_earlier_segment_is_reported() {
         said.starts_with(&format!("{FIRST} is damaged at byte ")),
         "{said}"
     );
-    assert!(said.ends_with(ADVICE), "{said}");
+    assert!(said.contains(&advice(&daemon)), "{said}");
 }
 
 #[test]
-fn an_incomplete_last_write_is_removed() {
+fn a_damaged_last_write_is_set_aside_and_reported() {
     let mut daemon = small_store();
     change(&daemon, FIRST, |bytes| {
-        // Simulate a last write that reached the disk only in part.
         let at = find(bytes, &payload(9));
         bytes[at + 3..].fill(0);
     });
     daemon.start_again();
+    assert!(daemon.has_logged("may be lost") && !daemon.has_logged("not acknowledged"));
+    let kept = std::fs::read_dir(segment(&daemon, "damaged")).expect("a directory");
     assert!(
-        daemon.has_logged("removed an incomplete write after a crash"),
-        "it says so"
+        kept.flatten()
+            .any(|file| file.file_name().to_string_lossy().starts_with(FIRST))
     );
     let mut client = daemon.client("two");
     client.subscribe("stored/+", Qos::AtMostOnce);
@@ -132,11 +172,14 @@ fn an_incomplete_last_write_is_removed() {
     found.sort();
     assert_eq!(found, (0..9).map(topic).collect::<Vec<_>>());
     client.ping();
-    // New data replaces the incomplete write that was removed, so the following start has nothing to remove.
+    // New data replaces the write that was removed, so the following start has nothing to remove.
     client.publish_retained(&topic(9), b"again", Qos::AtLeastOnce);
     daemon.crash();
     daemon.start_again();
-    assert!(!daemon.has_logged("removed an incomplete write"));
+    assert!(!daemon.has_logged("may be lost"));
+    Wait::seconds(30).until("the alarm outlasts a restart", || reports_loss(&daemon));
+    std::fs::remove_file(segment(&daemon, "damaged/lost.txt")).expect("a file");
+    Wait::seconds(30).until("the alarm ends", || !reports_loss(&daemon));
     let mut client = daemon.client("three");
     client.subscribe(&topic(9), Qos::AtMostOnce);
     client.expect_message(&topic(9), b"again");
@@ -147,11 +190,90 @@ fn a_missing_segment_is_reported() {
     let mut daemon = large_store();
     assert!(segment(&daemon, SECOND).exists());
     std::fs::remove_file(segment(&daemon, FIRST)).expect("a file");
-    let expected = format!(
-        "{FIRST} is missing: put it back, restore the directory from a backup, or move the \
-         directory away to start with an empty one"
+    let expected = format!("{FIRST} is missing. {}", advice(&daemon));
+    let said = refused(&mut daemon);
+    assert!(said.starts_with(&expected), "{said}");
+
+    // A node must try its replicas first.
+    std::fs::create_dir(segment(&daemon, "cluster")).expect("a directory");
+    let said = repair(&daemon, &[]).expect_err("a refusal");
+    assert!(
+        said.contains("Start the node") && segment(&daemon, SECOND).exists(),
+        "{said}"
     );
-    assert_eq!(refused(&mut daemon), expected);
+    repair(&daemon, &["--force"]).expect("a repair");
+    assert!(!segment(&daemon, SECOND).exists());
+}
+
+#[test]
+fn an_incomplete_last_write_is_removed() {
+    let mut daemon = small_store();
+    change(&daemon, FIRST, |bytes| bytes.extend(b"incomplete"));
+    daemon.start_again();
+    assert!(daemon.has_logged("were not acknowledged"));
+    assert_eq!(daemon.metric("retained_messages"), 10);
+    assert!(!segment(&daemon, "damaged").exists());
+}
+
+#[test]
+fn an_automatic_repair_keeps_a_session_whose_first_records_are_lost() {
+    let mut daemon = Daemon::with("auto_repair = true\n");
+    let (mut client, _) = Client::resuming(&daemon, Version::Mqtt5, "pump");
+    client.subscribe("stored/+", Qos::AtLeastOnce);
+    drop(client);
+    daemon
+        .client("one")
+        .publish_retained(&topic(0), &payload(0), Qos::AtLeastOnce);
+    Wait::seconds(30).until("the session is copied", || {
+        let copy = std::fs::read(segment(&daemon, "sessions.copy")).unwrap_or_default();
+        String::from_utf8_lossy(&copy).contains("stored/+")
+    });
+    daemon.crash();
+    change(&daemon, FIRST, |bytes| {
+        let end = find(bytes, b"stored/+");
+        bytes[..end].fill(0);
+    });
+    daemon.start_again();
+    let (mut client, _) = Client::resuming(&daemon, Version::Mqtt5, "pump");
+    client.expect_message(&topic(0), &payload(0));
+    daemon
+        .client("one")
+        .publish_retained(&topic(1), &payload(1), Qos::AtLeastOnce);
+    client.expect_message(&topic(1), &payload(1));
+    Wait::seconds(30).until("the alarm", || reports_loss(&daemon));
+}
+
+#[test]
+fn users_and_bans_are_healed_or_prevent_the_start() {
+    for (file, route, body) in [
+        (
+            "access.json",
+            "/api/v1/users",
+            r#"{"name": "pump", "password": "the password"}"#,
+        ),
+        (
+            "bans.json",
+            "/api/v1/bans",
+            r#"{"kind": "client", "value": "pump"}"#,
+        ),
+    ] {
+        let mut daemon = Daemon::with("auto_repair = true\n");
+        assert!(daemon.http("POST", route, body).0 < 300);
+        let copy = format!("{file}.copy");
+        Wait::seconds(30).until("the copy is written", || segment(&daemon, &copy).exists());
+        daemon.crash();
+        std::fs::remove_file(segment(&daemon, file)).expect("a file");
+        daemon.start_again();
+        assert!(daemon.http("GET", route, "").1.contains("pump"));
+
+        daemon.crash();
+        change(&daemon, file, Vec::clear);
+        change(&daemon, &copy, Vec::clear);
+        assert!(repair(&daemon, &[]).expect_err("no copy").contains(file));
+        daemon.launch_again();
+        let (code, said) = daemon.last_words();
+        assert!(code == Some(1) && said.contains(file), "{said}");
+    }
 }
 
 #[test]

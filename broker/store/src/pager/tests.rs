@@ -1,7 +1,7 @@
 //! Tests of backlogs with a real router, through restarts, power failures and damage.
 
-mod damage;
 pub(crate) mod broker;
+mod damage;
 
 use std::time::Duration;
 

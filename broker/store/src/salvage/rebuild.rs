@@ -111,6 +111,9 @@ fn write_records(
     if let Some(reading) = state.clock() {
         write(Change::Clock(reading))?;
     }
+    for &name in state.stream_names.keys() {
+        write(Change::StreamNamed(name))?;
+    }
     let entries = sessions.iter().flat_map(|(_, record)| record.entries());
     let mut ids = BTreeSet::from_iter(entries.filter_map(|entry| entry.message));
     ids.extend(state.retained.values());

@@ -334,6 +334,10 @@ impl<'a> Replay<'a> {
         // The client may have returned in the gap, so the expiry interval starts again.
         record.disconnected_at = None;
         forget_reused_packet_ids(record);
+        // Messages whose arrival was in the gap count as new.
+        if let (Some(arrivals), Some(clock)) = (record.arrivals_mut(), self.result.state.clock()) {
+            arrivals.move_to(clock.wall, 0);
+        }
         if let Some(copy) = self
             .copy
             .get(&id)

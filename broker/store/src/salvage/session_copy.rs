@@ -48,6 +48,11 @@ impl SessionCopy {
         self.0.read(record, 1, &mut Vec::new())
     }
 
+    /// Returns whether the copy has a session that was created after the last record of a state.
+    pub fn is_ahead_of(&self, state: &StoreState) -> bool {
+        self.0.last_session > state.last_session
+    }
+
     pub(super) fn pages(&self) -> impl Iterator<Item = &Page> {
         let backlogs = self.0.sessions.values().flat_map(|record| &record.backlog);
         backlogs.flat_map(|backlog| &backlog.pages)

@@ -3,7 +3,6 @@
 #[cfg(test)]
 mod tests;
 
-use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,10 +16,30 @@ use dunlin_time::WallTime;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-/// Maximum size in bytes of `bans.json`, the file with the stored bans.
-const MAX_FILE_BYTES: u64 = 16 * 1024 * 1024;
+use crate::protected_file::{self, ProtectedFile};
+
 /// Minimum interval between two writes of the file with the stored bans.
 const WRITE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Neither the file with the bans nor its copy is usable.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{0}: cannot read the bans: {1}; remove bans.json.copy if it exists, then restore bans.json from a backup, or delete it to start without bans"
+)]
+pub struct BansError(PathBuf, io::Error);
+
+/// Returns the path of the file with the stored bans.
+pub fn path(data_dir: &Path) -> PathBuf {
+    data_dir.join("bans.json")
+}
+
+/// Returns the file at `path` with its copy.
+pub fn protected(path: &Path) -> ProtectedFile {
+    ProtectedFile {
+        path: path.to_owned(),
+        validate: |bytes| decode(bytes).map(drop),
+    }
+}
 
 /// Returns a ban as it is stored in `bans.json` and returned by the API.
 pub fn to_record(who: &BanTarget, ban: &Ban) -> BanRecord {
@@ -48,30 +67,38 @@ pub fn from_record(record: BanRecord) -> Option<(BanTarget, Ban)> {
 }
 
 /// Loads the stored bans. Returns the path of their file, or `None` if the broker keeps all data in memory.
-pub fn restore(config: &Config, admissions: &Admissions) -> Option<PathBuf> {
+///
+/// # Errors
+/// The bans are lost, and the broker has no cluster from which it gets them again.
+pub fn restore(
+    config: &Config,
+    admissions: &Admissions,
+    has_cluster: bool,
+) -> Result<Option<PathBuf>, BansError> {
     if config.store == StoreKind::Memory {
-        return None;
+        return Ok(None);
     }
-    let path = config.data_dir.join("bans.json");
+    let path = path(&config.data_dir);
     match read(&path) {
         Ok(entries) => {
             for (who, ban) in entries.into_iter().filter_map(from_record) {
                 admissions.bans().restore(who, ban);
             }
         }
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-        Err(error) => {
-            tracing::warn!(path = %path.display(), %error, "cannot read ban list, starting with no bans")
+        Err(error) if has_cluster => {
+            tracing::warn!(path = %path.display(), %error, "the ban list is damaged, getting the bans from the other nodes")
         }
+        Err(error) => return Err(BansError(path, error)),
     }
-    Some(path)
+    Ok(Some(path))
 }
 
 fn read(path: &Path) -> io::Result<Vec<BanRecord>> {
-    if fs::metadata(path)?.len() > MAX_FILE_BYTES {
-        return Err(io::Error::other("the file is too large"));
-    }
-    Ok(serde_json::from_slice(&fs::read(path)?)?)
+    decode(protected(path).load()?.as_deref().unwrap_or(b"[]"))
+}
+
+fn decode(bytes: &[u8]) -> io::Result<Vec<BanRecord>> {
+    serde_json::from_slice(bytes).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
 }
 
 /// Writes all bans to the file at `path` whenever a ban changes. Never returns.
@@ -105,5 +132,5 @@ fn records(admissions: &Admissions, now: WallTime) -> Vec<BanRecord> {
 }
 
 fn write(path: &Path, entries: &[BanRecord]) -> io::Result<()> {
-    dunlin_log::replace_file(path, &serde_json::to_vec_pretty(entries)?)
+    protected_file::write(path, &serde_json::to_vec_pretty(entries)?)
 }

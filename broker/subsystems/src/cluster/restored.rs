@@ -23,7 +23,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 pub fn initial_data(config: &Config, router: &Router) -> InitialData {
     let is_empty = router.list_sessions(1).is_empty()
         && router.total_retained().0 == 0
-        && !file::path(&config.data_dir).exists();
+        && !file::protected(&file::path(&config.data_dir)).exists();
     match part(&config.data_dir) {
         Some(part) if !part.is_first() => InitialData::Supplement,
         None if is_empty => InitialData::Empty,

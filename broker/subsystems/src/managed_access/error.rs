@@ -45,9 +45,11 @@ pub enum AccessError {
     /// The file has failed a check of the configuration.
     #[error("{0}: {1}")]
     Check(PathBuf, DocumentError),
-    /// The file has failed at startup. The last field tells the operator what to do.
-    #[error("{0}: cannot read the managed users and rules: {1}; {2}")]
-    Load(PathBuf, DocumentError, &'static str),
+    /// The file has failed at startup.
+    #[error(
+        "{0}: cannot read the managed users and rules: {1}; remove access.json.copy if it exists, then restore access.json from a backup, or delete it to start without them"
+    )]
+    Load(PathBuf, DocumentError),
     #[error("invalid users or rules in the metadata log: {0}")]
     Log(DocumentError),
 }

@@ -1,6 +1,5 @@
 //! `access.json`, the file with the managed users, rules, queues and streams in the data directory.
 
-use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,11 +10,10 @@ use serde::{Deserialize, Serialize};
 
 use super::document::Document;
 use super::error::AccessError;
+use crate::protected_file::{self, ProtectedFile};
 
 /// Version of the file format.
 const FORMAT: u32 = 1;
-/// Maximum size of the file. The largest document needs about half of it.
-const MAX_FILE_BYTES: u64 = 128 << 20;
 
 #[derive(Deserialize, Serialize)]
 struct Contents<D> {
@@ -28,19 +26,29 @@ pub fn path(data_dir: &Path) -> PathBuf {
     data_dir.join("access.json")
 }
 
-/// Reads the file. Returns an empty document if it doesn't exist.
+/// Returns the file at `path` with its copy.
+pub fn protected(path: &Path) -> ProtectedFile {
+    ProtectedFile {
+        path: path.to_owned(),
+        validate: |bytes| decode(bytes).map(drop),
+    }
+}
+
+/// Reads the file or its copy, and changes neither. Returns an empty document if neither exists.
 ///
 /// # Errors
 /// The file cannot be read or is invalid.
 pub fn read(path: &Path) -> io::Result<Document> {
-    match fs::metadata(path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Document::default()),
-        Ok(file) if file.len() > MAX_FILE_BYTES => {
-            return Err(invalid_data("the file is too large"));
-        }
-        _ => {}
-    }
-    decode(&fs::read(path)?)
+    decode_if_present(protected(path).verify()?.content)
+}
+
+/// Like [`read`], but also heals the file or its copy.
+pub(super) fn load(path: &Path) -> io::Result<Document> {
+    decode_if_present(protected(path).load()?)
+}
+
+fn decode_if_present(content: Option<Vec<u8>>) -> io::Result<Document> {
+    content.map_or_else(|| Ok(Document::default()), |bytes| decode(&bytes))
 }
 
 /// Parses the content of the file.
@@ -68,11 +76,13 @@ pub fn decode(bytes: &[u8]) -> io::Result<Document> {
 /// The file is invalid.
 pub fn check(config: &Config) -> Result<ManagedAccess, AccessError> {
     let path = path(&config.data_dir);
+    // A node replaces an invalid file with the document of its cluster.
+    let is_node = config.data_dir.join("cluster").is_dir();
     let compiled = match read(&path) {
         Ok(document) => {
             (document.feeds.catalog()).and_then(|_| document.compile(0, &Arc::default()))
         }
-        Err(error) if error.kind() == ErrorKind::InvalidData => Err(error.into()),
+        Err(error) if error.kind() == ErrorKind::InvalidData && !is_node => Err(error.into()),
         Err(_) => Ok(ManagedAccess::default()),
     };
     compiled.map_err(|error| AccessError::Check(path, error))
@@ -83,7 +93,7 @@ pub fn check(config: &Config) -> Result<ManagedAccess, AccessError> {
 /// # Errors
 /// The file cannot be written.
 pub fn write(path: &Path, document: &Document) -> io::Result<()> {
-    dunlin_log::replace_file(path, &encode(document))
+    protected_file::write(path, &encode(document))
 }
 
 /// Returns the content of the file for a document.
@@ -99,6 +109,8 @@ fn invalid_data(problem: impl Into<String>) -> io::Error {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::super::document::tests::example;
     use super::*;
 

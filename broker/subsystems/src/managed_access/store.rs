@@ -50,6 +50,8 @@ pub struct AccessStore {
     observers: RefCell<Vec<Observer>>,
     /// Whether this node has applied all entries that the metadata log had when the node started.
     is_caught_up: Cell<bool>,
+    /// Reason why a cluster node has started without its file.
+    load_error: Cell<Option<AccessError>>,
     /// Signals that the file of a cluster node is outdated.
     unsaved: Notify,
     /// Held during a change on a single broker, and during an import into the metadata log.
@@ -103,20 +105,20 @@ impl AccessStore {
             applied: watch::Sender::new(0),
             observers: RefCell::default(),
             is_caught_up: Cell::new(false),
+            load_error: Cell::new(None),
             unsaved: Notify::new(),
             writing: Mutex::new(()),
             changing: Mutex::new(()),
         });
         // A broker with `store = "memory"` can't change the file, but must not ignore its restrictions.
         let path = file::path(&config.data_dir);
-        if has_file || !loaded.is_failover && path.is_file() {
-            store.load(&path).map_err(|error| {
-                let fix = match store.log {
-                    Some(_) => "delete it to get them from the cluster",
-                    None => "restore it from a backup, or delete it to start without them",
-                };
-                AccessError::Load(path.clone(), error, fix)
-            })?;
+        let is_needed = has_file || !loaded.is_failover && file::protected(&path).exists();
+        if is_needed && let Err(error) = store.load(&path) {
+            if store.log.is_none() {
+                return Err(AccessError::Load(path, error));
+            }
+            tracing::warn!(%error, "access.json is damaged, getting the managed users and rules from the cluster");
+            store.load_error.set(Some(AccessError::Load(path, error)));
         }
         if let Some(log) = store.log.clone() {
             store.adopt(&log)?;
@@ -129,13 +131,16 @@ impl AccessStore {
     /// Applies the changes that this node has missed. Call it when the node is ready, before it accepts clients.
     ///
     /// # Errors
-    /// The users and rules in the metadata log are invalid.
+    /// The users and rules in the metadata log are invalid, or it has none to replace a damaged file.
     pub fn catch_up(self: &Rc<Self>) -> Result<(), AccessError> {
         let Some(log) = self.log.clone() else {
             return Ok(());
         };
         self.is_caught_up.set(true);
         self.adopt(&log)?;
+        if let Some(error) = self.load_error.take().filter(|_| log.version() == 0) {
+            return Err(error);
+        }
         spawn_local(self.clone().keep_importing(log));
         Ok(())
     }
@@ -315,7 +320,10 @@ impl AccessStore {
     }
 
     fn load(&self, path: &Path) -> Result<(), DocumentError> {
-        let document = file::read(path)?;
+        let document = match self.path {
+            Some(_) => file::load(path)?,
+            None => file::read(path)?,
+        };
         let compiled = self.compile(&document)?;
         self.install(Arc::new(document), compiled);
         Ok(())

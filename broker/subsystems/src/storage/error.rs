@@ -13,6 +13,10 @@ pub enum StorageError {
     /// The store is damaged or too new. The text is the explanation for operators.
     #[error("data_dir {0}: {1}")]
     Open(PathBuf, String),
+    #[error(
+        "data_dir {0}: cannot repair the damaged store: {1}. Remove the cause, then start again"
+    )]
+    Repair(PathBuf, io::Error),
     #[error("cannot complete an interrupted restore: {0}")]
     Staging(dunlin_backup::StagingError),
     #[error("cannot start to read data_dir: {0}")]

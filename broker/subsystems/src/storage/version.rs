@@ -18,7 +18,7 @@ const MAX_VERSION_BYTES: usize = 64;
 /// Records that this version writes to the store.
 pub fn record(data_dir: &Path) {
     let (path, new) = (data_dir.join(VERSION_FILE), data_dir.join("version.new"));
-    if read(data_dir).as_deref() == Some(version::TEXT) {
+    if last_writer(data_dir).as_deref() == Some(version::TEXT) {
         return;
     }
     // The version file is not synced to disk. If a power failure leaves it empty, it is ignored.
@@ -37,7 +37,8 @@ pub fn is_recorded(data_dir: &Path) -> bool {
 /// Explains why a store cannot be opened. If its format is too new, also names the version that wrote to it last.
 pub fn explain(error: &OpenError, data_dir: &Path) -> String {
     let is_of_later_version = matches!(error, OpenError::Newer { .. } | OpenError::Refused { .. });
-    let writer = read(data_dir).filter(|writer| is_of_later_version && writer != version::TEXT);
+    let writer =
+        last_writer(data_dir).filter(|writer| is_of_later_version && writer != version::TEXT);
     match writer {
         Some(writer) => format!(
             "{error}. Dunlin {writer} wrote to it last, and this is Dunlin {}",
@@ -47,7 +48,8 @@ pub fn explain(error: &OpenError, data_dir: &Path) -> String {
     }
 }
 
-fn read(data_dir: &Path) -> Option<String> {
+/// Returns the version that wrote to the store last, if it is known.
+pub(super) fn last_writer(data_dir: &Path) -> Option<String> {
     let text = match fs::read_to_string(data_dir.join(VERSION_FILE)) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
             tracing::debug!(%error, "cannot read which version wrote the store");
@@ -79,7 +81,7 @@ mod tests {
             "{unknown}"
         );
         record(data.path());
-        assert_eq!(read(data.path()).as_deref(), Some(version::TEXT));
+        assert_eq!(last_writer(data.path()).as_deref(), Some(version::TEXT));
         fs::write(data.path().join(VERSION_FILE), "0.9.0 (abc 2027-01-01)\n").expect("a file");
         let known = explain(&newer(), data.path());
         assert!(
@@ -92,7 +94,7 @@ mod tests {
         assert!(!explain(&missing, data.path()).contains("wrote to it last"));
         for nonsense in ["", "\n", "newest", "1\u{1b}[31m"] {
             fs::write(data.path().join(VERSION_FILE), nonsense).expect("a file");
-            assert_eq!(read(data.path()), None, "{nonsense:?}");
+            assert_eq!(last_writer(data.path()), None, "{nonsense:?}");
         }
     }
 }

@@ -13,11 +13,12 @@ const REMOVED_DIRECTORY: &str = "removed";
 const REMOVED_FILE: &str = "removed";
 /// Entries of the data directory that stay when the data of a removed node is moved, or that are
 /// moved last.
-const KEPT_ENTRIES: [&str; 6] = [
+const KEPT_ENTRIES: [&str; 7] = [
     REMOVED_DIRECTORY,
     "cluster",
     "stand-ins",
     "bans.json",
+    "bans.json.copy",
     "admin-token",
     "lost+found",
 ];

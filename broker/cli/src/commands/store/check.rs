@@ -3,6 +3,7 @@
 use std::io::{self, Write};
 use std::path::Path;
 
+use dunlin_log::EndState;
 use dunlin_store::StoreContents;
 use dunlin_time::WallTime;
 
@@ -11,6 +12,7 @@ pub fn write(
     out: &mut impl Write,
     path: &Path,
     contents: &StoreContents,
+    end: EndState,
     now: WallTime,
 ) -> io::Result<()> {
     let found = &contents.found;
@@ -29,10 +31,14 @@ pub fn write(
     writeln!(out, "retained  {retained}, {expired} expired")?;
     writeln!(out, "messages  {}, each counted once", totals.messages)?;
     if let Some(torn) = &found.torn_write {
+        let cause = if end == EndState::Complete {
+            "harmless, an incomplete and unacknowledged write before a crash"
+        } else {
+            "an incomplete write before a power failure, or else a damaged one whose changes may be lost"
+        };
         writeln!(
             out,
-            "torn      {} bytes at byte {} of {}: harmless, an incomplete and unacknowledged write \
-             before a crash; removed at the next start",
+            "torn      {} bytes at byte {} of {}: {cause}; removed at the next start",
             torn.bytes, torn.offset, torn.file
         )?;
     }

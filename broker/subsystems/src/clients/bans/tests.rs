@@ -1,5 +1,7 @@
 //! Tests the format of `bans.json`, which is also the response of `GET /api/v1/bans` between nodes.
 
+use std::fs;
+
 use crate::clients::bans::*;
 
 /// Example of `bans.json` in the current format. Files written by the first releases have no `since_at`.

@@ -1,0 +1,43 @@
+//! Checks the files with the managed users and the bans.
+
+use std::io::ErrorKind;
+use std::path::Path;
+
+use dunlin_api::scrub::ScrubPass;
+
+use crate::clients::bans;
+use crate::managed_access::file;
+use crate::protected_file::ProtectedFile;
+
+/// Returns the files of a data directory, which may not exist.
+pub fn files(data_dir: &Path) -> [ProtectedFile; 2] {
+    [
+        file::protected(&file::path(data_dir)),
+        bans::protected(&bans::path(data_dir)),
+    ]
+}
+
+/// Verifies the files, and lists those that their copy can repair as repaired. Only repairs them if `heals` is set. Blocks on
+/// the disk.
+pub fn check(data_dir: &Path, heals: bool) -> ScrubPass {
+    let name = |path: &Path| path.file_name().unwrap_or_default().display().to_string();
+    let mut checked = ScrubPass::default();
+    for file in files(data_dir) {
+        let verified = if heals { file.heal() } else { file.verify() };
+        let file = name(&file.path);
+        match verified {
+            Ok(verified) => {
+                checked.files += u64::from(verified.content.is_some());
+                checked.bytes += verified.content.map_or(0, |content| content.len() as u64);
+                checked
+                    .repaired
+                    .extend(verified.damaged.as_deref().map(name));
+            }
+            Err(error) if error.kind() == ErrorKind::InvalidData => checked.errors.push(format!(
+                "{file}: {error}; delete {file}.copy, and restore {file} from a backup"
+            )),
+            Err(error) => checked.errors.push(format!("{file}: {error}")),
+        }
+    }
+    checked
+}

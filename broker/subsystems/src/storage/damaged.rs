@@ -1,0 +1,102 @@
+//! The subdirectory `damaged`, which keeps what was taken out of the store, and tells the operator about it.
+
+use std::cell::Cell;
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, ErrorKind, Write};
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::time::Duration;
+
+use dunlin_log::{
+    Directory, LogOffset, SegmentImage, create_private_directory, replace_file, segment_name,
+};
+use tokio::task::{spawn_blocking, spawn_local};
+use tokio::time::sleep;
+
+const DIRECTORY: &str = "damaged";
+/// File that describes the losses which no operator has seen yet.
+const LOSS_FILE: &str = "lost.txt";
+/// Interval at which a broker checks whether the operator has deleted that file.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Tells whether the broker has started without data that it had acknowledged, until an operator deletes the description.
+pub struct LossNotice {
+    path: PathBuf,
+    exists: Rc<Cell<bool>>,
+}
+
+impl LossNotice {
+    /// Call this on the main thread, after the store was opened.
+    pub fn watch(data_dir: &Path) -> Self {
+        let path = data_dir.join(DIRECTORY).join(LOSS_FILE);
+        let exists = Rc::new(Cell::new(path.exists()));
+        spawn_local(wait_until_deleted(path.clone(), exists.clone()));
+        LossNotice { path, exists }
+    }
+
+    /// Returns the file that describes the loss, if there is one.
+    pub fn file(&self) -> Option<&Path> {
+        self.exists.get().then_some(&self.path)
+    }
+}
+
+async fn wait_until_deleted(path: PathBuf, exists: Rc<Cell<bool>>) {
+    while exists.get() {
+        sleep(CHECK_INTERVAL).await;
+        let path = path.clone();
+        exists.set(spawn_blocking(move || path.exists()).await.unwrap_or(true));
+    }
+}
+
+/// Adds a description to the file of the [`LossNotice`].
+pub(super) fn record_loss(data_dir: &Path, description: &str) -> io::Result<()> {
+    let directory = data_dir.join(DIRECTORY);
+    create_private_directory(&directory)?;
+    let mut file = OpenOptions::new()
+        .append(true)
+        .create(true)
+        .open(directory.join(LOSS_FILE))?;
+    writeln!(file, "{description}")?;
+    file.sync_all()?;
+    File::open(directory)?.sync_all()
+}
+
+/// Copies the bytes that follow the valid end of a log, without preallocated space. Returns the copy, if there are any.
+pub(super) fn keep_end(store: &Directory, end: LogOffset) -> io::Result<Option<PathBuf>> {
+    let image = SegmentImage::read(store, end.segment)?;
+    let rest = image.bytes().get(end.offset as usize..).unwrap_or_default();
+    let Some(last) = rest.iter().rposition(|byte| *byte != 0) else {
+        return Ok(None);
+    };
+    let directory = store.path().join(DIRECTORY);
+    create_private_directory(&directory)?;
+    // A start that fails repeatedly uses the same name each time.
+    let path = directory.join(format!("{}.from-{}", segment_name(end.segment), end.offset));
+    replace_file(&path, &rest[..=last])?;
+    Ok(Some(path))
+}
+
+/// Keeps segments and the report of their repair in a new directory, and returns it.
+pub(super) fn keep_files(
+    store: &Directory,
+    segments: impl Iterator<Item = u64>,
+    report: &str,
+) -> io::Result<PathBuf> {
+    let parent = store.path().join(DIRECTORY);
+    let mut numbered = (1..u32::MAX).map(|number| parent.join(format!("repair-{number}")));
+    let directory = numbered
+        .find(|path| !path.exists())
+        .ok_or(ErrorKind::AlreadyExists)?;
+    create_private_directory(&directory)?;
+    for segment in segments {
+        let original = store.path().join(segment_name(segment));
+        let kept = directory.join(segment_name(segment));
+        // A link needs no space, but not every file system has links.
+        if original.exists() && fs::hard_link(&original, &kept).is_err() {
+            replace_file(&kept, SegmentImage::read(store, segment)?.bytes())?;
+        }
+    }
+    // This also syncs the links.
+    replace_file(&directory.join("report.txt"), report.as_bytes())?;
+    Ok(directory)
+}

@@ -1,0 +1,136 @@
+//! Decides what a start does about damage in the store.
+
+use std::io;
+
+use dunlin_log::{Directory, EndState, LogEnd, OpenError, OutdatedMark};
+use dunlin_store::{DiskStore, inspect};
+
+use super::error::StorageError;
+use super::repair::{self, CopyRole, Repair};
+use super::{damaged, session_file, version};
+
+/// Opens the store with `read`. Repairs it and reads it again, if that is necessary and `auto_repair` allows it.
+pub(super) fn open(
+    directory: &Directory,
+    auto_repair: bool,
+    read: &mut dyn FnMut() -> Result<DiskStore, OpenError>,
+) -> Result<DiskStore, StorageError> {
+    let path = directory.path();
+    let refused =
+        |error: OpenError| StorageError::Open(path.into(), repair::explain(&error, directory));
+    let mut opened = read_with_end(directory, read);
+    // The owner of a damaged replica may still have intact files.
+    if opened.as_ref().is_err_and(OpenError::is_damage) && CopyRole::of(path) != CopyRole::Replica {
+        repair::record_start(path, true)
+            .map_err(failed("marking the store as damaged"))
+            .map_err(refused)?;
+        if auto_repair {
+            repair_unattended(directory)
+                .map_err(|error| StorageError::Repair(path.into(), error))?;
+            opened = read_with_end(directory, read);
+        }
+    }
+    let store = opened.map_err(refused)?;
+    let removed = repair::record_start(path, false).and_then(|()| session_file::remove(path));
+    removed
+        .map_err(failed("removing files of the last run"))
+        .map_err(refused)?;
+    version::record(path);
+    Ok(store)
+}
+
+/// Reads the store, which cuts an invalid end off its log, and reports what that end may have contained.
+fn read_with_end(
+    directory: &Directory,
+    read: &mut dyn FnMut() -> Result<DiskStore, OpenError>,
+) -> Result<DiskStore, OpenError> {
+    let end = LogEnd::examine(directory).map_err(failed("reading the end of the log"))?;
+    if end.state == EndState::Lost {
+        // If more than the end is damaged, nothing may change before the repair.
+        let state = inspect(directory, &mut |_| ())?.state;
+        let copy = session_file::read(directory.path());
+        let has_lost_sessions = copy.is_ok_and(|copy| copy.is_ahead_of(&state));
+        drop(state);
+        // A repair gives up no more than the cut. It brings the sessions back, so that no stream starts at offset 0 again.
+        if has_lost_sessions {
+            match repair_unattended(directory) {
+                Ok(()) => return read(),
+                Err(error) => {
+                    tracing::warn!(%error, "cannot restore the sessions in the lost end of the log")
+                }
+            }
+        }
+        OutdatedMark(directory)
+            .set()
+            .map_err(failed("marking the store as outdated"))?;
+    }
+    let mut kept = None;
+    if end.is_torn && end.state != EndState::Complete {
+        match damaged::keep_end(directory, end.valid) {
+            Ok(copy) => kept = copy.map(|path| path.display().to_string()),
+            Err(error) => {
+                tracing::warn!(%error, "cannot keep a copy of the invalid end of the log, continuing without one")
+            }
+        }
+    }
+    let store = read()?;
+    if let Some(damage) = repair::describe_lost_end(&end) {
+        tracing::error!(
+            damage,
+            kept,
+            "the end of the log is damaged, starting without it; acknowledged messages may be lost: check the disk"
+        );
+        note_loss(
+            directory,
+            &format!("{damage}. The changes from there on are lost."),
+        );
+    } else if let Some(torn) = &store.recovery_report().torn_write {
+        if end.state == EndState::Complete {
+            tracing::warn!(
+                file = torn.file,
+                offset = torn.offset,
+                bytes = torn.bytes,
+                "removed an incomplete write after a crash; its changes were not acknowledged to clients, except with durability = \"os\""
+            );
+        } else {
+            tracing::warn!(
+                file = torn.file,
+                offset = torn.offset,
+                kept,
+                "removed an incomplete or damaged write at the end of the log; this is normal after a power failure, otherwise \
+                 acknowledged messages may be lost"
+            );
+        }
+    }
+    Ok(store)
+}
+
+fn repair_unattended(directory: &Directory) -> io::Result<()> {
+    tracing::warn!("data_dir is damaged, repairing it");
+    let Some(repair) = Repair::plan(directory, &mut |_| ())? else {
+        return Ok(());
+    };
+    repair.check_space()?;
+    let report = repair.report();
+    for line in report.lines() {
+        tracing::warn!(finding = line, "repairing data_dir");
+    }
+    if repair.has_losses() {
+        tracing::error!("the damaged files have no intact copy, acknowledged messages may be lost");
+        note_loss(directory, &report);
+    }
+    let kept = repair.apply()?;
+    tracing::warn!(kept = %kept.display(), "repaired data_dir, and set the damaged files aside: check the disk");
+    Ok(())
+}
+
+fn note_loss(directory: &Directory, description: &str) {
+    if let Err(error) = damaged::record_loss(directory.path(), description) {
+        tracing::warn!(%error, "cannot record the loss in data_dir, so no alarm may report it");
+    }
+}
+
+fn failed(operation: &str) -> impl FnOnce(io::Error) -> OpenError {
+    let operation = operation.to_owned();
+    |error| OpenError::Disk { operation, error }
+}

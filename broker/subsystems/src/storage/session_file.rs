@@ -1,0 +1,149 @@
+//! `sessions.copy`, from which a repair takes the sessions whose records are lost.
+//!
+//! ```text
+//! file  = block*                           the version of Dunlin, then the records of a `SessionCopy`
+//! block = length:u32 crc:u32 bytes         little endian
+//! ```
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, BufWriter, ErrorKind, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::time::Duration;
+
+use dunlin_backup::SESSIONS_FILE;
+use dunlin_log::is_unreadable;
+use dunlin_store::{DiskStore, SessionCopy};
+
+use super::version::last_writer;
+use crate::version;
+
+/// Shortest pause between two comparisons of the sessions with the file. It grows by a second for each megabyte.
+const MIN_PAUSE: Duration = Duration::from_millis(250);
+/// Limits for the written bytes, which spare SD cards: a burst, a rate, and one byte for this many bytes of the log.
+const BURST_BYTES: i64 = 2 << 20;
+const BYTES_PER_SECOND: f64 = 128.0;
+const LOG_BYTES_PER_BYTE: u64 = 16;
+/// Approximate number of bytes that a file system writes to replace a file, besides its content.
+const REPLACEMENT_BYTES: u64 = 16 << 10;
+
+/// Keeps the file up to date, until the sender of `keep_running` is dropped.
+pub fn keep_updated(store: &DiskStore, data_dir: &Path, keep_running: &Receiver<()>) {
+    let mut budget = BURST_BYTES;
+    let mut pause = MIN_PAUSE;
+    let mut log_bytes = 0;
+    let mut compared_at = None;
+    // A store without sessions needs no file.
+    let mut written = (0, 0);
+    let mut is_stopping = false;
+    loop {
+        let position = Some(store.log().committed());
+        if budget > 0 && position != compared_at && store.low_space_reason().is_none() {
+            compared_at = position;
+            let current @ (bytes, _) = measure(store);
+            pause = MIN_PAUSE.max(Duration::from_micros(bytes));
+            if current != written {
+                budget -= (bytes + REPLACEMENT_BYTES) as i64;
+                match write(data_dir, SessionCopy::records(store)) {
+                    Ok(()) => written = current,
+                    Err(error) => {
+                        tracing::warn!(%error, file = SESSIONS_FILE, "cannot update the copy of the sessions, retrying")
+                    }
+                }
+            }
+        }
+        if is_stopping {
+            return;
+        }
+        is_stopping = keep_running.recv_timeout(pause) != Err(RecvTimeoutError::Timeout);
+        // A last update of a large file would delay the stop.
+        if is_stopping && pause > MIN_PAUSE {
+            return;
+        }
+        let before = std::mem::replace(&mut log_bytes, store.log().stats().bytes);
+        budget += ((log_bytes - before) / LOG_BYTES_PER_BYTE) as i64;
+        budget += (pause.as_secs_f64() * BYTES_PER_SECOND) as i64;
+        budget = budget.min(BURST_BYTES);
+    }
+}
+
+/// Removes the file of an earlier run, because this run may give its session IDs to other clients.
+pub fn remove(data_dir: &Path) -> io::Result<()> {
+    match fs::remove_file(data_dir.join(SESSIONS_FILE)) {
+        Ok(()) => File::open(data_dir)?.sync_all(),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
+/// Returns the sessions in the intact blocks of the file.
+pub fn read(data_dir: &Path) -> io::Result<SessionCopy> {
+    let bytes = match fs::read(data_dir.join(SESSIONS_FILE)) {
+        Err(error) if error.kind() == ErrorKind::NotFound || is_unreadable(&error) => Vec::new(),
+        bytes => bytes?,
+    };
+    let mut copy = SessionCopy::default();
+    let mut blocks = blocks(&bytes);
+    let writer = blocks.next().flatten();
+    // An older release doesn't remove the file when it starts.
+    if last_writer(data_dir).is_none_or(|last| Some(last.as_bytes()) == writer) {
+        for record in blocks.flatten() {
+            copy.read(record).map_err(io::Error::other)?;
+        }
+    }
+    Ok(copy)
+}
+
+/// Returns the size and the checksum of the current sessions.
+fn measure(store: &DiskStore) -> (u64, u32) {
+    let mut bytes = 0;
+    let mut checksum = crc32fast::Hasher::new();
+    for record in SessionCopy::records(store) {
+        bytes += record.len() as u64;
+        checksum.update(&record);
+    }
+    (bytes, checksum.finalize())
+}
+
+/// Replaces the file without a sync, because the start after a power failure writes it again.
+fn write(data_dir: &Path, records: impl Iterator<Item = Vec<u8>>) -> io::Result<()> {
+    let new = data_dir.join(format!("{SESSIONS_FILE}.new"));
+    let mut options = OpenOptions::new();
+    options.write(true).create(true).truncate(true).mode(0o600);
+    let mut file = BufWriter::new(options.open(&new)?);
+    for block in std::iter::once(version::TEXT.as_bytes().to_vec()).chain(records) {
+        let length = u32::try_from(block.len()).map_err(io::Error::other)?;
+        file.write_all(&length.to_le_bytes())?;
+        file.write_all(&crc32fast::hash(&block).to_le_bytes())?;
+        file.write_all(&block)?;
+    }
+    file.flush()?;
+    fs::rename(new, data_dir.join(SESSIONS_FILE))
+}
+
+/// Returns the content of each block, or `None` if it is damaged.
+fn blocks(mut bytes: &[u8]) -> impl Iterator<Item = Option<&[u8]>> {
+    std::iter::from_fn(move || {
+        let (length, rest) = bytes.split_first_chunk()?;
+        let (checksum, rest) = rest.split_first_chunk()?;
+        let (block, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+        bytes = rest;
+        Some((u32::from_le_bytes(*checksum) == crc32fast::hash(block)).then_some(block))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn blocks_have_fixed_bytes_and_their_own_checksums() {
+        let directory = tempfile::tempdir().unwrap();
+        write(directory.path(), [b"a".to_vec()].into_iter()).unwrap();
+        let mut bytes = fs::read(directory.path().join(SESSIONS_FILE)).unwrap();
+        assert!(bytes.ends_with(b"\x01\0\0\0\x43\xbe\xb7\xe8a"));
+        bytes[8] ^= 1;
+        assert_eq!(Vec::from_iter(blocks(&bytes)), [None, Some(&b"a"[..])]);
+    }
+}
