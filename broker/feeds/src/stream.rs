@@ -285,14 +285,12 @@ impl Stream {
         self.totals.borrow_mut().skipped +=
             (range.start - start).saturating_sub(messages.len() as u64);
         // The store drops whole pages, so it still has some messages that are too old.
-        let since_ms = self
-            .retention
-            .get()
-            .map_or(0, |it| it.since_ms(router.system_ms()));
+        let max_age = self.retention.get().map(|retention| retention.max_age);
+        let limit = router.age_limit(self.session().session(), max_age);
         let now = router.now().wall;
         let is_wanted = |message: &Message| {
             matcher.matches(message)
-                && accepted_ms(message) >= since_ms
+                && !limit.excludes(message)
                 && message.expires().is_none_or(|at| at > now)
         };
         let item = |(number, message)| Item {

@@ -18,6 +18,7 @@
 //! releases cannot read.
 #![forbid(unsafe_code)]
 
+mod arrivals;
 mod backlog;
 mod backlog_files;
 mod bytes;
@@ -35,6 +36,7 @@ mod session_record;
 mod state;
 mod subscription;
 
+pub use arrivals::{AgeLimit, Arrivals};
 pub use backlog::{Amount, Backlog, LoadedPage, MessageSource, Page, PageEntry};
 pub use backlog_files::BacklogFiles;
 pub use bytes::{EncodedDeliveries, FormatVersion, PageFileWriter, RecordError, RecordReader};

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use dunlin_session::MessageId;
 
+use crate::arrivals::Arrivals;
 use crate::gaps::Gaps;
 
 /// State that only the sessions of declared queues, streams and their readers have.
@@ -13,6 +14,8 @@ pub struct Progress {
     pub offsets: Option<Offsets>,
     /// Differences between `offsets` and those that the readers of a stream see.
     pub gaps: Gaps,
+    /// Ages of the messages of a declared queue or stream.
+    pub arrivals: Option<Arrivals>,
     /// Position of each subscription to a stream, by topic filter.
     pub positions: BTreeMap<Box<str>, StreamPosition>,
     /// Number of failed deliveries of queued messages. Most messages have no entry.
@@ -66,6 +69,8 @@ pub enum ProgressChange {
     /// The offsets have these gaps. An empty list is recorded too: it tells the node that opens an outdated replica that the
     /// cluster can read gaps. Older formats leave this change out.
     GapsSet(Gaps),
+    /// The messages have arrived at these times, and the store notes later arrivals. Older formats leave this change out.
+    ArrivalsSet(Box<Arrivals>),
     /// A subscription has a new position. It is deleted with the subscription.
     Positioned {
         filter: Box<str>,
@@ -94,7 +99,16 @@ impl Progress {
         });
         let failed = (self.failures.iter())
             .map(|(&message, &failures)| ProgressChange::Failed { message, failures });
-        numbered.chain(gaps).chain(positioned).chain(failed)
+        let arrivals = self
+            .arrivals
+            .clone()
+            .map(Box::new)
+            .map(ProgressChange::ArrivalsSet);
+        numbered
+            .chain(gaps)
+            .chain(arrivals)
+            .chain(positioned)
+            .chain(failed)
     }
 
     /// Returns the state for a copy of the session in another store, where its messages get other IDs.
@@ -106,6 +120,7 @@ impl Progress {
                 ..it
             }),
             gaps: self.gaps.clone(),
+            arrivals: self.arrivals.clone(),
             positions: self.positions.clone(),
             failures: BTreeMap::new(),
         }

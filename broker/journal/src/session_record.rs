@@ -7,6 +7,7 @@ use dunlin_codec::PacketId;
 use dunlin_session::{Delivery, MessageId, Outbound, SessionState, Will};
 use dunlin_time::WallTime;
 
+use crate::arrivals::Arrivals;
 use crate::backlog::Backlog;
 use crate::progress::{Offsets, Progress, ProgressChange};
 use crate::queue_entry::{DeliveryState, EntryKey, QueueEntry, identifier_bytes};
@@ -130,6 +131,16 @@ impl SessionRecord {
         }
     }
 
+    /// Returns the arrivals of the messages, if the session belongs to a declared queue or stream.
+    pub fn arrivals(&self) -> Option<&Arrivals> {
+        self.progress.as_ref()?.arrivals.as_ref()
+    }
+
+    /// Returns the [arrivals](Self::arrivals) for a change.
+    pub fn arrivals_mut(&mut self) -> Option<&mut Arrivals> {
+        self.progress.as_mut()?.arrivals.as_mut()
+    }
+
     /// Returns the number of messages in the queue and the backlog.
     pub fn queued_messages(&self) -> usize {
         self.queue.len() + self.backlog.as_deref().map_or(0, Backlog::len)
@@ -229,6 +240,9 @@ impl SessionRecord {
                 self.change_progress(|it| it.offsets = Some(Offsets { epoch, first, end }));
             }
             ProgressChange::GapsSet(gaps) => self.change_progress(|progress| progress.gaps = gaps),
+            ProgressChange::ArrivalsSet(arrivals) => {
+                self.change_progress(|progress| progress.arrivals = Some(*arrivals));
+            }
             ProgressChange::Positioned { filter, position } => {
                 if self.find_filter(&filter).is_ok() {
                     self.change_progress(|it| it.positions.insert(filter, position));

@@ -12,6 +12,7 @@ use dunlin_time::ClockReading;
 use foldhash::fast::RandomState;
 use hashbrown::HashMap;
 
+use crate::arrivals::accepted_ms;
 use crate::{
     BacklogFiles, Change, DeliveryState, FormatVersion, LoadedPage, QueueEntry, QueuedDelivery,
     RetainedChange, SessionRecord, invariants,
@@ -29,6 +30,8 @@ pub struct StoreState {
     pub retained: HashMap<Box<str>, MessageId, RandomState>,
     /// Sessions whose backlog has a tail.
     pub with_tail: BTreeSet<SessionId>,
+    /// Sessions that have [`Arrivals`](crate::Arrivals).
+    pub with_arrivals: BTreeSet<SessionId>,
     pub files: BacklogFiles,
     /// See [`StoreState::tail_bytes`].
     tail_bytes: u64,
@@ -160,7 +163,10 @@ impl StoreState {
                 }
             }
             Change::RetainedCleared { topic } => self.clear_retained(&topic),
-            Change::Clock(reading) => self.clock = Some((reading, segment)),
+            Change::Clock(reading) => {
+                self.clock = Some((reading, segment));
+                self.note_clock(reading);
+            }
             Change::SessionSnapshot { session, record } => {
                 self.insert(session, record.into_owned(), segment)
             }
@@ -196,6 +202,9 @@ impl StoreState {
                 if let Some(record) = self.sessions.get_mut(&session) {
                     let before = record.bytes;
                     let removed = record.advance(change);
+                    if record.arrivals().is_some() {
+                        self.with_arrivals.insert(session);
+                    }
                     self.live_bytes = self.live_bytes - before + record.bytes;
                     removed.into_iter().for_each(|id| self.release(id));
                 }
@@ -226,7 +235,7 @@ impl StoreState {
         let Some(id) = message.id() else {
             return;
         };
-        let (references, in_tails) = self.push_entries(id, queued);
+        let (references, in_tails) = self.push_entries(id, Some(message), queued);
         self.keep(message, segment, references);
         if in_tails > 0 {
             self.enter_tails(id, in_tails);
@@ -242,7 +251,7 @@ impl StoreState {
     }
 
     fn queued(&mut self, message: MessageId, queued: Cow<'_, [QueuedDelivery]>) {
-        let (references, in_tails) = self.push_entries(message, queued);
+        let (references, in_tails) = self.push_entries(message, None, queued);
         if references > 0 {
             self.add_references(message, references);
         }
@@ -251,10 +260,12 @@ impl StoreState {
         }
     }
 
-    /// Adds a message to queues. Returns the number of new entries, and of those in the tails of backlogs.
+    /// Adds a message to queues. Returns the number of new entries, and of those in the tails of backlogs. `new` is
+    /// the content of a message that is not stored yet.
     fn push_entries(
         &mut self,
         message: MessageId,
+        new: Option<&Message>,
         queued: Cow<'_, [QueuedDelivery]>,
     ) -> (u32, u32) {
         let (mut references, mut in_tails) = (0, 0);
@@ -267,6 +278,12 @@ impl StoreState {
                     if record.backlog.as_ref().is_none_or(|it| it.tail.is_empty()) {
                         self.with_tail.insert(session);
                     }
+                }
+                if let Some(arrivals) = record.arrivals_mut()
+                    && let Some(content) =
+                        new.or_else(|| self.messages.get(&message)?.message.as_ref())
+                {
+                    arrivals.note_message(accepted_ms(content));
                 }
                 record.push(message, entry);
             }
@@ -365,6 +382,9 @@ impl StoreState {
         if let Some(backlog) = &record.backlog {
             self.add_backlog(id, backlog);
         }
+        if record.arrivals().is_some() {
+            self.with_arrivals.insert(id);
+        }
         self.last_session = self.last_session.max(id);
         (record.segment, record.sent) = (segment, 0);
         self.segments.entry(segment).or_default().sessions.push(id);
@@ -375,6 +395,7 @@ impl StoreState {
 
     fn remove(&mut self, id: SessionId) {
         if let Some(record) = self.sessions.remove(&id) {
+            self.with_arrivals.remove(&id);
             self.live_bytes -= record.bytes;
             if let Some(backlog) = &record.backlog {
                 self.remove_backlog(id, backlog);
@@ -397,6 +418,20 @@ impl StoreState {
         self.live_bytes = self.live_bytes - before + record.bytes;
         if let Some(message) = removed {
             self.release(message);
+        }
+    }
+
+    /// Gives times to the messages that declared queues and streams have got since the last reading.
+    pub fn note_clock(&mut self, reading: ClockReading) {
+        for id in &self.with_arrivals {
+            let arrivals = self
+                .sessions
+                .get_mut(id)
+                .and_then(SessionRecord::arrivals_mut);
+            // Compaction writes an old reading again, behind later messages.
+            if let Some(arrivals) = arrivals.filter(|arrivals| arrivals.read_at < reading.wall) {
+                arrivals.note_clock(reading);
+            }
         }
     }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::task::{Poll, Waker};
 
 use dunlin_codec::{Qos, RetainHandling, SubscriptionOptions};
-use dunlin_journal::{Change, Excerpt, Gaps, Offsets, ProgressChange, RetainedChange};
+use dunlin_journal::{Arrivals, Change, Excerpt, Gaps, Offsets, ProgressChange, RetainedChange};
 use dunlin_metrics::WorkerCounters;
 use dunlin_session::{Delivery, Identifiers, Message, MessageId};
 use dunlin_topic::SubscriptionBuf;
@@ -35,11 +35,16 @@ impl FeedSession {
     pub fn open(router: &Arc<Router>, client_id: &str, counters: &Arc<WorkerCounters>) -> Self {
         let session = router.sessions.get_or_create_queue(client_id);
         debug_assert!(router.supports_feeds() && session.owner().is_feed());
-        FeedSession {
+        let feed = FeedSession {
             router: router.clone(),
             session,
             counters: counters.clone(),
+        };
+        if router.store.arrivals(feed.session.id).is_none() {
+            let arrivals = Arrivals::new(router.read_clock());
+            feed.record(ProgressChange::ArrivalsSet(arrivals.into()), Urgency::Later);
         }
+        feed
     }
 
     pub fn router(&self) -> &Arc<Router> {

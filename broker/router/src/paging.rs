@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use dunlin_journal::{Amount, Change};
 use dunlin_metrics::WorkerCounters;
-use dunlin_session::{Delivery, Provenance};
+use dunlin_session::Delivery;
 
 use crate::bequests::{Bequest, matching_group};
 use crate::memory::MemoryPressure;
@@ -116,12 +116,12 @@ impl Paging {
     }
 
     /// Drops outdated messages that precede the backlog of a stream. Only a stream from a backup can have any.
-    pub fn trim_in_memory(&self, session: &Session, retention: Retention, since_ms: u64) {
+    pub fn trim_in_memory(&self, session: &Session, retention: Retention) {
+        let limit = self.router.age_limit(session, Some(retention.max_age));
         let mut excess = session.queued_bytes().saturating_sub(retention.max_bytes);
         let mut is_outdated = true;
         let outdated = session.take_matching(|delivery| {
-            let provenance = Provenance::decode(delivery.message.provenance());
-            is_outdated &= excess > 0 || provenance.is_none_or(|it| it.accepted_ms < since_ms);
+            is_outdated &= excess > 0 || limit.excludes(&delivery.message);
             excess = excess.saturating_sub(delivery.memory_bytes());
             is_outdated
         });

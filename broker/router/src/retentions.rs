@@ -16,12 +16,5 @@ pub struct Retention {
     pub max_bytes: usize,
 }
 
-impl Retention {
-    /// Returns the time from which messages are kept, in milliseconds since 1970.
-    pub fn since_ms(self, now_ms: u64) -> u64 {
-        now_ms.saturating_sub(self.max_age.as_millis().try_into().unwrap_or(u64::MAX))
-    }
-}
-
 /// Retention of each stream on this node. No other lock is taken while it is held.
 pub(crate) type Retentions = Mutex<BTreeMap<SessionId, (Arc<Session>, Retention)>>;

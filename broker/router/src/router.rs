@@ -12,7 +12,7 @@ use dunlin_codec::ReasonCode;
 use dunlin_journal::{FormatVersion, SubscriptionFlags, SubscriptionState};
 use dunlin_metrics::{Counter, IncidentRecord, Registry, WorkerCounters};
 use dunlin_session::SessionId;
-use dunlin_time::{Clock, Monotonic, Now};
+use dunlin_time::{Clock, ClockReading, Monotonic, Now};
 use dunlin_topic::{SubscriptionBuf, TopicFilter};
 use parking_lot::Mutex;
 
@@ -231,6 +231,11 @@ impl Router {
     /// Returns the time of the system clock, in milliseconds since 1970.
     pub fn system_ms(&self) -> u64 {
         self.clock.system_ms()
+    }
+
+    /// Returns the broker's wall-clock time together with that of the system clock.
+    pub fn read_clock(&self) -> ClockReading {
+        self.clock.read()
     }
 
     /// Returns a new number that is unique among the sessions, connections and observers of this process.

@@ -9,8 +9,8 @@ use std::task::Waker;
 use std::time::Duration;
 
 use dunlin_journal::{
-    Amount, Change, EncodedDeliveries, Excerpt, FormatVersion, History, HistoryPart, Page,
-    Progress, QueueEntry, QueueSnapshot, QueuedDelivery, SessionRecord,
+    Amount, Arrivals, Change, EncodedDeliveries, Excerpt, FormatVersion, History, HistoryPart,
+    Page, Progress, QueueEntry, QueueSnapshot, QueuedDelivery, SessionRecord,
 };
 use dunlin_log::{
     CommitError, CommitStage, Disk, Log, LogStats, OpenError, Options, Position, RecoveryProgress,
@@ -161,6 +161,7 @@ impl DiskStore {
         let was_set =
             last.is_none_or(|last| reading.clock_change_since(last).abs() > MAX_CLOCK_DRIFT_MS);
         if !was_set && journal.clock_at == self.log.appended() {
+            journal.state.note_clock(reading);
             return;
         }
         let mut record = Vec::new();
@@ -324,6 +325,11 @@ impl Store for DiskStore {
         progress.cloned().unwrap_or_default()
     }
 
+    fn arrivals(&self, session: SessionId) -> Option<Arrivals> {
+        let state = &self.journal.lock().state;
+        state.sessions.get(&session)?.arrivals().cloned()
+    }
+
     fn offset_before(&self, session: SessionId, time_ms: u64) -> u64 {
         let state = &self.journal.lock().state;
         History::of(state, session).map_or(0, |it| it.offset_before(time_ms))
@@ -404,6 +410,10 @@ impl Store for DiskStore {
         self.log.expedite(Position(commit.0));
     }
 
+    fn record_format(&self) -> FormatVersion {
+        self.format()
+    }
+
     fn allow_format(&self, format: FormatVersion) {
         let mut journal = self.journal.lock();
         let before = journal.state.format;
@@ -414,7 +424,7 @@ impl Store for DiskStore {
         self.has_backlogs
             .store(format.has_backlogs(), Ordering::Relaxed);
         if format.has_gaps() && !before.has_gaps() {
-            self.announce_gaps(&mut journal);
+            self.upgrade_feeds(&mut journal);
         }
     }
 

@@ -87,11 +87,15 @@ impl DiskStore {
         OutdatedMark(disk).remove().map_err(failed)
     }
 
-    /// Records that streams can have gaps from now on. A replica is opened before the cluster version is known, so only its
-    /// records can tell.
-    pub(crate) fn announce_gaps(&self, journal: &mut Journal) {
+    /// Records the state of queues and streams that older formats leave out. This includes empty lists of gaps: a replica
+    /// is opened before the cluster version is known, so only its records can tell that gaps are allowed.
+    pub(crate) fn upgrade_feeds(&self, journal: &mut Journal) {
         let mut changes = Vec::new();
         for (&session, record) in &journal.state.sessions {
+            if let Some(arrivals) = record.arrivals() {
+                let change = ProgressChange::ArrivalsSet(arrivals.clone().into());
+                changes.push(Change::Progressed { session, change });
+            }
             if let Some(progress) = &record.progress
                 && progress.offsets.is_some()
             {

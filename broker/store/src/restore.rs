@@ -8,13 +8,14 @@ use std::num::NonZeroU32;
 use std::sync::mpsc::{SyncSender, sync_channel};
 
 use dunlin_journal::{
-    Change, ClientIdentity, DeliveryState, QueueEntry, SessionRecord, StoreState,
+    Arrivals, Change, ClientIdentity, DeliveryState, ProgressChange, QueueEntry, SessionRecord,
+    StoreState,
 };
 use dunlin_metrics::{Counter, WorkerCounters};
 use dunlin_router::ports::{Store, Urgency};
-use dunlin_router::{RestoredSession, Router};
+use dunlin_router::{RestoredSession, Router, is_feed_client_id};
 use dunlin_session::{Delivery, Message, SessionId, SessionState};
-use dunlin_time::{Now, WallTime};
+use dunlin_time::{ClockReading, Now, WallTime};
 use dunlin_topic::SubscriptionBuf;
 
 use crate::DiskStore;
@@ -43,6 +44,7 @@ impl DiskStore {
     /// connected when the last process ended are restored as disconnected.
     pub fn restore(&self, router: &Router, now: Now, cells: &WorkerCounters) -> RestoreSummary {
         self.end_replaced_sessions();
+        self.add_missing_arrivals(router.read_clock());
         let journal = self.journal.lock();
         let state = &journal.state;
         router.reserve_numbers(state.last_session);
@@ -97,6 +99,26 @@ impl DiskStore {
         };
         for session in replaced {
             self.record(&[Change::SessionEnded { session }], Urgency::Later);
+        }
+    }
+
+    /// Gives ages to the messages of queues and streams that were stored in an older format.
+    fn add_missing_arrivals(&self, now: ClockReading) {
+        let mut journal = self.journal.lock();
+        if !journal.state.format.has_backlogs() {
+            return;
+        }
+        // The system clock may have changed since the messages were stored.
+        let arrivals = Arrivals::new(journal.state.clock().unwrap_or(now));
+        let mut changes = Vec::new();
+        for (&session, record) in &journal.state.sessions {
+            if is_feed_client_id(&record.client_id) && record.arrivals().is_none() {
+                let change = ProgressChange::ArrivalsSet(arrivals.clone().into());
+                changes.push(Change::Progressed { session, change });
+            }
+        }
+        if !changes.is_empty() {
+            self.append(&mut journal, &changes, None, Urgency::Later);
         }
     }
 

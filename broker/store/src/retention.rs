@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use dunlin_journal::{Backlog, Page, PageEntry, StoreState};
+use dunlin_journal::{AgeLimit, Backlog, Page, StoreState};
 use dunlin_router::{Paging, Retention, Router, Session};
-use dunlin_session::Provenance;
 use dunlin_time::Monotonic;
 
 use crate::DiskStore;
@@ -51,18 +50,18 @@ impl Trimmer {
             self.next_read_at = now + READ_INTERVAL;
         }
         for (session, retention) in paging.retentions() {
-            let since_ms = retention.since_ms(router.system_ms());
-            paging.trim_in_memory(&session, retention, since_ms);
-            trim_backlog(store, paging, &session, (retention, since_ms), may_read);
+            paging.trim_in_memory(&session, retention);
+            trim_backlog(store, router, paging, &session, retention, may_read);
         }
     }
 }
 
 fn trim_backlog(
     store: &DiskStore,
+    router: &Router,
     paging: &Paging,
     session: &Session,
-    (retention, since_ms): (Retention, u64),
+    retention: Retention,
     may_read: bool,
 ) {
     for _ in 0..MAX_DISCARDS {
@@ -74,16 +73,22 @@ fn trim_backlog(
             .sessions
             .get(&session.id)
             .filter(|it| it.queue.is_empty());
+        let Some(arrivals) = record.and_then(|record| record.arrivals()) else {
+            return;
+        };
+        let limit = arrivals
+            .clone()
+            .limit(retention.max_age, router.read_clock());
         let oldest = match record.and_then(|it| it.backlog.as_deref()) {
             Some(_) if excess > 0 => Oldest::Outdated(excess),
-            Some(backlog) => oldest(state, backlog, since_ms),
+            Some(backlog) => oldest(state, backlog, &limit),
             None => return,
         };
         drop(journal);
         let tail_bytes = match oldest {
             Oldest::Outdated(bytes) => bytes,
             Oldest::Page { page, is_probable }
-                if (is_probable || may_read) && is_outdated(store, &page, since_ms) =>
+                if (is_probable || may_read) && is_outdated(store, &page, &limit) =>
             {
                 0
             }
@@ -96,35 +101,35 @@ fn trim_backlog(
     }
 }
 
-fn oldest(state: &StoreState, backlog: &Backlog, since_ms: u64) -> Oldest {
+fn oldest(state: &StoreState, backlog: &Backlog, limit: &AgeLimit) -> Oldest {
     let mut tail = state.tail(backlog);
     let Some(page) = backlog.pages.front() else {
-        let outdated = tail.take_while(|it| accepted_ms(it) < since_ms);
+        let outdated = tail.take_while(|entry| limit.excludes(&entry.message));
         return match outdated.map(|it| it.memory_bytes()).sum() {
             0 => Oldest::Current,
             bytes => Oldest::Outdated(bytes),
         };
     };
-    if page.accepted_ms >= since_ms {
+    if !limit.excludes_time(page.accepted_ms) {
         return Oldest::Current;
     }
-    let next_ms = backlog.pages.get(1).map(|it| it.accepted_ms);
-    let next_ms = next_ms.or_else(|| tail.next().map(|it| accepted_ms(&it)));
+    let is_probable = match backlog.pages.get(1) {
+        Some(next) => limit.excludes_time(next.accepted_ms),
+        None => tail
+            .next()
+            .is_some_and(|next| limit.excludes(&next.message)),
+    };
     Oldest::Page {
         page: *page,
-        is_probable: next_ms.is_some_and(|it| it < since_ms),
+        is_probable,
     }
 }
 
-fn is_outdated(store: &DiskStore, page: &Page, since_ms: u64) -> bool {
+fn is_outdated(store: &DiskStore, page: &Page, limit: &AgeLimit) -> bool {
     let Ok(Some(entries)) = PageReader::default().read_or_repair(&store.damage, page, || true)
     else {
         return false;
     };
     let mut intact = entries.iter().flatten();
-    intact.all(|entry| accepted_ms(entry) < since_ms)
-}
-
-fn accepted_ms(entry: &PageEntry) -> u64 {
-    Provenance::decode(entry.message.provenance()).map_or(0, |it| it.accepted_ms)
+    intact.all(|entry| limit.excludes(&entry.message))
 }

@@ -42,6 +42,25 @@ macro_rules! arithmetic {
 arithmetic!(Monotonic);
 arithmetic!(WallTime);
 
+impl WallTime {
+    /// Returns the time that precedes this one by a duration, but not before 1970.
+    #[must_use]
+    pub fn before(self, duration: Duration) -> Self {
+        WallTime(self.0.saturating_sub(milliseconds(duration)))
+    }
+
+    /// Returns the same moment on a clock that is ahead by `shift_ms`, or behind if that is negative.
+    #[must_use]
+    pub fn shifted(self, shift_ms: i64) -> Self {
+        WallTime(self.0.saturating_add_signed(shift_ms))
+    }
+
+    /// Returns the milliseconds since another time, which are negative if that is later.
+    pub fn ms_since(self, other: WallTime) -> i64 {
+        self.0.wrapping_sub(other.0).cast_signed()
+    }
+}
+
 pub(crate) fn milliseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

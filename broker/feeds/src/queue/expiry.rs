@@ -1,15 +1,14 @@
 //! Drops the messages of a queue that exceed `max_age` or their Message Expiry Interval.
 
 use std::task::Waker;
-use std::time::Duration;
 
+use dunlin_journal::AgeLimit;
 use dunlin_metrics::Counter;
 use dunlin_router::ports::Urgency;
 use dunlin_session::Message;
 use dunlin_time::{Monotonic, Now};
 
 use super::{EXPIRY_INTERVAL, MAX_BATCH, MAX_BATCHES, MAX_SCHEDULED_BYTES, Queue, State};
-use crate::annotation::accepted_ms;
 
 impl Queue {
     /// Takes messages from the session, drops the expired ones and returns the others. Returns `None` if there are none.
@@ -40,18 +39,15 @@ impl Queue {
             let expired = state.schedule.drop_waiting(is_expired);
             self.count_expired(state, expired);
         }
-        let (since_ms, router) = (self.since_ms(state), self.session.router());
-        let has_expired = || {
-            router
-                .queued_since(self.session.session())
-                .is_some_and(|it| it < since_ms)
-        };
-        for _ in (0..MAX_BATCHES).take_while(|_| has_expired()) {
+        for _ in 0..MAX_BATCHES {
+            if !self.has_old_messages(state) {
+                break;
+            }
             let current = self.take(state, (MAX_BATCH, MAX_SCHEDULED_BYTES), now, waker);
             self.session
                 .put_back(current.unwrap_or_default().into_iter());
         }
-        let has_more = has_expired();
+        let has_more = self.has_old_messages(state);
         state.next_expiry = if has_more {
             Monotonic::default()
         } else {
@@ -60,23 +56,22 @@ impl Queue {
         has_more
     }
 
-    /// Returns the time from which messages are kept, in milliseconds since 1970.
-    fn since_ms(&self, state: &State) -> u64 {
-        let age_ms = |age: Duration| u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
-        (state.schedule.settings.max_age).map_or(0, |age| {
-            self.session
-                .router()
-                .system_ms()
-                .saturating_sub(age_ms(age))
-        })
+    /// Returns whether the session begins with a message that exceeds `max_age`.
+    fn has_old_messages(&self, state: &State) -> bool {
+        let oldest_ms = self.session.router().queued_since(self.session.session());
+        oldest_ms.is_some_and(|oldest_ms| self.age_limit(state).excludes_time(oldest_ms))
+    }
+
+    fn age_limit(&self, state: &State) -> AgeLimit {
+        let max_age = state.schedule.settings.max_age;
+        self.session
+            .router()
+            .age_limit(self.session.session(), max_age)
     }
 
     fn expiry_check(&self, state: &State, now: Now) -> impl Fn(&Message) -> bool + use<> {
-        let since_ms = self.since_ms(state);
-        move |message| {
-            message.expires().is_some_and(|at| at <= now.wall)
-                || since_ms > 0 && accepted_ms(message) < since_ms
-        }
+        let limit = self.age_limit(state);
+        move |message| message.expires().is_some_and(|at| at <= now.wall) || limit.excludes(message)
     }
 
     fn count_expired(&self, state: &mut State, messages: u64) {

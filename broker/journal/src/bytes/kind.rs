@@ -57,6 +57,7 @@ kinds! {
     }
     since 5 {
         GAPS_SET = 32
+        ARRIVALS_SET = 33
     }
 }
 

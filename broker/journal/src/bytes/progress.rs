@@ -1,12 +1,14 @@
 //! Encodes and decodes changes to the progress of consumers.
 
 use dunlin_session::SessionId;
+use dunlin_time::WallTime;
 
 use super::backlog::{put_ids, read_ids};
 use super::format::FormatVersion;
 use super::kind;
 use super::number::{RecordError, RecordReader, put_bytes, put_number};
 use super::parts::read_message_id;
+use crate::arrivals::{Accepted, Arrivals, MAX_SPANS, Span};
 use crate::gaps::{Gap, Gaps};
 use crate::{Cursor, ProgressChange, StreamPosition};
 
@@ -19,9 +21,13 @@ impl ProgressChange {
             debug_assert!(gaps.is_empty(), "{format:?} has no gaps");
             return;
         }
+        if matches!(self, ProgressChange::ArrivalsSet(_)) && !format.supports(kind::ARRIVALS_SET) {
+            return;
+        }
         out.push(match self {
             ProgressChange::Numbered { .. } => kind::NUMBERED,
             ProgressChange::GapsSet(_) => kind::GAPS_SET,
+            ProgressChange::ArrivalsSet(_) => kind::ARRIVALS_SET,
             ProgressChange::Positioned { .. } => kind::POSITIONED,
             ProgressChange::Failed { .. } => kind::FAILED,
             ProgressChange::Consumed(_) => kind::CONSUMED,
@@ -39,6 +45,7 @@ impl ProgressChange {
                     put_number(out, gap.offset);
                 }
             }
+            ProgressChange::ArrivalsSet(arrivals) => put_arrivals(out, arrivals),
             ProgressChange::Positioned { filter, position } => {
                 put_bytes(out, filter.as_bytes());
                 put_bytes(out, position.start.as_bytes());
@@ -67,6 +74,7 @@ impl ProgressChange {
                 first: reader.number()?,
             },
             kind::GAPS_SET => ProgressChange::GapsSet(read_gaps(reader)?),
+            kind::ARRIVALS_SET => ProgressChange::ArrivalsSet(read_arrivals(reader)?.into()),
             kind::POSITIONED => {
                 let (filter, start) = (reader.text()?.into(), reader.text()?.into());
                 let cursor = match (reader.byte()?, reader.number()?, reader.number()?) {
@@ -98,4 +106,55 @@ fn read_gaps(reader: &mut RecordReader<'_>) -> Result<Gaps, RecordError> {
         return Err(RecordError("invalid gaps in a stream"));
     }
     Ok(Gaps(gaps))
+}
+
+fn put_arrivals(out: &mut Vec<u8>, arrivals: &Arrivals) {
+    put_number(out, arrivals.since.0);
+    put_number(out, arrivals.read_at.0);
+    put_number(out, arrivals.recent.len() as u64);
+    for accepted in &arrivals.recent {
+        put_accepted(out, *accepted);
+    }
+    put_number(out, arrivals.spans.len() as u64);
+    for span in &arrivals.spans {
+        put_accepted(out, span.accepted);
+        put_number(out, span.shift_ms.cast_unsigned());
+        put_number(out, span.until.0);
+    }
+}
+
+fn read_arrivals(reader: &mut RecordReader<'_>) -> Result<Arrivals, RecordError> {
+    let mut arrivals = Arrivals {
+        since: WallTime(reader.number()?),
+        read_at: WallTime(reader.number()?),
+        ..Arrivals::default()
+    };
+    for _ in 0..reader.number()? {
+        arrivals.recent.push(read_accepted(reader)?);
+    }
+    for _ in 0..reader.number()? {
+        arrivals.spans.push(Span {
+            accepted: read_accepted(reader)?,
+            shift_ms: reader.number()?.cast_signed(),
+            until: WallTime(reader.number()?),
+        });
+    }
+    if arrivals.recent.len().max(arrivals.spans.len()) > MAX_SPANS {
+        return Err(RecordError("too many ranges of acceptance times"));
+    }
+    Ok(arrivals)
+}
+
+fn put_accepted(out: &mut Vec<u8>, accepted: Accepted) {
+    put_number(out, accepted.first_ms);
+    put_number(out, accepted.last_ms);
+}
+
+fn read_accepted(reader: &mut RecordReader<'_>) -> Result<Accepted, RecordError> {
+    let first_ms = reader.number()?;
+    let last_ms = reader.number()?;
+    if first_ms > last_ms {
+        return Err(RecordError("invalid range of acceptance times"));
+    }
+    Ok(Accepted { first_ms, last_ms })
 }

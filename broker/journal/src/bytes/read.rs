@@ -148,7 +148,7 @@ impl<'a> Change<'a> {
             kind::PAGE_STORED | kind::PAGE_LOADED | kind::TAIL_LOADED => {
                 return Change::read_of_backlog(kind, session, reader);
             }
-            kind::NUMBERED..=kind::GAPS_SET => Change::Progressed {
+            kind::NUMBERED..=kind::ARRIVALS_SET => Change::Progressed {
                 session,
                 change: ProgressChange::read(kind, reader)?,
             },

@@ -5,8 +5,8 @@ use std::io;
 use std::task::Waker;
 
 use dunlin_journal::{
-    Amount, Change, EncodedDeliveries, Excerpt, FormatVersion, Page, Progress, QueueEntry,
-    QueueSnapshot, QueuedDelivery, SessionRecord,
+    Amount, Arrivals, Change, EncodedDeliveries, Excerpt, FormatVersion, Page, Progress,
+    QueueEntry, QueueSnapshot, QueuedDelivery, SessionRecord,
 };
 use dunlin_session::{Delivery, Message, SessionId};
 
@@ -63,6 +63,11 @@ pub trait Store: Send + Sync + 'static {
     /// Returns the offsets, positions and failed deliveries that are recorded for a session.
     fn progress(&self, _session: SessionId) -> Progress {
         Progress::default()
+    }
+
+    /// Returns when the messages of a declared queue or stream have arrived.
+    fn arrivals(&self, _session: SessionId) -> Option<Arrivals> {
+        None
     }
 
     /// Returns an offset in a session's history that only messages from before a time precede.
@@ -129,6 +134,11 @@ pub trait Store: Send + Sync + 'static {
 
     /// Commits the changes up to a position as soon as possible, as if they had [`Urgency::Now`].
     fn expedite(&self, _commit: Commit) {}
+
+    /// Returns the format version of new records.
+    fn record_format(&self) -> FormatVersion {
+        FormatVersion::OLDEST
+    }
 
     /// Writes new records in the format version `format` from now on. A store never returns to an older version.
     fn allow_format(&self, _format: FormatVersion) {}

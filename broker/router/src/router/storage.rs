@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
-use dunlin_journal::{Change, Progress};
+use dunlin_journal::{AgeLimit, Change, FormatVersion, Progress};
 use dunlin_session::{Message, MessageParts, Provenance};
 use dunlin_time::Now;
 use dunlin_topic::{Cursor, ScanPage, TopicFilter, TopicName};
@@ -49,6 +49,24 @@ impl Router {
     /// Returns the offsets, positions and failed deliveries that are recorded for a session.
     pub fn progress(&self, session: &Session) -> Progress {
         self.store.progress(session.id)
+    }
+
+    /// Returns the check for the messages of a declared queue or stream that are older than `max_age`. Get the messages
+    /// first, because it doesn't know later ones.
+    pub fn age_limit(&self, session: &Session, max_age: Option<Duration>) -> AgeLimit {
+        let limit = |max_age| {
+            Some(
+                self.store
+                    .arrivals(session.id)?
+                    .limit(max_age, self.read_clock()),
+            )
+        };
+        max_age.and_then(limit).unwrap_or_default()
+    }
+
+    /// Returns the format version of new records, which all nodes can read.
+    pub fn record_format(&self) -> FormatVersion {
+        self.store.record_format()
     }
 
     /// Returns whether the store can keep declared queues and streams. It needs a disk, and cluster version 4.

@@ -378,16 +378,16 @@ fn describe(held: &Held, router: &Router) -> Option<HeldSession> {
         .connection
         .is_none()
         .then(|| record.disconnected_at.unwrap_or(now));
-    // Moves need cluster version 4, and streams only get gaps from version 5 on.
-    let progress = record.progress.as_ref();
-    let has_gaps = progress.is_some_and(|progress| !progress.gaps.is_empty());
-    let version = if has_gaps { 5 } else { 4 };
+    // Moves need cluster version 4, even if the store has not learned that version yet.
+    let format = router
+        .record_format()
+        .max(FormatVersion::for_cluster_version(4));
     let snapshot = Change::SessionSnapshot {
         session: held.departing.session().id,
         record: Cow::Owned(record),
     };
     let mut record = Vec::new();
-    snapshot.write(FormatVersion::for_cluster_version(version), &mut record);
+    snapshot.write(format, &mut record);
     let state = held
         .connection
         .as_ref()

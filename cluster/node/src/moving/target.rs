@@ -455,5 +455,8 @@ fn read_record(session: &HeldSession, now: WallTime) -> Result<SessionRecord, De
     let convert =
         |at: WallTime| WallTime(now.0.saturating_sub(session.now_ms.saturating_sub(at.0)));
     record.disconnected_at = record.disconnected_at.map(convert);
+    if let Some(arrivals) = record.arrivals_mut() {
+        arrivals.move_to(now, now.ms_since(WallTime(session.now_ms)));
+    }
     Ok(record)
 }

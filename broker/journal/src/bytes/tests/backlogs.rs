@@ -58,7 +58,16 @@ pub(super) fn changes_of_progress() -> Vec<(Change<'static>, &'static str)> {
         },
     };
     let (epoch, offset) = (3, 4);
+    let mut arrivals = crate::Arrivals::new(dunlin_time::ClockReading {
+        wall: WallTime(5),
+        system_ms: 6,
+    });
+    arrivals.note_message(9);
     let changes = [
+        (
+            ProgressChange::ArrivalsSet(arrivals.into()),
+            "21c801 0505 01 0909 01 0006 ffffffffffffffffff01 05",
+        ),
         (ProgressChange::Numbered { epoch, first: 4 }, "1cc801 0304"),
         (
             ProgressChange::GapsSet(Gaps(vec![Gap { number: 2, offset }])),

@@ -1,0 +1,309 @@
+//! Ages of the messages in a declared queue or stream, which don't depend on a correct system clock.
+//!
+//! A message only has its *acceptance time*, from the system clock of any node. The store notes which acceptance times
+//! arrive between two readings of its own clock, and so can convert them to its [`WallTime`]:
+//!
+//! ```text
+//!  accepted    10:00 ─── 10:20 ┊ 1970 ─── 1970 + 5 min ┊ 10:25 ─── 11:00
+//!  arrived     10:00 ─── 10:20 ┊ 10:20 ───────── 10:25 ┊ 10:25 ─── 11:00
+//! ```
+//!
+//! With correct clocks, one span describes all messages. In case of doubt, a message counts as younger.
+
+use std::time::Duration;
+
+use dunlin_session::{Message, Provenance};
+use dunlin_time::{ClockReading, WallTime};
+
+/// Maximum number of spans, and of recent ranges. Beyond it, similar ones are joined.
+pub(crate) const MAX_SPANS: usize = 32;
+
+/// Difference up to which two clocks agree, in milliseconds.
+const TOLERANCE_MS: u32 = 1000;
+
+/// Times at which the messages of a session have arrived.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Arrivals {
+    /// Time at which the session came to this store. It applies to messages that are in no span.
+    pub(crate) since: WallTime,
+    /// Time of the last reading of the clock.
+    pub(crate) read_at: WallTime,
+    /// Messages that have arrived after `read_at`.
+    pub(crate) recent: Vec<Accepted>,
+    /// Earlier messages, sorted by their shifts.
+    pub(crate) spans: Vec<Span>,
+}
+
+/// Range of acceptance times, including both ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Accepted {
+    pub first_ms: u64,
+    pub last_ms: u64,
+}
+
+/// Messages whose acceptance times differ from their arrivals by the same amount.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Span {
+    pub accepted: Accepted,
+    /// Milliseconds to add to an acceptance time.
+    pub shift_ms: i64,
+    /// Time by which all of these messages had arrived.
+    pub until: WallTime,
+}
+
+/// Tells which messages exceed a maximum age. It only knows the messages that were recorded before its creation.
+#[derive(Debug, Default)]
+pub struct AgeLimit {
+    arrivals: Arrivals,
+    keep_from: WallTime,
+}
+
+impl Arrivals {
+    /// Begins to note arrivals. The acceptance times of existing messages count as times of the system clock in `now`.
+    pub fn new(now: ClockReading) -> Self {
+        let existing = Span {
+            accepted: Accepted {
+                first_ms: 0,
+                last_ms: now.system_ms,
+            },
+            shift_ms: now.wall.ms_since(WallTime(now.system_ms)),
+            until: now.wall,
+        };
+        Arrivals {
+            since: now.wall,
+            read_at: now.wall,
+            recent: Vec::new(),
+            spans: vec![existing],
+        }
+    }
+
+    /// Returns the check for messages that are older than `max_age`.
+    pub fn limit(mut self, max_age: Duration, now: ClockReading) -> AgeLimit {
+        self.note_clock(now);
+        AgeLimit {
+            arrivals: self,
+            keep_from: now.wall.before(max_age),
+        }
+    }
+
+    /// Converts the times for another store, whose clock shows `now` and is ahead by `shift_ms`.
+    pub fn move_to(&mut self, now: WallTime, shift_ms: i64) {
+        for span in &mut self.spans {
+            span.shift(shift_ms);
+        }
+        self.read_at = self.read_at.shifted(shift_ms);
+        self.since = now;
+    }
+
+    /// Makes the messages that had arrived by `start` older by `downtime`.
+    pub fn add_downtime(&mut self, start: WallTime, downtime: Duration) {
+        let shift_ms = start.before(downtime).ms_since(start);
+        for span in self.spans.iter_mut().filter(|span| span.until <= start) {
+            span.shift(shift_ms);
+        }
+        self.join_spans();
+    }
+
+    /// Notes the arrival of a message with this acceptance time.
+    pub(crate) fn note_message(&mut self, accepted_ms: u64) {
+        let new = Accepted {
+            first_ms: accepted_ms,
+            last_ms: accepted_ms,
+        };
+        let is_full = self.recent.len() >= MAX_SPANS;
+        let nearest = self
+            .recent
+            .iter_mut()
+            .min_by_key(|range| range.distance_ms(accepted_ms));
+        match nearest {
+            Some(range) if is_full || range.distance_ms(accepted_ms) <= u64::from(TOLERANCE_MS) => {
+                range.join(new)
+            }
+            _ => self.recent.push(new),
+        }
+    }
+
+    /// Assigns times between the last reading and this one to the recent messages.
+    pub(crate) fn note_clock(&mut self, now: ClockReading) {
+        let own_shift_ms = now.wall.ms_since(WallTime(now.system_ms));
+        for accepted in self.recent.drain(..) {
+            let min_shift_ms = self.read_at.ms_since(WallTime(accepted.first_ms));
+            let max_shift_ms = now.wall.ms_since(WallTime(accepted.last_ms));
+            let is_plausible = min_shift_ms.saturating_sub(TOLERANCE_MS.into()) <= own_shift_ms
+                && own_shift_ms <= max_shift_ms.saturating_add(TOLERANCE_MS.into());
+            let shift_ms = if is_plausible {
+                own_shift_ms
+            } else {
+                min_shift_ms.max(max_shift_ms)
+            };
+            self.spans.push(Span {
+                accepted,
+                shift_ms,
+                until: now.wall,
+            });
+        }
+        self.read_at = now.wall;
+        self.join_spans();
+    }
+
+    fn join_spans(&mut self) {
+        self.spans.sort_by_key(|span| span.shift_ms);
+        // With fixed classes, a series of small differences can't add up.
+        let class = |span: &Span| span.shift_ms.div_euclid(TOLERANCE_MS.into());
+        self.spans.dedup_by(|next, span| {
+            let is_similar = class(next) == class(span);
+            if is_similar {
+                span.join(*next);
+            }
+            is_similar
+        });
+        while self.spans.len() > MAX_SPANS {
+            let distance = |at: &usize| {
+                self.spans[*at]
+                    .shift_ms
+                    .abs_diff(self.spans[at - 1].shift_ms)
+            };
+            let at = (1..self.spans.len())
+                .min_by_key(distance)
+                .expect("there are several spans");
+            let next = self.spans.remove(at);
+            self.spans[at - 1].join(next);
+        }
+    }
+
+    /// Returns the latest time at which a message with this acceptance time has arrived.
+    fn time_of(&self, accepted_ms: u64) -> WallTime {
+        debug_assert!(self.recent.is_empty(), "recent messages have no time yet");
+        let spans = self
+            .spans
+            .iter()
+            .filter(|span| span.accepted.distance_ms(accepted_ms) == 0);
+        let times = spans.map(|span| WallTime(accepted_ms).shifted(span.shift_ms).min(span.until));
+        times.max().unwrap_or(self.since)
+    }
+}
+
+impl AgeLimit {
+    /// Returns whether a message is too old.
+    pub fn excludes(&self, message: &Message) -> bool {
+        self.keep_from > WallTime(0) && self.excludes_time(accepted_ms(message))
+    }
+
+    /// Returns whether the messages with this acceptance time are too old.
+    pub fn excludes_time(&self, accepted_ms: u64) -> bool {
+        self.arrivals.time_of(accepted_ms) < self.keep_from
+    }
+}
+
+impl Accepted {
+    fn distance_ms(self, time_ms: u64) -> u64 {
+        time_ms.abs_diff(time_ms.clamp(self.first_ms, self.last_ms))
+    }
+
+    fn join(&mut self, other: Accepted) {
+        self.first_ms = self.first_ms.min(other.first_ms);
+        self.last_ms = self.last_ms.max(other.last_ms);
+    }
+}
+
+impl Span {
+    /// Adds the messages of another span. None of the messages gets older.
+    fn join(&mut self, other: Span) {
+        self.accepted.join(other.accepted);
+        self.shift_ms = self.shift_ms.max(other.shift_ms);
+        self.until = self.until.max(other.until);
+    }
+
+    fn shift(&mut self, shift_ms: i64) {
+        self.shift_ms = self.shift_ms.saturating_add(shift_ms);
+        self.until = self.until.shifted(shift_ms);
+    }
+}
+
+/// Returns the acceptance time of a message, or 0 if it has none.
+pub(crate) fn accepted_ms(message: &Message) -> u64 {
+    Provenance::decode(message.provenance()).map_or(0, |provenance| provenance.accepted_ms)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const START: u64 = 1_767_225_600_000;
+    const DAY: u64 = 86_400_000;
+
+    fn reading(wall: u64, system_ms: u64) -> ClockReading {
+        ClockReading {
+            wall: WallTime(wall),
+            system_ms,
+        }
+    }
+
+    #[test]
+    fn correct_clocks_give_exact_ages_with_one_span() {
+        let mut arrivals = Arrivals::new(reading(START, START));
+        for now in (START..START + DAY).step_by(10_000) {
+            arrivals.note_message(now + 7);
+            arrivals.note_clock(reading(now + 10_000, now + 10_000));
+        }
+        assert_eq!(arrivals.spans.len(), 1);
+        assert_eq!(arrivals.time_of(START + 7), WallTime(START + 7));
+    }
+
+    #[test]
+    fn messages_from_wrong_clocks_expire_after_their_age() {
+        let times = [60_000, START - 30 * DAY, START, START + 365 * DAY];
+        let mut arrivals = Arrivals::new(reading(START, START));
+        for time in times {
+            arrivals.note_message(time);
+        }
+        arrivals.note_clock(reading(START + 5000, START + 5000));
+        for (elapsed, is_old) in [(DAY - 1, false), (DAY + 5001, true)] {
+            let limit = arrivals.clone().limit(
+                Duration::from_millis(DAY),
+                reading(START + elapsed, 2 * START),
+            );
+            assert_eq!(times.map(|time| limit.excludes_time(time)), [is_old; 4]);
+        }
+    }
+
+    #[test]
+    fn a_move_keeps_ages_and_a_downtime_only_affects_earlier_messages() {
+        let mut arrivals = Arrivals::new(reading(START, START));
+        arrivals.note_message(START + DAY + 5);
+        arrivals.note_clock(reading(START + 9, START + DAY + 9));
+        arrivals.add_downtime(WallTime(START), Duration::from_millis(DAY));
+        arrivals.move_to(WallTime(START + 109), 100);
+        assert_eq!(arrivals.time_of(START), WallTime(START - DAY + 100));
+        assert_eq!(arrivals.time_of(START + DAY + 5), WallTime(START + 105));
+        // The original gets some messages after its arrivals were copied.
+        assert_eq!(arrivals.time_of(START + DAY + 6), WallTime(START + 109));
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+
+        #[test]
+        fn no_clock_makes_a_message_older(
+            intervals in prop::collection::vec((0..2 * START, prop::collection::vec(0..2 * START, 0..40)), 0..8),
+        ) {
+            let mut arrivals = Arrivals::new(reading(START, START));
+            let mut earliest = Vec::new();
+            let mut now = START;
+            for (system_ms, times) in intervals {
+                for time in times.into_iter().chain([system_ms]) {
+                    arrivals.note_message(time);
+                    earliest.push((time, now - u64::from(TOLERANCE_MS)));
+                }
+                now += 10_000;
+                arrivals.note_clock(reading(now, system_ms));
+            }
+            prop_assert!(arrivals.spans.len() <= MAX_SPANS);
+            for (time, earliest) in earliest {
+                prop_assert!((earliest..=now).contains(&arrivals.time_of(time).0));
+            }
+        }
+    }
+}
