@@ -46,6 +46,9 @@ pub struct Ban {
     /// Time of the last change of the ban, in milliseconds since 1970.
     #[serde(default)]
     pub since_at: u64,
+    /// Number by which nodes order the changes of the ban. Missing if it equals `since_at`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<u64>,
 }
 
 responses! {
@@ -55,6 +58,10 @@ responses! {
         pub bans: Vec<Ban>,
         /// Nodes that didn't reply.
         pub missing: Vec<String>,
+    }
+    optional {
+        /// Time of the node's system clock, in milliseconds since 1970. Only in replies to other nodes.
+        pub now_at: Option<u64>,
     }
 
     /// Ban that was set.

@@ -30,7 +30,6 @@ use std::sync::Arc;
 use dunlin_journal::{Change, MissingMessage, Page};
 use dunlin_log::Disk;
 use dunlin_session::{Message, MessageId, MessageParts};
-use dunlin_time::{ClockReading, WallTime};
 use dunlin_topic::tenant;
 
 use self::backlogs::PageFiles;
@@ -46,6 +45,7 @@ use crate::source::Source;
 /// Stores to merge, and what to keep of them.
 pub struct Merge<'a> {
     /// The stores. If `locations` doesn't decide between copies of a session, the one in an earlier store is used.
+    /// The new store continues the clock of the first one, to which the times of the saved bans refer.
     pub sources: &'a [Source],
     pub locations: &'a Locations,
     /// Sessions to keep. Every part has all retained messages.
@@ -108,12 +108,13 @@ impl Merge<'_> {
         let mut needed = self.needed_messages(&scans, &sessions, &mut summary);
         let mut arrivals = Arrivals::expect(&scans, &sessions);
         let mut output = Output::open(target)?;
+        let clock = scans.iter().find_map(|scan| scan.state.clock());
         let mut new_pages = Vec::new();
         for (index, (source, scan)) in self.sources.iter().zip(&scans).enumerate() {
             let convert = |message: &Message| {
                 let parts = MessageParts {
                     publisher: sessions.publisher(index, message.publisher()),
-                    expires: message.expires().map(|at| scan.system_time(at)),
+                    expires: message.expires().map(|at| at.shifted(scan.shift_ms(clock))),
                     ..message.parts()
                 };
                 let copy = Message::new(parts, &mut Vec::new());
@@ -177,18 +178,16 @@ impl Merge<'_> {
                 record.received.clear();
                 record.has_lost_packet_ids = true;
             }
-            let scan = &scans[session.source];
-            record.disconnected_at = record.disconnected_at.map(|at| scan.system_time(at));
+            let shift_ms = scans[session.source].shift_ms(clock);
+            record.disconnected_at = record.disconnected_at.map(|at| at.shifted(shift_ms));
+            if let (Some(arrivals), Some(clock)) = (record.arrivals_mut(), clock) {
+                arrivals.move_to(clock.wall, shift_ms);
+            }
             summary.sessions += 1;
             summary.queued += record.queued_messages();
             output.add_session(session.id, record)?;
         }
-        let clocks = scans.iter().filter_map(|scan| scan.state.clock());
-        let clock = clocks.map(|clock| clock.system_ms).max();
-        output.finish(clock.map(|system_ms| ClockReading {
-            wall: WallTime(system_ms),
-            system_ms,
-        }))?;
+        output.finish(clock)?;
         Ok(summary)
     }
 

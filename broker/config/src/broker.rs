@@ -49,6 +49,10 @@ section! {
         /// Whether a broker that can't start because of damaged files repairs them like `dunlin store repair`,
         /// which gives up the data in the damaged parts. A node of a cluster tries its replicas first.
         pub auto_repair: bool = false,
+        /// Time after a start during which a downtime of more than 10 minutes expires no sessions,
+        /// messages or bans, because the system clock may be wrong. With `"0s"`, the broker trusts the
+        /// clock at once.
+        pub clock_grace: Duration = Duration::from_secs(3600); 0..=604_800_000,
         /// Cluster settings.
         pub cluster: ClusterConfig = ClusterConfig::default(),
         /// Listeners. Defaults to one on `[::]:1883`.

@@ -7,6 +7,7 @@ const AT_START: &[&str] = &[
     "data_dir",
     "durability",
     "auto_repair",
+    "clock_grace",
     "limits.backpressure_timeout",
     "limits.disk",
     "limits.when_full",

@@ -79,6 +79,7 @@ pub use lifecycle::arrival::ArrivingSession;
 pub use lifecycle::attach::Attached;
 pub use lifecycle::departure::{DepartingSession, MovedEntry};
 pub use lifecycle::detach::DetachRequest;
+pub use lifecycle::downtime::Downtime;
 pub use lifecycle::feed_copy::{FeedExport, FeedImport, FeedPart};
 pub use lifecycle::presence::{OnlineScan, Presence};
 pub use lifecycle::purge::purge;

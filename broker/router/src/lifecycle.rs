@@ -4,6 +4,7 @@ pub mod arrival;
 pub mod attach;
 pub mod departure;
 pub mod detach;
+pub mod downtime;
 pub mod ending;
 pub mod feed_copy;
 pub(crate) mod presence;

@@ -5,6 +5,7 @@ use dunlin_config::ConfigRequest;
 use dunlin_subsystems::bridges::Bridges;
 use dunlin_subsystems::housekeeping;
 use dunlin_subsystems::process::signals::{SignalRequest, Signals};
+use dunlin_subsystems::storage::clock;
 use tokio::task::spawn_local;
 use tokio::time::Instant;
 
@@ -161,5 +162,11 @@ fn spawn_housekeeping(broker: &Broker) {
         router.clone(),
         storage.clone(),
     ));
-    spawn_local(housekeeping::save_clock(broker.clock, storage.clone()));
+    spawn_local(clock::save(broker.clock, storage.clone()));
+    let admissions = broker.admin.admissions.clone();
+    spawn_local(clock::count_downtime(
+        storage.clone(),
+        router.clone(),
+        admissions,
+    ));
 }

@@ -17,6 +17,7 @@ use dunlin_log::{
     RecoveryReport,
 };
 use dunlin_metrics::HistogramSnapshot;
+use dunlin_router::Downtime;
 use dunlin_router::ports::{Commit, Durability, Store, StoreError, Urgency};
 use dunlin_session::{Delivery, Message, Provenance, SessionId};
 use dunlin_time::ClockReading;
@@ -46,11 +47,9 @@ pub struct DiskStore {
     pub(crate) backlog_limit: AtomicU64,
     pub(crate) damaged_at_start: recovery::DamageAtStart,
     pub(crate) damage: Damage,
+    /// Downtime that doesn't count yet.
+    pub(crate) downtime: Mutex<Option<Downtime>>,
 }
-
-/// Tolerated difference in milliseconds between the system clock and the elapsed time. If it is larger, the system
-/// clock was adjusted, and the time is recorded again.
-const MAX_CLOCK_DRIFT_MS: i64 = 1000;
 
 /// Maximum capacity of the buffer for encoding records that is kept for the next record.
 const MAX_SCRATCH_BYTES: usize = 1024 * 1024;
@@ -85,6 +84,7 @@ impl DiskStore {
             has_backlogs: state.format.has_backlogs().into(),
             backlog_limit: u64::MAX.into(),
             damaged_at_start,
+            downtime: Mutex::default(),
             journal: SharedJournal::new(state),
         })
     }
@@ -153,23 +153,9 @@ impl DiskStore {
         self.journal.lock().state.clock()
     }
 
-    /// Records the time, so that the clock of the next process continues from there. Writes nothing if the log has not
-    /// changed since the time was last recorded, and the system clock was not adjusted.
+    /// Records the time, so that the clock of the next process continues from there. An idle store does that rarely.
     pub fn record_clock(&self, reading: ClockReading) {
-        let mut journal = self.journal.lock();
-        let last = journal.state.clock();
-        let was_set =
-            last.is_none_or(|last| reading.clock_change_since(last).abs() > MAX_CLOCK_DRIFT_MS);
-        if !was_set && journal.clock_at == self.log.appended() {
-            journal.state.note_clock(reading);
-            return;
-        }
-        let mut record = Vec::new();
-        let change = Change::Clock(reading);
-        change.write(journal.state.format, &mut record);
-        let appended = self.log.append(&record, dunlin_log::Urgency::Later);
-        journal.state.apply([change], appended.segment);
-        journal.clock_at = appended.position;
+        self.journal.lock().record_clock(&self.log, reading);
     }
 
     /// Returns why the disk is low on space, or `None` if there is enough. While it is low, the broker should accept no

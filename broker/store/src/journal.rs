@@ -15,6 +15,7 @@ use std::ops::{Deref, DerefMut};
 use dunlin_journal::{Change, FormatVersion, QueuedDelivery, StoreState};
 use dunlin_log::{Log, Position, Urgency};
 use dunlin_session::MessageId;
+use dunlin_time::{ClockReading, MAX_TRUSTED_PAUSE};
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::compact::progress::Compaction;
@@ -30,6 +31,10 @@ const MAX_MESSAGE_BYTES: usize = 4096;
 
 /// Most recipients of a message that is a routine change, which limits the time for applying a batch.
 const MAX_RECIPIENTS: usize = 8;
+
+/// Tolerated difference in milliseconds between the system clock and the elapsed time. If it is larger, the system
+/// clock was adjusted, and the time is recorded again.
+const MAX_CLOCK_DRIFT_MS: u64 = 1000;
 
 pub(crate) struct SharedJournal {
     // Locked before `intake`.
@@ -139,6 +144,27 @@ impl SharedJournal {
 thread_local! {
     /// Buffer for a record of routine changes. A shared one would move between the caches of the cores.
     static RECORD: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+}
+
+impl Journal {
+    /// Appends a reading of the clock, unless the last one still describes the log.
+    pub fn record_clock(&mut self, log: &Log, reading: ClockReading) {
+        // With an older reading, the restart of an idle broker would look like a long downtime.
+        let is_current = |last: ClockReading| {
+            reading.clock_change_since(last).unsigned_abs() <= MAX_CLOCK_DRIFT_MS
+                && reading.wall - last.wall < MAX_TRUSTED_PAUSE / 2
+        };
+        if self.state.clock().is_some_and(is_current) && self.clock_at == log.appended() {
+            self.state.note_clock(reading);
+            return;
+        }
+        let mut record = Vec::new();
+        let change = Change::Clock(reading);
+        change.write(self.state.format, &mut record);
+        let appended = log.append(&record, Urgency::Later);
+        self.state.apply([change], appended.segment);
+        self.clock_at = appended.position;
+    }
 }
 
 impl Intake {

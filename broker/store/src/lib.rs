@@ -21,6 +21,7 @@ mod compact;
 mod damage;
 mod discard;
 mod disk;
+pub mod downtime;
 mod history;
 mod inspect;
 mod journal;

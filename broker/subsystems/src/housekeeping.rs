@@ -14,7 +14,7 @@ use tokio::time::sleep;
 
 pub use memory::{enable_large_pages, watch_memory};
 pub use sessions::{end_orphans, expire_retained, process_due_sessions};
-pub use storage::{save_clock, watch_disk_space};
+pub use storage::watch_disk_space;
 
 /// Interval at which repeated incidents, such as refused connections, are summarized in the log.
 const INCIDENTS_INTERVAL: Duration = Duration::from_secs(60);

@@ -1,5 +1,6 @@
 //! The store for sessions and retained messages, and its threads.
 
+pub mod clock;
 pub mod damaged;
 mod disk_budget;
 pub mod error;
@@ -22,8 +23,8 @@ use dunlin_config::{Config, LoadedConfig};
 use dunlin_journal::FormatVersion;
 use dunlin_log::{Directory, Durability, Options, RecoveryProgress};
 use dunlin_metrics::WorkerCounters;
-use dunlin_router::Router;
 use dunlin_router::ports::{NoStore, Store};
+use dunlin_router::{Downtime, Router};
 pub use dunlin_store::BacklogSpace;
 use dunlin_store::{DiskStore, Pager, PagerOptions, Preload};
 use dunlin_time::{Clock, ClockReading};
@@ -131,11 +132,11 @@ impl Storage {
         }
     }
 
-    /// Returns a new clock. With a store on disk, it continues from the last reading that a previous process has saved.
-    pub fn clock(&self) -> Clock {
+    /// Returns the downtime that doesn't count yet, because the system clock may be wrong.
+    pub fn postponed_downtime(&self) -> Option<Downtime> {
         match self {
-            Storage::Memory => Clock::start(),
-            Storage::Disk(disk) => Clock::resume(disk.clock()),
+            Storage::Memory => None,
+            Storage::Disk(disk) => dunlin_store::downtime::postponed(disk),
         }
     }
 

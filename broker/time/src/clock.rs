@@ -5,6 +5,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use crate::boot_time::boot_time_ms;
 use crate::now::{Monotonic, Now, WallTime, milliseconds};
+use crate::reading::ClockReading;
 
 /// A clock. Its copies show the same time, so each thread can have one. Callers pass the current time to the protocol
 /// logic as [`Now`].
@@ -16,16 +17,6 @@ enum Source {
     /// The instant at which the clock was started, and the wall-clock time at that moment.
     System(Instant, WallTime),
     Manual(&'static ManualClock),
-}
-
-/// The broker's wall-clock time and the time of the system clock at the same moment. A reading is persisted, so that
-/// the next process can continue with [`Clock::resume`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ClockReading {
-    /// Wall-clock time of the broker.
-    pub wall: WallTime,
-    /// Time of the system clock in milliseconds since 1970-01-01 UTC. It jumps when the system clock is adjusted.
-    pub system_ms: u64,
 }
 
 /// The time of three clocks at one moment. They advance differently while a machine is suspended.
@@ -40,10 +31,6 @@ pub struct ClockSample {
     /// adjusted.
     pub system_ms: u64,
 }
-
-/// Longest plausible time between the end of a process and the start of the next one. A larger difference means that
-/// the system clock was adjusted.
-const MAX_DOWNTIME: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// A clock that only advances when requested, for tests and simulations.
 #[derive(Debug, Default)]
@@ -66,6 +53,11 @@ impl Clock {
     pub fn resume(last: Option<ClockReading>) -> Self {
         let system_ms = system_time_ms();
         let wall = last.map_or(WallTime(system_ms), |last| last.wall_at(system_ms));
+        Clock::start_at(wall)
+    }
+
+    /// Starts a clock with this wall-clock time.
+    pub fn start_at(wall: WallTime) -> Self {
         Clock(Source::System(Instant::now(), wall))
     }
 
@@ -132,26 +124,6 @@ impl Clock {
 fn system_time_ms() -> u64 {
     let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH);
     milliseconds(since_1970.unwrap_or(Duration::ZERO))
-}
-
-impl ClockReading {
-    /// Returns the wall-clock time with which the next process continues after this reading, if the system clock shows
-    /// `system_ms` when that process starts.
-    pub fn wall_at(self, system_ms: u64) -> WallTime {
-        let pause = Duration::from_millis(system_ms.saturating_sub(self.system_ms));
-        if pause > MAX_DOWNTIME {
-            self.wall
-        } else {
-            self.wall + pause
-        }
-    }
-
-    /// Returns by how many milliseconds the system clock has moved ahead of the broker's wall-clock time since an
-    /// earlier reading, usually because it was adjusted. Negative if it has fallen behind.
-    pub fn clock_change_since(self, earlier: ClockReading) -> i64 {
-        let ahead = |reading: ClockReading| reading.system_ms.wrapping_sub(reading.wall.0);
-        ahead(self).wrapping_sub(ahead(earlier)).cast_signed()
-    }
 }
 
 impl ManualClock {
@@ -238,24 +210,6 @@ mod tests {
             assert_eq!(clock.now().wall, WallTime(HOUR));
             let set = clock.read().clock_change_since(before);
             assert_eq!(set, system_ms.cast_signed() - HOUR.cast_signed());
-        }
-    }
-
-    #[test]
-    fn plausible_downtime_is_added() {
-        let last = ClockReading {
-            wall: WallTime(2 * HOUR),
-            system_ms: IN_2026,
-        };
-        for (system_ms, wall) in [
-            (IN_2026 + HOUR, 3 * HOUR),
-            // The system clock went back, for example after a boot without a battery-backed clock.
-            (IN_2026 - HOUR, 2 * HOUR),
-            (0, 2 * HOUR),
-            // The system clock jumped forward by decades, for example because it was wrong while the last process ran.
-            (IN_2026 * 2, 2 * HOUR),
-        ] {
-            assert_eq!(last.wall_at(system_ms), WallTime(wall));
         }
     }
 

@@ -6,9 +6,9 @@
 //!
 //! **Wall-clock time only counts elapsed time.** It starts with the system clock and ignores later adjustments, so they
 //! neither expire anything early nor extend its life. Devices without a battery-backed clock adjust it after each boot.
-//! A restarted process continues where the last one stopped ([`Clock::resume`]), and adds the downtime according to the
-//! system clock. It adds nothing if the system clock went back, or forward by more than a year, because it was adjusted
-//! then. Wall-clock time may therefore differ from the date. Time during which the machine is suspended doesn't count.
+//! A restarted process continues where the last one stopped ([`Clock::resume`]), and adds the [`Pause`] between them if
+//! it is short. A long one may be a step of the system clock. Wall-clock time may therefore differ from the date, and
+//! needs [`ClockReading::date_ms`] before it is shown. Time during which the machine is suspended doesn't count.
 //! Code that must notice a suspension, such as the lease of a cluster node, compares [`ClockSample`]s.
 //!
 //! Start reading at [`Clock`].
@@ -17,8 +17,10 @@
 mod boot_time;
 mod clock;
 mod now;
+mod reading;
 mod wheel;
 
-pub use clock::{Clock, ClockReading, ClockSample, ManualClock};
+pub use clock::{Clock, ClockSample, ManualClock};
 pub use now::{Monotonic, Now, WallTime};
+pub use reading::{ClockReading, MAX_TRUSTED_PAUSE, Pause};
 pub use wheel::{TimerKey, TimerWheel};

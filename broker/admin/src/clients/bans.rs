@@ -14,6 +14,7 @@ use dunlin_connection::{Ban, BanTarget, MAX_BANS};
 use dunlin_router::{Session, is_feed_client_id};
 use dunlin_subsystems::clients::bans::{from_record, to_record};
 use dunlin_subsystems::clients::sessions;
+use dunlin_time::ClockReading;
 use serde::de::DeserializeOwned;
 use tokio::task::spawn_local;
 use tokio::time::sleep;
@@ -47,16 +48,32 @@ const ALL: &str = "all";
 const SYNC_INTERVAL: Duration = Duration::from_secs(10);
 
 async fn list(call: &Call) -> Answer<Bans> {
-    let now = call.admin.router.now().wall;
+    let clock = call.admin.router.read_clock();
+    let now = clock.wall;
     let bans = call.admin.admissions.bans();
     let mut bans = match call.flag(ALL) {
         Some(true) => bans.list_with_lifted(now),
         _ => bans.list(now),
     };
     bans.sort_by_key(|(_, ban)| ban.until.map_or(u64::MAX, |until| until.0));
-    let bans = bans.iter().map(|(who, ban)| to_record(who, ban)).collect();
+    let bans = bans
+        .iter()
+        .map(|(who, ban)| describe(who, ban, clock))
+        .collect();
     let missing = Vec::new();
-    Ok(Bans { bans, missing })
+    let now_at = call.caller.is_node.then(|| clock.date_ms(now));
+    Ok(Bans {
+        bans,
+        missing,
+        now_at,
+    })
+}
+
+/// Returns a ban with dates instead of the broker's wall-clock times.
+fn describe(who: &BanTarget, ban: &Ban, clock: ClockReading) -> api::Ban {
+    let mut ban = ban.clone();
+    ban.shift(clock.date_shift_ms());
+    to_record(who, &ban)
 }
 
 /// Merges the ban lists of all nodes. If several nodes have a ban with the same target, it is listed once.
@@ -66,7 +83,11 @@ fn merge_bans(answers: NodeReplies) -> Answer<Bans> {
     let mut targets = HashSet::new();
     bans.retain(|ban| targets.insert((ban.kind.clone(), ban.value.clone())));
     let missing = answers.missing;
-    Ok(Bans { bans, missing })
+    Ok(Bans {
+        bans,
+        missing,
+        now_at: None,
+    })
 }
 
 /// Merges the replies of all nodes to a request that sets or lifts a ban. The request succeeds if at least one node
@@ -86,7 +107,11 @@ pub async fn sync_from_nodes(admin: Rc<Admin>) {
         let (answers, _) = request_to_nodes.send_to_all(&admin.cluster).await;
         for part in answers.iter().filter_map(NodeReply::parse::<Bans>) {
             let known = part.bans.into_iter().filter_map(from_record);
-            for (who, ban) in known.filter(|(_, ban)| ban.operator.is_some()) {
+            // A ban keeps its remaining time, whatever the clock of the other node shows.
+            let mut clock = admin.router.read_clock();
+            clock.system_ms = part.now_at.unwrap_or(clock.system_ms);
+            for (who, mut ban) in known.filter(|(_, ban)| ban.operator.is_some()) {
+                ban.shift(-clock.date_shift_ms());
                 let (bans, now) = (admin.admissions.bans(), admin.router.now().wall);
                 if bans.merge(&who, &ban, now) {
                     disconnect(&admin, &who).await;
@@ -100,7 +125,8 @@ pub async fn sync_from_nodes(admin: Rc<Admin>) {
 async fn add(call: &Call, request: Request) -> Answer<BanSet> {
     let who = BanTarget::parse(&request.kind, &request.value).map_err(reply::bad_request)?;
     let admin = &call.admin;
-    let now = admin.router.now().wall;
+    let clock = admin.router.read_clock();
+    let now = clock.wall;
     let seconds = request
         .seconds
         .map(|seconds| Duration::from_secs(seconds.into()));
@@ -111,13 +137,14 @@ async fn add(call: &Call, request: Request) -> Answer<BanSet> {
             .unwrap_or_else(|| "banned by an operator".into()),
         operator: Some(call.caller.name.clone().unwrap_or_else(|| "admin".into())),
         updated_at: now,
+        version: clock.date_ms(now),
     };
     let warning = match &who {
         BanTarget::User(user) => admin.short_name_warning(user),
         _ => None,
     };
     let answer = BanSet {
-        ban: to_record(&who, &ban),
+        ban: describe(&who, &ban, clock),
         missing: Vec::new(),
         warnings: warning.map(|warning| vec![warning]),
     };

@@ -90,7 +90,7 @@ async fn details_of(call: &Call) -> Answer<NodeClientDetails> {
     let disconnects = router.disconnects(&session.client_id, MAX_DISCONNECTS);
     let disconnects = disconnects.into_iter().map(|record| Disconnect {
         cause: record.cause.into(),
-        at: record.at.0,
+        at: router.read_clock().date_ms(record.at),
     });
     let queue = ClientQueueState::read(router, &session);
     let forecast = QueueForecast::read(&call.admin, &session);

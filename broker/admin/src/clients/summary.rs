@@ -20,7 +20,7 @@ pub fn summary(admin: &Admin, session: &Session, now: Monotonic) -> Client {
         node: admin.name.clone(),
         state: state(connected).into(),
         connected,
-        since_at: info.since.0,
+        since_at: admin.router.read_clock().date_ms(info.since),
         user: user.as_deref().map(Into::into),
         address: info.address().map(|address| address.to_string()),
         listener: info.listener.as_deref().map(Into::into),
@@ -43,7 +43,10 @@ pub fn field(admin: &Admin, session: &Session, now: Monotonic, name: &str) -> Va
         "user" => admin.listeners.borrow().user_of(session).as_deref().into(),
         "node" => admin.name.as_str().into(),
         "version" => session.client_info().version.map(version_name).into(),
-        "since_at" => session.client_info().since.0.into(),
+        "since_at" => {
+            let since = session.client_info().since;
+            admin.router.read_clock().date_ms(since).into()
+        }
         "subscription_count" => admin.router.subscription_count(session).into(),
         "queued_messages" => queued_messages(admin, session).into(),
         "queued_bytes" => session.queued_bytes().into(),

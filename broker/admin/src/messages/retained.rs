@@ -3,6 +3,7 @@
 use dunlin_api::messages::{RetainedMessage, RetainedMessages, RetainedSummary};
 use dunlin_codec::Qos;
 use dunlin_session::Message;
+use dunlin_time::ClockReading;
 use dunlin_topic::{Cursor, TopicFilter, TopicName};
 use tokio::task::yield_now;
 
@@ -62,16 +63,19 @@ async fn list(call: &Call) -> Answer<RetainedMessages> {
     page.truncate(limit);
     let next = page.last().filter(|_| is_cut);
     let next = next.map(|(topic, _)| topic.to_string());
-    let retained = page.iter().map(|(_, message)| summary(message)).collect();
+    let retained = page
+        .iter()
+        .map(|(_, message)| summary(message, router.read_clock()))
+        .collect();
     Ok(RetainedMessages { retained, next })
 }
 
-fn summary(message: &Message) -> RetainedSummary {
+fn summary(message: &Message, now: ClockReading) -> RetainedSummary {
     RetainedSummary {
         topic: message.topic().into(),
         bytes: message.payload().len(),
         qos: message.qos() as u8,
-        expires_at: message.expires().map(|at| at.0),
+        expires_at: message.expires().map(|at| now.date_ms(at)),
     }
 }
 
@@ -89,7 +93,7 @@ async fn details(call: &Call) -> Answer<RetainedMessage> {
     let mut content = payload_excerpt(payload, payload.len());
     Decoder::new(&call.admin.router).annotate(message.topic(), &mut content, payload.len());
     Ok(RetainedMessage {
-        summary: summary(&message),
+        summary: summary(&message, call.admin.router.read_clock()),
         content,
         content_type: message.properties().content_type().map(Into::into),
     })

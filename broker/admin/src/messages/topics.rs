@@ -53,7 +53,7 @@ async fn stream_topics(call: &Call) -> Answer<Stream<TopicEvent>> {
                 let count = counts.entry(topic).or_default();
                 *count += seen.count;
                 if topics.len() < MAX_TOPICS_PER_EVENT {
-                    topics.push(describe(&seen.message, router.now().wall.0, *count));
+                    topics.push(describe(&seen.message, router.system_ms(), *count));
                 }
             }
             let mut decoder = Decoder::new(&router);

@@ -3,6 +3,7 @@
 use dunlin_api::messages::{Packet, TraceEvent};
 use dunlin_connection::{Trace, TraceFilter, TracedPacket};
 use dunlin_text::percent::encode;
+use dunlin_time::ClockReading;
 
 use super::payload::payload_preview;
 use crate::call::Call;
@@ -53,10 +54,11 @@ async fn trace(call: &Call) -> Answer<Stream<TraceEvent>> {
     let target = format!("/api/v1/trace?{query}&payloads={payloads}");
     let question = NodeRequest::get(&call.caller, target);
     let is_single_node = call.caller.is_node || call.text("node").is_some();
+    let clock = call.admin.router.read_clock();
     let cluster = call.admin.cluster.clone();
     Ok(stream::from_task(async move |sender| {
         if is_single_node {
-            return send_packets(trace, &sender).await;
+            return send_packets(trace, clock, &sender).await;
         }
         let mut remote_events = events::subscribe(question, &cluster).await;
         let remote_packets = async {
@@ -64,25 +66,25 @@ async fn trace(call: &Call) -> Answer<Stream<TraceEvent>> {
                 sender.send(&event).await;
             }
         };
-        tokio::join!(send_packets(trace, &sender), remote_packets);
+        tokio::join!(send_packets(trace, clock, &sender), remote_packets);
     }))
 }
 
-async fn send_packets(mut trace: Trace, sender: &Sender<TraceEvent>) {
+async fn send_packets(mut trace: Trace, clock: ClockReading, sender: &Sender<TraceEvent>) {
     while let Some(packet) = trace.next().await {
         let missed = trace.skipped();
         if missed > 0 {
             sender.send(&TraceEvent::Missed { packets: missed }).await;
         }
-        let packet = Box::new(describe(packet));
+        let packet = Box::new(describe(packet, clock));
         sender.send(&TraceEvent::Packet(packet)).await;
     }
 }
 
-fn describe(traced: TracedPacket) -> Packet {
+fn describe(traced: TracedPacket, clock: ClockReading) -> Packet {
     let content = traced.payload.as_deref().map(payload_preview);
     Packet {
-        at: traced.at.0,
+        at: clock.date_ms(traced.at),
         client_id: traced.client_id.to_string(),
         direction: if traced.is_incoming { "in" } else { "out" }.into(),
         packet: traced.packet.into(),

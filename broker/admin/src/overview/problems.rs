@@ -38,6 +38,7 @@ pub async fn current(admin: &Admin, sessions: &[Arc<Session>]) -> Vec<Problem> {
     problems.extend(crate::damage::problems(admin));
     problems.extend(super::tenants::find(admin));
     problems.extend(password_queue(admin));
+    problems.extend(postponed_expiry(admin));
     if let Some(status) = admin.cluster.brief_status().await {
         // The overview merges the problems of all nodes, so it must say which node has them.
         for problem in &mut problems {
@@ -130,6 +131,26 @@ fn resources(admin: &Admin) -> Vec<Problem> {
         ));
     }
     problems
+}
+
+/// Reports a long downtime during its grace period.
+fn postponed_expiry(admin: &Admin) -> Option<Problem> {
+    let now = admin.router.read_clock();
+    let downtime = admin.storage.postponed_downtime()?.corrected(now);
+    let text = format!(
+        "According to the system clock, the broker was down for {} min. In {} min (clock_grace), this time expires \
+         sessions, messages and bans. If the clock is wrong, correct it before then.",
+        format_thousands(downtime.duration.as_secs() / 60),
+        downtime.grace_left(now).as_secs().div_ceil(60)
+    );
+    let title = "Long downtime or wrong clock";
+    Some(Problem::new(
+        "clock_unconfirmed",
+        &admin.name,
+        title,
+        text,
+        &["settings"],
+    ))
 }
 
 /// Reports a long queue of password hashes on this node.

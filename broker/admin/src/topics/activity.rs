@@ -49,7 +49,10 @@ pub async fn collect(admin: &Admin, selection: &Selection<'_>) -> NodeActivity {
     let table = admin.topic_history.table();
     let latest = rows.into_iter().filter_map(|(name, ..)| {
         let latest = &table.get(name)?.latest;
-        Some((name.clone(), value::recent(&admin.name, latest)))
+        Some((
+            name.clone(),
+            value::recent(&admin.name, latest, admin.router.read_clock()),
+        ))
     });
     activity.latest = latest.collect();
     activity.is_full = table.has_evicted();

@@ -3,13 +3,14 @@
 use dunlin_api::topics::TopicValue;
 use dunlin_session::Message;
 use dunlin_subsystems::topic_history::RecentValue;
+use dunlin_time::ClockReading;
 
 use crate::messages::payload::payload_excerpt;
 
 /// Describes a message from the topic history of `node`.
-pub fn recent(node: &str, value: &RecentValue) -> TopicValue {
+pub fn recent(node: &str, value: &RecentValue, now: ClockReading) -> TopicValue {
     TopicValue {
-        at: Some(value.at.0),
+        at: Some(now.date_ms(value.at)),
         client_id: (!value.client_id.is_empty()).then(|| value.client_id.to_string()),
         node: Some(node.into()),
         bytes: value.payload_bytes,

@@ -32,7 +32,7 @@ async fn values(call: &Call) -> Answer<TopicValues> {
     let rate = rate.unwrap_or_default();
     let values = entry.into_iter();
     let values = values.flat_map(|entry| entry.earlier.iter().chain([&entry.latest]).rev());
-    let values = values.map(|recent| value::recent(&admin.name, recent));
+    let values = values.map(|recent| value::recent(&admin.name, recent, admin.router.read_clock()));
     // The node that merges the replies has the retained message itself.
     let topic = TopicName::new_bounded(name, usize::MAX).ok();
     let topic = topic.filter(|_| !call.caller.is_node);

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
 use std::error::Error;
+use std::time::Duration;
 
 use dunlin_journal::{
     Change, LoadedPage, PageEntry, QueueEntry, QueuedDelivery, RecordReader, SessionRecord,
@@ -11,7 +12,7 @@ use dunlin_journal::{
 use dunlin_log::LogCursor;
 use dunlin_router::NODE_CLIENT_ID_PREFIX;
 use dunlin_session::{Message, MessageId, MessageParts, SessionId};
-use dunlin_time::WallTime;
+use dunlin_time::{ClockReading, MAX_TRUSTED_PAUSE};
 
 use super::backlogs::PageFiles;
 use crate::error::MergeError;
@@ -94,11 +95,18 @@ impl Scan {
         Ok(scan)
     }
 
-    /// Converts a time of this store's clock into one of the system clock, which all stores have in common.
-    pub fn system_time(&self, at: WallTime) -> WallTime {
-        let clock = self.state.clock().unwrap_or_default();
-        let ahead = clock.system_ms.wrapping_sub(clock.wall.0).cast_signed();
-        WallTime(at.0.saturating_add_signed(ahead))
+    /// Returns the milliseconds that convert a time of this store to the clock with the last reading `target`.
+    pub fn shift_ms(&self, target: Option<ClockReading>) -> i64 {
+        let (Some(own), Some(target)) = (self.state.clock(), target) else {
+            return 0;
+        };
+        let distance = Duration::from_millis(own.system_ms.abs_diff(target.system_ms));
+        if distance <= MAX_TRUSTED_PAUSE {
+            own.clock_change_since(target)
+        } else {
+            // One of the system clocks may be wrong, so both readings count as simultaneous.
+            target.wall.ms_since(own.wall)
+        }
     }
 
     fn begin(&mut self, files: &mut PageFiles<'_>) -> Result<(), MergeError> {

@@ -280,6 +280,10 @@ fn the_newest_retained_message_of_any_store_wins_and_keeps_its_lifetime() {
     retain(&two, "a", &large, 2, Some(WallTime(1_500)));
     retain(&one, "cleared", b"", 4, None);
     retain(&two, "cleared", b"old", 3, None);
+    one.record(Change::Clock(ClockReading {
+        wall: WallTime(9_000),
+        system_ms: 9_000,
+    }));
     // The clock of this store lags behind the system clock.
     two.record(Change::Clock(ClockReading {
         wall: WallTime(1_000),
@@ -337,4 +341,20 @@ fn the_backlog_for_another_node_is_restored_once_and_in_order() {
     to.queue(client, 1);
     to.queue(client, 2);
     assert_eq!(queue_of(&restore(&[&from, &to]), "client"), [1, 2, 3, 4, 5]);
+}
+
+#[test]
+fn the_wrong_clock_of_one_store_changes_no_lifetime() {
+    let stores = [Store::new(1), Store::new(2)];
+    for (store, (topic, system_ms)) in stores.iter().zip([("a", 1 << 40), ("b", 1 << 41)]) {
+        retain(store, topic, b"x", 1, Some(WallTime(system_ms + 500)));
+        let wall = WallTime(system_ms);
+        store.record(Change::Clock(ClockReading { wall, system_ms }));
+    }
+    let state = restore(&[&stores[0], &stores[1]]);
+    let now = state.clock().expect("a time").wall;
+    for topic in ["a", "b"] {
+        let kept = state.message(state.retained[topic]).expect("a message");
+        assert_eq!(kept.expires(), Some(now.shifted(500)), "{topic}");
+    }
 }

@@ -55,7 +55,7 @@ pub fn bans(command: BansCommand) -> Result<(), String> {
     }
 }
 
-fn describe_list(Bans { bans, missing }: Bans) -> String {
+fn describe_list(Bans { bans, missing, .. }: Bans) -> String {
     let list = if bans.is_empty() {
         "No bans.\n".into()
     } else {

@@ -120,8 +120,11 @@ pub struct Ban {
     pub reason: String,
     /// Name of the operator who set the ban; `None` for automatic bans.
     pub operator: Option<String>,
-    /// Time of the last change. If two cluster nodes have different versions of a ban, the newer one wins.
+    /// Time of the last change.
     pub updated_at: WallTime,
+    /// Number that grows with each change, usually its date in milliseconds. If two cluster nodes have different
+    /// versions of a ban, the higher one wins.
+    pub version: u64,
 }
 
 /// Thresholds for automatic bans. A threshold of 0 disables the ban.
@@ -182,10 +185,16 @@ impl BanList {
     pub fn add(
         &self,
         target: BanTarget,
-        ban: Ban,
+        mut ban: Ban,
         from: Option<IpAddr>,
     ) -> Result<(), TooManyBans> {
-        self.insert_ban(&mut self.bans.lock(), &target, &ban)?;
+        let mut bans = self.bans.lock();
+        if let Some(known) = bans.get(&target) {
+            // The known version may be from a clock that was ahead.
+            ban.version = ban.version.max(known.next_version(ban.updated_at));
+        }
+        self.insert_ban(&mut bans, &target, &ban)?;
+        drop(bans);
         log_ban(&target, &ban, from);
         Ok(())
     }
@@ -195,7 +204,7 @@ impl BanList {
     pub fn merge(&self, target: &BanTarget, ban: &Ban, now: WallTime) -> bool {
         let mut bans = self.bans.lock();
         let known = bans.get(target);
-        if known.is_some_and(|known| known.updated_at >= ban.updated_at) || ban.is_removable(now) {
+        if known.is_some_and(|known| known.version >= ban.version) || ban.is_removable(now) {
             return false;
         }
         let was_banned = known.is_some_and(|known| !known.is_expired(now));
@@ -243,9 +252,20 @@ impl BanList {
         let Some(ban) = bans.get_mut(target).filter(|ban| !ban.is_expired(now)) else {
             return false;
         };
-        (ban.until, ban.updated_at) = (Some(now), now);
+        ban.version = ban.next_version(now);
+        ban.until = Some(now);
+        ban.updated_at = now;
         self.changed.notify_one();
         true
+    }
+
+    /// Makes a ban that was `stored` before a downtime older by that time, unless it has changed since.
+    pub fn add_downtime(&self, target: &BanTarget, stored: &Ban, downtime: Duration) {
+        let mut bans = self.bans.lock();
+        if let Some(ban) = bans.get_mut(target).filter(|ban| **ban == *stored) {
+            ban.shift(ban.updated_at.before(downtime).ms_since(ban.updated_at));
+            self.changed.notify_one();
+        }
     }
 
     /// Returns all active bans.
@@ -386,6 +406,7 @@ impl BanList {
             reason,
             operator: None,
             updated_at: now.wall,
+            version: now.wall.0,
         };
         if self.add(target, ban, from).is_err() {
             tracing::warn!(
@@ -397,6 +418,17 @@ impl BanList {
 }
 
 impl Ban {
+    /// Converts the times to a clock that is ahead by `shift_ms`.
+    pub fn shift(&mut self, shift_ms: i64) {
+        self.until = self.until.map(|until| until.shifted(shift_ms));
+        self.updated_at = self.updated_at.shifted(shift_ms);
+    }
+
+    fn next_version(&self, now: WallTime) -> u64 {
+        self.version
+            .saturating_add_signed(now.ms_since(self.updated_at).max(1))
+    }
+
     fn is_expired(&self, now: WallTime) -> bool {
         // A ban lifted on another node is over even if that node's clock is ahead.
         self.until

@@ -40,6 +40,7 @@ fn ban(admissions: &Admissions, target: BanTarget) {
         reason: "it is broken".into(),
         operator: None,
         updated_at: WallTime(0),
+        version: 0,
     };
     admissions.bans().add(target, ban, None).unwrap();
 }

@@ -10,6 +10,7 @@ mod tests;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use dunlin_journal::RetainedChange;
 use dunlin_session::{Message, MessageParts, SessionId};
@@ -50,6 +51,8 @@ pub(crate) struct RetainedMessages {
     states: (usize, usize),
     /// Topics of the clients that this node knows to be offline only from a [copy](Self::set_copy). A subset of `values`.
     unannounced: BTreeSet<Box<str>>,
+    /// The messages up to this ID expire earlier by this time, which has passed while the broker was down.
+    downtime: (u64, Duration),
     tenants: Arc<Tenants>,
 }
 
@@ -68,6 +71,7 @@ impl RetainedMessages {
             withholding: Withholding::default(),
             states: (0, 0),
             unannounced: BTreeSet::new(),
+            downtime: (0, Duration::ZERO),
             tenants,
         }
     }
@@ -300,6 +304,11 @@ impl RetainedMessages {
         entries.map(|entry| &entry.message)
     }
 
+    /// Makes [`Self::sweep`] remove the messages with IDs up to `last_message` earlier by `downtime`.
+    pub fn add_downtime(&mut self, last_message: u64, downtime: Duration) {
+        self.downtime = (last_message, downtime);
+    }
+
     /// Removes expired retained messages, in a cluster only those that all nodes have, and passes their topics to
     /// `removed`. Visits only some topics, starting at `from`. Returns the `from` of the next call, or `None` after the
     /// last topic.
@@ -314,8 +323,15 @@ impl RetainedMessages {
             let is_synchronized = self
                 .synchronized_until
                 .is_none_or(|synchronized_until| message.stamp() <= synchronized_until);
+            let (last_message, downtime) = self.downtime;
+            let precedes_downtime = message.id().is_some_and(|id| id.get() <= last_message);
+            let now = if precedes_downtime {
+                wall + downtime
+            } else {
+                wall
+            };
             if is_synchronized
-                && message.expires().is_some_and(|at| at <= wall)
+                && message.expires().is_some_and(|at| at <= now)
                 && let Ok(topic) = TopicName::new_bounded(&name, usize::MAX)
                 && self.remove(topic)
             {

@@ -65,7 +65,10 @@ impl Backup {
             ..ServedStore::default()
         }];
         let mut stores = Vec::new();
-        for store in served.as_deref().unwrap_or(&alone) {
+        // A restore continues the clock of the first store, and the bans have the times of this process.
+        let mut ordered = Vec::from_iter(served.as_deref().unwrap_or(&alone));
+        ordered.sort_by_key(|store| store.other_node.is_some());
+        for store in ordered {
             stores.push(StoreStream::open(store, cluster, local).await?);
         }
         for store in &mut stores {

@@ -50,6 +50,7 @@ pub fn to_record(who: &BanTarget, ban: &Ban) -> BanRecord {
         reason: ban.reason.clone(),
         by: ban.operator.clone(),
         since_at: ban.updated_at.0,
+        version: (ban.version != ban.updated_at.0).then_some(ban.version),
     }
 }
 
@@ -62,6 +63,7 @@ pub fn from_record(record: BanRecord) -> Option<(BanTarget, Ban)> {
         reason: record.reason,
         operator: record.by,
         updated_at: WallTime(record.since_at),
+        version: record.version.unwrap_or(record.since_at),
     };
     Some((who, ban))
 }

@@ -86,7 +86,7 @@ fn read(
 ) -> Result<Restored, StorageError> {
     let start = Instant::now();
     let storage = Storage::open(config, progress, preload)?;
-    let clock = storage.clock();
+    let clock = super::clock::resume(&storage, config.clock_grace);
     let counters = metrics.register_thread();
     let router = Router::new(
         wiring::router_settings(config),

@@ -123,6 +123,7 @@ fn manual_bans_last_until_lifted_and_are_limited() {
         reason: "it is broken".into(),
         operator: Some("ada".into()),
         updated_at: at(0).wall,
+        version: 0,
     };
     for n in 0..MAX_BANS {
         let target = BanTarget::Client(n.to_string().into());
@@ -146,6 +147,7 @@ fn the_newer_version_of_a_ban_wins() {
         reason: "it is broken".into(),
         operator: Some("ada".into()),
         updated_at: at(second).wall,
+        version: at(second).wall.0,
     };
     let merge_all = |from: &BanList, to: &BanList, second| {
         let now = at(second).wall;
@@ -165,4 +167,23 @@ fn the_newer_version_of_a_ban_wins() {
     // Lifted bans are removed from the list after the retention time.
     assert!(local.lift(&BanTarget::Client("pump".into()), at(14).wall));
     assert_eq!(local.list_with_lifted(at(14).wall + RETENTION).len(), 0);
+}
+
+#[test]
+fn a_change_wins_over_a_version_from_a_clock_that_was_ahead() {
+    let list = bans();
+    let pump = BanTarget::Client("pump".into());
+    let now = at(5).wall;
+    let ban = |until, version| Ban {
+        until,
+        reason: String::new(),
+        operator: Some("ada".into()),
+        updated_at: now,
+        version,
+    };
+    let lifted = ban(Some(now), 1 << 50);
+    list.merge(&pump, &lifted, now);
+    assert_eq!(list.add(pump.clone(), ban(None, 5), None), Ok(()));
+    list.merge(&pump, &lifted, now);
+    assert_eq!(list.list(now).len(), 1);
 }

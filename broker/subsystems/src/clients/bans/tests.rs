@@ -48,6 +48,7 @@ fn bans() -> Vec<(BanTarget, Ban)> {
             reason: "by the operator".into(),
             operator: Some("ada".into()),
             updated_at: WallTime(5),
+            version: 5,
         };
         (who, ban)
     };
@@ -56,6 +57,7 @@ fn bans() -> Vec<(BanTarget, Ban)> {
         reason: "too many logins".into(),
         operator: None,
         updated_at: WallTime(5),
+        version: 5,
     };
     let bans = vec![
         manual(BanTarget::Client("pump".into())),

@@ -1,0 +1,86 @@
+//! Counts a long downtime later, when the system clock has had time to be corrected. Decision 082 explains the design.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dunlin_journal::Change;
+use dunlin_session::SessionId;
+use dunlin_time::{ClockReading, Monotonic};
+
+use crate::ports::Urgency;
+use crate::router::Router;
+use crate::sessions::directory::SessionOwner;
+use crate::sessions::session::Session;
+
+/// Time before the start of this process that its wall-clock time has left out. It only applies to older data.
+#[derive(Clone, Copy, Debug)]
+pub struct Downtime {
+    pub duration: Duration,
+    /// Time at the start of this process.
+    pub start: ClockReading,
+    /// Time for which the downtime doesn't count.
+    pub grace: Duration,
+    /// Highest ID of a session at the start.
+    pub last_session: SessionId,
+    /// Highest ID of a message at the start.
+    pub last_message: u64,
+}
+
+impl Downtime {
+    /// Returns the downtime without the time by which the system clock was set back since the start.
+    #[must_use]
+    pub fn corrected(self, now: ClockReading) -> Self {
+        let set_back_ms = now.clock_change_since(self.start).min(0).unsigned_abs();
+        let duration = self
+            .duration
+            .saturating_sub(Duration::from_millis(set_back_ms));
+        Downtime { duration, ..self }
+    }
+
+    /// Returns the rest of the grace period.
+    pub fn grace_left(&self, now: ClockReading) -> Duration {
+        (self.start.wall + self.grace) - now.wall
+    }
+
+    /// Returns whether a session was in this store during the downtime.
+    pub fn affects(&self, session: SessionId) -> bool {
+        session.number() <= self.last_session.number()
+    }
+
+    /// Lets the retained messages from before the downtime expire earlier.
+    pub fn apply_to_retained(&self, router: &Router) {
+        router
+            .retained
+            .lock()
+            .add_downtime(self.last_message, self.duration);
+    }
+
+    /// Brings the expiry and the will of a session forward, if its client has been offline since before the downtime.
+    pub fn apply_to_session(&self, router: &Router, session: &Arc<Session>) {
+        let directory = &router.sessions.directory;
+        let mut shard = directory.lock(&session.client_id);
+        if self.affects(session.id)
+            && let Some(entry) = shard.entry()
+            && Arc::ptr_eq(&entry.session, session)
+            && let SessionOwner::Detached(detached) = &mut entry.owner
+            && let Some(record) = router.store.session(session.id)
+            && let Some(left) = record.disconnected_at.filter(|at| *at <= self.start.wall)
+        {
+            let at = left.before(self.duration);
+            let earlier = |due: Monotonic| Monotonic(due.0.saturating_sub(left.0 - at.0));
+            detached.expires_at = detached.expires_at.map(earlier);
+            if let Some((due, _)) = &mut detached.will {
+                *due = earlier(*due);
+            }
+            directory.schedule(session, detached);
+            session.set_disconnected_at(at);
+            let change = Change::SessionDisconnected {
+                session: session.id,
+                at,
+                expiry: record.expiry,
+                will: record.will.is_some(),
+            };
+            router.record(&[change], Urgency::Later);
+        }
+    }
+}

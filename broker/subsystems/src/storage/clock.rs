@@ -1,0 +1,105 @@
+//! Continues the broker's clock from one process to the next. Decision 082 explains the design.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dunlin_connection::Admissions;
+use dunlin_router::Router;
+use dunlin_store::downtime;
+use dunlin_time::{Clock, ClockReading, MAX_TRUSTED_PAUSE, Pause};
+use tokio::time::sleep;
+
+use super::Storage;
+use crate::clients::sessions;
+
+/// Interval between checks of the system clock during a grace period.
+const GRACE_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval at which the broker's clock is saved to disk. After a crash, time continues from the last saved reading.
+const CLOCK_INTERVAL: Duration = Duration::from_secs(10);
+/// Minimum change of the system clock that is logged.
+const MIN_LOGGED_CLOCK_CHANGE: Duration = Duration::from_secs(60);
+
+/// Returns a clock that continues from the last saved reading. A long downtime is postponed for `grace`.
+pub(super) fn resume(storage: &Storage, grace: Duration) -> Clock {
+    let fresh = Clock::start();
+    let Storage::Disk(disk) = storage else {
+        return fresh;
+    };
+    let Some(last) = disk.clock() else {
+        return fresh;
+    };
+    let start = ClockReading {
+        wall: last.wall,
+        system_ms: fresh.system_ms(),
+    };
+    let elapsed = match last.pause_until(start.system_ms) {
+        Pause::Long(pause) if !grace.is_zero() => {
+            tracing::warn!(
+                seconds = pause.as_secs(),
+                grace_seconds = grace.as_secs(),
+                "the broker was down for a long time, or the system clock is wrong; correct a wrong clock within clock_grace, or this time expires sessions, messages and bans"
+            );
+            downtime::postpone(disk, pause, start, grace);
+            Duration::ZERO
+        }
+        Pause::Short(pause) | Pause::Long(pause) => pause,
+        Pause::Unknown => {
+            tracing::warn!(
+                seconds = start.clock_change_since(last) / 1000,
+                "the system clock was changed while the broker was down; the downtime expires nothing"
+            );
+            Duration::ZERO
+        }
+    };
+    Clock::start_at(last.wall + elapsed)
+}
+
+/// Counts a postponed downtime at the end of its grace period, or as soon as a corrected clock shows that it was short.
+/// Call it when the bans are loaded, and before any arrive from other nodes.
+pub async fn count_downtime(storage: Storage, router: Arc<Router>, admissions: Arc<Admissions>) {
+    let (Storage::Disk(disk), Some(postponed)) = (&storage, storage.postponed_downtime()) else {
+        return;
+    };
+    let bans = admissions.bans().list(postponed.start.wall);
+    let downtime = loop {
+        let now = router.read_clock();
+        let downtime = postponed.corrected(now);
+        if downtime.duration <= MAX_TRUSTED_PAUSE || downtime.grace_left(now).is_zero() {
+            break downtime;
+        }
+        sleep(GRACE_INTERVAL).await;
+    };
+    for (target, ban) in &bans {
+        admissions
+            .bans()
+            .add_downtime(target, ban, downtime.duration);
+    }
+    downtime.apply_to_retained(&router);
+    sessions::for_each(&router, |session| {
+        downtime.apply_to_session(&router, &session)
+    })
+    .await;
+    downtime::finish(disk, downtime);
+    tracing::info!(
+        seconds = downtime.duration.as_secs(),
+        "the downtime now counts for the expiry of sessions, messages and bans"
+    );
+}
+
+/// Periodically saves the clock readings, so that the next process continues from them. Never returns.
+pub async fn save(clock: Clock, storage: Storage) {
+    let mut last = clock.read();
+    loop {
+        let reading = clock.read();
+        let seconds = reading.clock_change_since(last) / 1000;
+        if seconds.unsigned_abs() >= MIN_LOGGED_CLOCK_CHANGE.as_secs() {
+            tracing::warn!(
+                seconds,
+                "the system clock was changed; sessions and messages still expire by elapsed time"
+            );
+        }
+        last = reading;
+        storage.save_clock(reading);
+        sleep(CLOCK_INTERVAL).await;
+    }
+}

@@ -1,0 +1,115 @@
+//! Relation between the broker's wall-clock time and the system clock, also across a restart.
+
+use std::time::Duration;
+
+use crate::now::WallTime;
+
+/// Longest time between two processes that counts as elapsed at once.
+pub const MAX_TRUSTED_PAUSE: Duration = Duration::from_secs(10 * 60);
+
+/// Longest plausible time between two processes. A larger difference means that the system clock was adjusted.
+const MAX_DOWNTIME: Duration = Duration::from_secs(365 * 24 * 3600);
+
+/// The broker's wall-clock time and the time of the system clock at the same moment. A reading is persisted, so that
+/// the next process can continue with [`Clock::resume`](crate::Clock::resume).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ClockReading {
+    /// Wall-clock time of the broker.
+    pub wall: WallTime,
+    /// Time of the system clock in milliseconds since 1970-01-01 UTC. It jumps when the system clock is adjusted.
+    pub system_ms: u64,
+}
+
+/// Time between the last reading of a process and the start of the next one, according to the system clock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pause {
+    /// An ordinary restart or failover.
+    Short(Duration),
+    /// Either a downtime or a step of the system clock.
+    Long(Duration),
+    /// The system clock went back, or forward by more than a year.
+    Unknown,
+}
+
+impl ClockReading {
+    /// Returns the time between this reading and the start of a process whose system clock shows `system_ms`.
+    pub fn pause_until(self, system_ms: u64) -> Pause {
+        let now = WallTime(system_ms);
+        let last = WallTime(self.system_ms);
+        let mut pause = now - last;
+        if pause > MAX_TRUSTED_PAUSE && self.wall - now <= MAX_TRUSTED_PAUSE {
+            // If the system clock had fallen behind the wall-clock time, it has been corrected.
+            pause = pause.min(now - self.wall);
+        }
+        if last - now > MAX_TRUSTED_PAUSE || pause > MAX_DOWNTIME {
+            Pause::Unknown
+        } else if pause > MAX_TRUSTED_PAUSE {
+            Pause::Long(pause)
+        } else {
+            Pause::Short(pause)
+        }
+    }
+
+    /// Returns the wall-clock time with which the next process continues after this reading, if the system clock shows
+    /// `system_ms` when that process starts.
+    pub fn wall_at(self, system_ms: u64) -> WallTime {
+        match self.pause_until(system_ms) {
+            Pause::Short(pause) => self.wall + pause,
+            Pause::Long(_) | Pause::Unknown => self.wall,
+        }
+    }
+
+    /// Returns the date of a wall-clock time for people and other systems, in milliseconds since 1970.
+    pub fn date_ms(self, at: WallTime) -> u64 {
+        at.shifted(self.date_shift_ms()).0
+    }
+
+    /// Returns the milliseconds that turn a wall-clock time into a date. They are whole seconds, so that successive
+    /// readings give the same dates.
+    pub fn date_shift_ms(self) -> i64 {
+        WallTime(self.system_ms).ms_since(self.wall) / 1000 * 1000
+    }
+
+    /// Returns by how many milliseconds the system clock has moved ahead of the broker's wall-clock time since an
+    /// earlier reading, usually because it was adjusted. Negative if it has fallen behind.
+    pub fn clock_change_since(self, earlier: ClockReading) -> i64 {
+        let ahead = |reading: ClockReading| reading.system_ms.wrapping_sub(reading.wall.0);
+        ahead(self).wrapping_sub(ahead(earlier)).cast_signed()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MINUTE: u64 = 60_000;
+    const MONTH: u64 = 30 * 24 * 60 * MINUTE;
+    const NOW: u64 = 1_767_225_600_000;
+
+    #[test]
+    fn only_a_short_pause_counts_at_once() {
+        let minute = Pause::Short(Duration::from_millis(MINUTE));
+        let month = Pause::Long(Duration::from_millis(MONTH));
+        for (system_ms, next_ms, pause) in [
+            (NOW, NOW + MINUTE, minute),
+            (NOW, NOW + MONTH, month),
+            (NOW, NOW - MONTH, Pause::Unknown),
+            (NOW, 2 * NOW, Pause::Unknown),
+            // The system clock stays wrong.
+            (0, MINUTE, minute),
+            (0, MONTH, month),
+            (NOW + MONTH, NOW + MONTH + MINUTE, minute),
+            // The system clock was behind, and is corrected.
+            (0, NOW + MINUTE, minute),
+            (NOW - MONTH, NOW + MINUTE, minute),
+        ] {
+            let last = ClockReading {
+                wall: WallTime(NOW),
+                system_ms,
+            };
+            assert_eq!(last.pause_until(next_ms), pause, "{system_ms} to {next_ms}");
+            let counted = if pause == minute { MINUTE } else { 0 };
+            assert_eq!(last.wall_at(next_ms), WallTime(NOW + counted));
+        }
+    }
+}
