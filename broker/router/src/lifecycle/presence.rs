@@ -56,10 +56,10 @@ impl Presence<'_> {
         let previous = self
             .state_of(&session.client_id)
             .and_then(|it| PresenceRecord::decode(it.payload()));
-        record.connected_at = self
-            .0
-            .system_ms()
-            .max(previous.as_ref().map_or(0, |it| it.ts));
+        let now_ms = self.0.system_ms();
+        record.connected_at = previous
+            .as_ref()
+            .map_or(now_ms, |previous| previous.next_time(now_ms));
         (record.ts, record.connected) = (record.connected_at, true);
         // The time keeps numbers growing after a state has expired. One number is left for a pending disconnect.
         record.seq = previous

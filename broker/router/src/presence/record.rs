@@ -57,8 +57,7 @@ impl PresenceRecord {
 
     /// Returns the record for the end of the connection.
     pub(crate) fn ended(self, reason: &str, now_ms: u64) -> Self {
-        // The connection may have begun on a node whose clock is ahead.
-        let ts = now_ms.max(self.ts);
+        let ts = self.next_time(now_ms);
         PresenceRecord {
             disconnected_at: Some(ts),
             reason: Some(reason.into()),
@@ -66,6 +65,17 @@ impl PresenceRecord {
             connected: false,
             seq: self.seq.saturating_add(1),
             ..self
+        }
+    }
+
+    /// Returns the time of the client's next event. It only goes back if one of the clocks is clearly wrong.
+    pub(crate) fn next_time(&self, now_ms: u64) -> u64 {
+        /// Difference between the clocks of two nodes that the times of events hide.
+        const MAX_SKEW_MS: u64 = 60_000;
+        if self.ts.saturating_sub(now_ms) > MAX_SKEW_MS {
+            now_ms
+        } else {
+            now_ms.max(self.ts)
         }
     }
 }
