@@ -187,6 +187,10 @@ impl Merge<'_> {
             summary.queued += record.queued_messages();
             output.add_session(session.id, record)?;
         }
+        let names = scans.iter().flat_map(|scan| scan.state.stream_names.keys());
+        for name in BTreeSet::from_iter(names) {
+            output.append(&Change::StreamNamed(*name))?;
+        }
         output.finish(clock)?;
         Ok(summary)
     }

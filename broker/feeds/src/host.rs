@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dunlin_journal::StreamName;
 use dunlin_metrics::WorkerCounters;
 use dunlin_router::{Dispatch, FeedSession, Router, purge};
 use dunlin_topic::SubscriptionBuf;
@@ -14,7 +15,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::definition::{Definition, FeedId, Key, Settings};
+use crate::definition::{Definition, FeedId, FeedKind, Key, Settings};
 use crate::excerpt::Reader;
 use crate::feeds::Feeds;
 use crate::link::{Offer, Peer, Request};
@@ -111,9 +112,8 @@ pub(crate) async fn run<P: Placement>(site: Rc<Site<P>>, id: FeedId) {
         }
         let links = &mut inbox.get_or_insert_with(|| Inbox::open(feeds, &id)).links;
         let lost = stopped_at.take().map(|it| it.elapsed()).unwrap_or_default();
-        let ending = Host::open(&site, &id)
-            .serve(links, MOVE_BACKOFF * lost)
-            .await;
+        let host = Host::open(&site, &id).await;
+        let ending = host.serve(links, MOVE_BACKOFF * lost).await;
         // The next host takes over the inbox, so that the feed doesn't vanish for operators while its definition changes.
         if !matches!(ending, Ending::Outdated) {
             inbox = None;
@@ -163,7 +163,9 @@ async fn end_session(site: &Site<impl Placement>, client_id: &str) -> bool {
 }
 
 impl<P: Placement> Host<P> {
-    fn open(site: &Rc<Site<P>>, id: &FeedId) -> Rc<Self> {
+    async fn open(site: &Rc<Site<P>>, id: &FeedId) -> Rc<Self> {
+        let name = StreamName::of(&id.client_id());
+        let is_known = id.kind() == FeedKind::Stream && site.placement.knows_stream(name).await;
         let open = |client_id: &str| Reader {
             session: FeedSession::open(&site.router, client_id, &site.counters),
         };
@@ -175,7 +177,10 @@ impl<P: Placement> Host<P> {
                     (DeadLetters::new(open(&dead)), site.feeds.0.failures.clone());
                 Engine::Queue(Queue::new(reader.session, dead_letters, observer).into())
             }
-            None => Engine::Stream(Stream::new(reader).into()),
+            None => {
+                session.begin_stream(is_known);
+                Engine::Stream(Stream::new(reader).into())
+            }
         };
         let (site, id) = (site.clone(), id.clone());
         Rc::new(Host {
@@ -194,6 +199,9 @@ impl<P: Placement> Host<P> {
         // The engine has its own task, because it is woken much more often than the rest.
         let host = self.clone();
         tasks.spawn_local(async move { match host.run_engine().await {} });
+        if self.id.kind() == FeedKind::Stream {
+            tasks.spawn_local(self.clone().remember_name());
+        }
         let accept = async {
             while let Some(peer) = links.recv().await {
                 while tasks.try_join_next().is_some() {}
@@ -225,6 +233,15 @@ impl<P: Placement> Host<P> {
         // The engine must have returned its messages to the session before another one starts.
         tasks.shutdown().await;
         ending
+    }
+
+    /// Tells the cluster the name of this stream, so that it outlasts the store.
+    async fn remember_name(self: Rc<Self>) {
+        // If a crash undid the creation, the stream would otherwise count as the second one with its name.
+        let router = &self.site.router;
+        router.commit_now(router.last_recorded()).await;
+        let name = StreamName::of(&self.id.client_id());
+        self.site.placement.remember_stream(name).await;
     }
 
     async fn run_engine(&self) -> Infallible {

@@ -3,6 +3,7 @@
 use std::future::pending;
 use std::io;
 
+use dunlin_journal::StreamName;
 use dunlin_topic::SubscriptionBuf;
 use tokio::io::{AsyncRead, AsyncWrite, Empty};
 
@@ -18,6 +19,12 @@ pub trait Placement: 'static {
 
     /// Returns whether this node has the session or may create it. The session then stays until [`Placement::let_go`].
     fn claim(&self, client_id: &str) -> impl Future<Output = bool>;
+
+    /// Returns whether the cluster may have had a stream with this name.
+    fn knows_stream(&self, name: StreamName) -> impl Future<Output = bool>;
+
+    /// Makes the cluster remember the name of a stream. Waits until that is possible.
+    fn remember_stream(&self, name: StreamName) -> impl Future<Output = ()>;
 
     /// Allows a claimed session to move to another node.
     fn let_go(&self, client_id: &str);
@@ -56,6 +63,12 @@ impl Placement for SingleNode {
     async fn claim(&self, _: &str) -> bool {
         true
     }
+
+    async fn knows_stream(&self, _: StreamName) -> bool {
+        false
+    }
+
+    async fn remember_stream(&self, _: StreamName) {}
 
     fn let_go(&self, _: &str) {}
 

@@ -9,7 +9,7 @@ use dunlin_time::{ClockReading, WallTime};
 
 use crate::{
     DeliveryState, EntryKey, LoadedPage, Page, ProgressChange, QueueEntry, SessionRecord,
-    SubscriptionState,
+    StreamName, SubscriptionState,
 };
 
 /// A change to a persistent session or a retained message.
@@ -143,6 +143,8 @@ pub enum Change<'a> {
     },
     /// The current time. After a restart, the broker's clock continues from the last recorded time.
     Clock(ClockReading),
+    /// A stream with this name has given out offsets. Older formats leave this change out.
+    StreamNamed(StreamName),
     /// The complete state of a session, written to the log again so that the old log segment that contains it can be
     /// removed.
     SessionSnapshot {

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use dunlin_session::{MessageId, SessionId};
 
-use crate::{Change, StoreState};
+use crate::{Change, StoreState, StreamName};
 
 /// The item that [`StoreState::rewrite_next`] has encoded, so that it can be written to the log again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -12,6 +12,7 @@ pub enum CompactionItem {
     Message(MessageId),
     Session(SessionId),
     Clock,
+    StreamName(StreamName),
     /// Nothing was encoded, because the next item of the segment was deleted or written to another segment since.
     Obsolete,
     /// Nothing was encoded, because the segment contains no more live data.
@@ -19,7 +20,7 @@ pub enum CompactionItem {
 }
 
 impl StoreState {
-    /// Takes the next item written to `segment`: the recorded time, a message or a session. If this is still its newest
+    /// Takes the next item written to `segment`: the time, a message, a session or a name. If this is still its newest
     /// copy, encodes it into `out`, so that the caller can append it to the log again. The caller must then call
     /// [`StoreState::record_move`].
     pub fn rewrite_next(&mut self, segment: u64, out: &mut Vec<u8>) -> CompactionItem {
@@ -60,6 +61,12 @@ impl StoreState {
             };
             whole.write(format, out);
             CompactionItem::Session(id)
+        } else if let Some(name) = contents.stream_names.pop() {
+            if self.stream_names.get(&name) != Some(&segment) {
+                return CompactionItem::Obsolete;
+            }
+            Change::StreamNamed(name).write(format, out);
+            CompactionItem::StreamName(name)
         } else {
             CompactionItem::SegmentDone
         }
@@ -81,6 +88,7 @@ impl StoreState {
                     contents.sessions.push(id);
                 }
             }
+            CompactionItem::StreamName(name) => self.apply_one(Change::StreamNamed(name), segment),
             CompactionItem::Clock => self.clock = self.clock.map(|(reading, _)| (reading, segment)),
             CompactionItem::Obsolete | CompactionItem::SegmentDone => {}
         }

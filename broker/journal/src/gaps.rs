@@ -93,7 +93,7 @@ impl Gaps {
 }
 
 /// Returns an offset that no lost continuation of a stream has used. `end` follows the offsets that are known.
-fn unused_offset(end: u64, now_ms: u64) -> u64 {
+pub fn unused_offset(end: u64, now_ms: u64) -> u64 {
     // A stream takes less than one message per microsecond, so its offsets never overtake the time.
     let now_us = now_ms.saturating_mul(1000);
     if PLAUSIBLE_TIMES_US.contains(&now_us) && now_us > end {

@@ -15,7 +15,7 @@ use hashbrown::HashMap;
 use crate::arrivals::accepted_ms;
 use crate::{
     BacklogFiles, Change, DeliveryState, FormatVersion, LoadedPage, QueueEntry, QueuedDelivery,
-    RetainedChange, SessionRecord, invariants,
+    RetainedChange, SessionRecord, StreamName, invariants,
 };
 
 /// Maximum capacity of the list `StoreState::touched` that is kept after a record was applied.
@@ -32,6 +32,8 @@ pub struct StoreState {
     pub with_tail: BTreeSet<SessionId>,
     /// Sessions that have [`Arrivals`](crate::Arrivals).
     pub with_arrivals: BTreeSet<SessionId>,
+    /// Names of current and earlier streams, each with the log segment that contains it.
+    pub stream_names: BTreeMap<StreamName, u64>,
     pub files: BacklogFiles,
     /// See [`StoreState::tail_bytes`].
     tail_bytes: u64,
@@ -79,6 +81,7 @@ pub(crate) struct SegmentContents {
     pub messages: Vec<MessageId>,
     pub sessions: Vec<SessionId>,
     pub loaded_pages: Vec<LoadedPage>,
+    pub stream_names: Vec<StreamName>,
 }
 
 impl StoreState {
@@ -166,6 +169,14 @@ impl StoreState {
             Change::Clock(reading) => {
                 self.clock = Some((reading, segment));
                 self.note_clock(reading);
+            }
+            Change::StreamNamed(name) => {
+                self.stream_names.insert(name, segment);
+                self.segments
+                    .entry(segment)
+                    .or_default()
+                    .stream_names
+                    .push(name);
             }
             Change::SessionSnapshot { session, record } => {
                 self.insert(session, record.into_owned(), segment)

@@ -8,7 +8,10 @@ use std::sync::Arc;
 use std::task::{Poll, Waker};
 
 use dunlin_codec::{Qos, RetainHandling, SubscriptionOptions};
-use dunlin_journal::{Arrivals, Change, Excerpt, Gaps, Offsets, ProgressChange, RetainedChange};
+use dunlin_journal::{
+    Arrivals, Change, Excerpt, Gaps, Offsets, ProgressChange, RetainedChange, StreamName,
+    unused_offset,
+};
 use dunlin_metrics::WorkerCounters;
 use dunlin_session::{Delivery, Identifiers, Message, MessageId};
 use dunlin_topic::SubscriptionBuf;
@@ -182,16 +185,39 @@ impl FeedSession {
     pub fn offsets(&self) -> Offsets {
         let recorded = || self.router.progress(&self.session).offsets;
         recorded().unwrap_or_else(|| {
-            let (epoch, first) = (self.router.system_ms(), 0);
-            let session = self.session.id;
-            let changes = [
-                ProgressChange::Numbered { epoch, first },
-                ProgressChange::GapsSet(Gaps::default()),
-            ];
-            let changes = changes.map(|change| Change::Progressed { session, change });
-            self.router.record(&changes, Urgency::Now);
+            self.number_from(0);
             recorded().unwrap_or_default()
         })
+    }
+
+    /// Starts the numbering of a new stream, and remembers its name. Only the first stream with a name counts from 0.
+    /// `is_known_elsewhere` tells whether the cluster has had one.
+    pub fn begin_stream(&self, is_known_elsewhere: bool) {
+        let name = StreamName::of(&self.session.client_id);
+        let is_known_here = self.router.store.knows_stream(name);
+        if self.router.progress(&self.session).offsets.is_none() {
+            let first = if is_known_here || is_known_elsewhere {
+                unused_offset(0, self.router.system_ms())
+            } else {
+                0
+            };
+            self.number_from(first);
+        }
+        if !is_known_here {
+            self.router
+                .record(&[Change::StreamNamed(name)], Urgency::Now);
+        }
+    }
+
+    fn number_from(&self, first: u64) {
+        let epoch = self.router.system_ms();
+        let session = self.session.id;
+        let changes = [
+            ProgressChange::Numbered { epoch, first },
+            ProgressChange::GapsSet(Gaps::default()),
+        ];
+        let changes = changes.map(|change| Change::Progressed { session, change });
+        self.router.record(&changes, Urgency::Now);
     }
 
     /// Sets which messages the store keeps. With `None`, it keeps all.

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use dunlin_journal::{
     Amount, Arrivals, Change, EncodedDeliveries, Excerpt, FormatVersion, History, HistoryPart,
-    Page, Progress, QueueEntry, QueueSnapshot, QueuedDelivery, SessionRecord,
+    Page, Progress, QueueEntry, QueueSnapshot, QueuedDelivery, SessionRecord, StreamName,
 };
 use dunlin_log::{
     CommitError, CommitStage, Disk, Log, LogStats, OpenError, Options, Position, RecoveryProgress,
@@ -309,6 +309,11 @@ impl Store for DiskStore {
             .get(&session)
             .and_then(|it| it.progress.as_deref());
         progress.cloned().unwrap_or_default()
+    }
+
+    fn knows_stream(&self, name: StreamName) -> bool {
+        let names = &self.journal.lock().state.stream_names;
+        names.contains_key(&name) || names.len() >= StreamName::MAX_REMEMBERED
     }
 
     fn arrivals(&self, session: SessionId) -> Option<Arrivals> {

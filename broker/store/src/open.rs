@@ -90,7 +90,8 @@ impl DiskStore {
     /// Records the state of queues and streams that older formats leave out. This includes empty lists of gaps: a replica
     /// is opened before the cluster version is known, so only its records can tell that gaps are allowed.
     pub(crate) fn upgrade_feeds(&self, journal: &mut Journal) {
-        let mut changes = Vec::new();
+        let names = journal.state.stream_names.keys().copied();
+        let mut changes = Vec::from_iter(names.map(Change::StreamNamed));
         for (&session, record) in &journal.state.sessions {
             if let Some(arrivals) = record.arrivals() {
                 let change = ProgressChange::ArrivalsSet(arrivals.clone().into());

@@ -10,6 +10,8 @@ mod replicas;
 mod stores;
 mod transition;
 
+use std::sync::Arc;
+
 use crate::changes::{Change, Changes};
 use crate::ids::{ClusterIdentity, Epoch, NodeId};
 use crate::proposal::{Command, Proposal};
@@ -128,6 +130,12 @@ impl Transition<'_> {
             Command::SetLeaving { node, is_leaving } => state.members.set_leaving(node, is_leaving),
             Command::WantCopies { store, count } => {
                 state.stores.owned_by(from, store)?.wanted_copies = Some(count);
+                Ok(())
+            }
+            Command::NameStream { name } => {
+                if !state.knows_stream(name) {
+                    Arc::make_mut(&mut state.stream_names).insert(name);
+                }
                 Ok(())
             }
             Command::Role { node, role } => {

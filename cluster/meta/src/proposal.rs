@@ -115,6 +115,11 @@ pub enum Command {
         /// Number of nodes that should store the data, including the owner.
         count: u16,
     },
+    /// Records that a stream has given out offsets, which a later stream with its name must not use.
+    NameStream {
+        /// Hash of the name.
+        name: u64,
+    },
     /// Sets the recorded role of a member in Raft. Nodes ignore the role, because the leader chooses the voters.
     Role {
         /// ID of the member.

@@ -91,6 +91,10 @@ enum Item {
         store: StoreId,
         count: u16,
     },
+    /// Hash of the name of a current or earlier stream.
+    StreamName {
+        name: u64,
+    },
     /// Marks the number of voters in [`Item::Head`] as set by an operator.
     ExplicitVoters,
     /// Version of the managed users and access rules. Their entries follow as [`Item::AccessEntry`].
@@ -131,6 +135,7 @@ wire_enum! {
         55 Lease { node lease_ms } since 4
         60 Leaving { node } since 5
         61 WantedCopies { store count } since 5
+        68 StreamName { name } since 5
     }
     MemberStatus { 0 Down {} 1 Starting {} 2 Ready {} }
 }
@@ -198,6 +203,11 @@ impl ClusterState {
             .chain(ended.map(|(store, client)| Item::Ended { store, client }))
             .chain(copies.map(|(store, client)| Item::Copy { store, client }))
             .chain(self.access.items())
+            .chain(
+                self.stream_names
+                    .iter()
+                    .map(|&name| Item::StreamName { name }),
+            )
             .chain(end)
     }
 }
@@ -398,6 +408,9 @@ impl SnapshotDecoder {
                 let store = state.stores.by_id.get_mut(&store);
                 let store = store.ok_or(DecodeError("number of copies without a store"))?;
                 store.wanted_copies = Some(count);
+            }
+            Item::StreamName { name } => {
+                Arc::make_mut(&mut state.stream_names).insert(name);
             }
             Item::ExplicitVoters => state.has_explicit_voters = true,
             Item::Access { version, importer } => {

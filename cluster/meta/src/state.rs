@@ -9,6 +9,8 @@ pub(crate) mod stores;
 mod table;
 pub(crate) mod tokens;
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::ids::{ClientHash, ClusterIdentity, Epoch, NodeId, StoreId, TokenHash, UnixTime};
@@ -30,6 +32,9 @@ pub(crate) const AUTOMATIC_VOTERS_VERSION: u16 = 2;
 const REPLICA_SETS_VERSION: u16 = 4;
 /// First cluster version in which the data of a node is copied before its removal.
 const PLANNED_REMOVALS_VERSION: u16 = 5;
+
+/// Number of names of streams that a cluster remembers. Once it is reached, all names count as used.
+const MAX_STREAM_NAMES: usize = 65_536;
 
 /// Duration of the leases of a member that has announced none. Before cluster version 4, this applies to all members.
 pub const UNANNOUNCED_LEASE: Duration = Duration::from_secs(10);
@@ -53,6 +58,8 @@ pub struct ClusterState {
     pub(crate) sessions: Sessions,
     pub(crate) tokens: Tokens,
     pub(crate) access: Access,
+    /// Hashes of the names of current and earlier streams.
+    pub(crate) stream_names: Arc<BTreeSet<u64>>,
 }
 
 impl ClusterState {
@@ -80,6 +87,11 @@ impl ClusterState {
     /// Returns whether the cluster version records leaving members and the configured number of copies.
     pub fn has_planned_removals(&self) -> bool {
         self.version >= PLANNED_REMOVALS_VERSION
+    }
+
+    /// Returns whether a stream whose name has this hash may have given out offsets.
+    pub fn knows_stream(&self, name: u64) -> bool {
+        self.stream_names.contains(&name) || self.stream_names.len() >= MAX_STREAM_NAMES
     }
 
     /// Returns whether a member is removed once other nodes have its data.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use dunlin_connection::PreAuthenticated;
 use dunlin_feeds::{FEED_LISTENER, Placement};
+use dunlin_journal::StreamName;
 use dunlin_meta::Command;
 use dunlin_peer::LinkStream;
 use dunlin_topic::SubscriptionBuf;
@@ -17,6 +18,12 @@ use crate::serving::relay::send_description;
 
 /// Cluster version from which stores can keep queues and streams.
 const FEEDS_VERSION: u16 = 4;
+
+/// Cluster version from which the metadata has the names of streams.
+const STREAM_NAMES_VERSION: u16 = 5;
+
+/// Interval between attempts to record the name of a stream.
+const NAME_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Time after which a bridge, queue or stream that was stopped for a move starts again on its old node.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -44,6 +51,25 @@ impl Placement for ClusterPlacement {
 
     async fn claim(&self, client_id: &str) -> bool {
         self.0.not_ready_reason().is_none() && self.0.claim_bridge(client_id).await
+    }
+
+    async fn knows_stream(&self, name: StreamName) -> bool {
+        let view = self.0.view().await;
+        view.is_none_or(|view| view.state.knows_stream(name.0))
+    }
+
+    async fn remember_stream(&self, StreamName(name): StreamName) {
+        while let Some(view) = self.0.view().await {
+            if view.state.knows_stream(name) {
+                return;
+            }
+            if view.state.version() >= STREAM_NAMES_VERSION
+                && self.0.propose(Command::NameStream { name }).await.is_ok()
+            {
+                return;
+            }
+            sleep(NAME_INTERVAL).await;
+        }
     }
 
     fn let_go(&self, client_id: &str) {

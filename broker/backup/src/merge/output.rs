@@ -78,7 +78,7 @@ impl Output {
         self.log.as_ref().map_or(Ok(()), commit)
     }
 
-    fn append(&mut self, change: &Change<'_>) -> Result<(), MergeError> {
+    pub fn append(&mut self, change: &Change<'_>) -> Result<(), MergeError> {
         let Some(log) = &self.log else {
             return Ok(());
         };

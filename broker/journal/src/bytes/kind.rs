@@ -58,6 +58,7 @@ kinds! {
     since 5 {
         GAPS_SET = 32
         ARRIVALS_SET = 33
+        STREAM_NAMED = 34
     }
 }
 

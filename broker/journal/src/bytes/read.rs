@@ -8,7 +8,9 @@ use dunlin_time::{ClockReading, WallTime};
 use super::kind;
 use super::number::{RecordError, RecordReader};
 use super::parts::*;
-use crate::{Change, DeliveryState, ProgressChange, RetainedChange, SessionRecord, identity};
+use crate::{
+    Change, DeliveryState, ProgressChange, RetainedChange, SessionRecord, StreamName, identity,
+};
 
 impl<'a> Change<'a> {
     /// Reads the next change of a record. `scratch` is a buffer that callers can reuse.
@@ -34,6 +36,7 @@ impl<'a> Change<'a> {
                 wall: WallTime(reader.number()?),
                 system_ms: reader.number()?,
             })),
+            kind::STREAM_NAMED => Ok(Change::StreamNamed(StreamName(reader.number()?))),
             kind::RETAINED_CLEARED => Ok(Change::RetainedCleared {
                 topic: reader.text()?.into(),
             }),

@@ -70,6 +70,12 @@ impl Change<'_> {
                 put_number(out, reading.wall.0);
                 put_number(out, reading.system_ms);
             }
+            Change::StreamNamed(name) => {
+                if format.supports(kind::STREAM_NAMED) {
+                    put_kind(out, format, kind::STREAM_NAMED);
+                    put_number(out, name.0);
+                }
+            }
             change => change.write_of_session(format, out),
         }
     }

@@ -6,7 +6,7 @@ use std::task::Waker;
 
 use dunlin_journal::{
     Amount, Arrivals, Change, EncodedDeliveries, Excerpt, FormatVersion, Page, Progress,
-    QueueEntry, QueueSnapshot, QueuedDelivery, SessionRecord,
+    QueueEntry, QueueSnapshot, QueuedDelivery, SessionRecord, StreamName,
 };
 use dunlin_session::{Delivery, Message, SessionId};
 
@@ -63,6 +63,11 @@ pub trait Store: Send + Sync + 'static {
     /// Returns the offsets, positions and failed deliveries that are recorded for a session.
     fn progress(&self, _session: SessionId) -> Progress {
         Progress::default()
+    }
+
+    /// Returns whether a stream with this name may have given out offsets.
+    fn knows_stream(&self, _name: StreamName) -> bool {
+        false
     }
 
     /// Returns when the messages of a declared queue or stream have arrived.

@@ -5,8 +5,9 @@ use std::thread;
 use std::time::Duration;
 
 use dunlin_codec::{Property, Qos, ReasonCode, Version};
-use dunlin_testkit::managed::get;
+use dunlin_testkit::managed::{delete, get, succeed};
 use dunlin_testkit::{Client, Daemon, Program, Wait, binary};
+use serde_json::json;
 
 use crate::consumer::{
     Received, consumer, expect_numbers, publish, publish_numbers, stream, subscribe, take,
@@ -249,4 +250,34 @@ fn old_messages_leave_a_stream() {
     publish(&daemon, &[("log/a", "new")]);
     let first = Received::by(&mut reader);
     assert_eq!((&*first.text, first.number("offset")), ("new", 3000));
+}
+
+#[test]
+fn a_stream_that_is_declared_again_uses_new_offsets() {
+    let mut daemon = Daemon::with("");
+    let mut next = 0;
+    for text in ["first", "after a crash", "after a restore"] {
+        succeed(
+            &daemon,
+            "PUT",
+            "streams/log",
+            &json!({ "topics": ["log/#"] }),
+        );
+        publish(&daemon, &[("log/a", text), ("log/a", "unread")]);
+        let offset = expect_from(&daemon, next, text);
+        assert_eq!(offset == 0, text == "first");
+        assert!(offset >= next, "{offset} from {next}");
+        next = offset + 1;
+        delete(&daemon, "streams/log");
+        if text == "first" {
+            daemon.crash();
+            daemon.start_again();
+        } else {
+            run(
+                &daemon,
+                &format!("backup {next} --admin {}", daemon.admin()),
+            );
+            restore(&mut daemon, &next.to_string());
+        }
+    }
 }

@@ -106,6 +106,7 @@ pub fn commands() -> impl Strategy<Value = Command> {
         1 => nodes().prop_map(|node| Command::Remove { node }),
         1 => (nodes(), any::<bool>()).prop_map(|(node, is_leaving)| Command::SetLeaving { node, is_leaving }),
         1 => (stores(), 1..4u16).prop_map(|(store, count)| Command::WantCopies { store, count }),
+        1 => numbers().prop_map(|name| Command::NameStream { name }),
         1 => (nodes(), roles).prop_map(|(node, role)| Command::Role { node, role }),
         1 => numbers().prop_map(|lease_ms| Command::Lease { lease_ms }),
         1 => any::<u16>().prop_map(|count| Command::Voters { count }),

@@ -196,6 +196,7 @@ fn commands() -> Vec<(Command, &'static str)> {
             },
             "29 02 03",
         ),
+        (Command::NameStream { name: 300 }, "30 ac 02"),
         (
             Command::SetCopies {
                 store,

@@ -9,4 +9,5 @@ mod leases;
 mod leaving;
 mod replicas;
 mod rules;
+mod streams;
 mod voters;

@@ -97,7 +97,9 @@ pub(super) fn changes_of_progress() -> Vec<(Change<'static>, &'static str)> {
     let session = SessionId::new(0, 200);
     changes
         .map(|(change, hex)| (Change::Progressed { session, change }, hex))
-        .into()
+        .into_iter()
+        .chain([(Change::StreamNamed(crate::StreamName(300)), "22 ac02")])
+        .collect()
 }
 
 #[test]
