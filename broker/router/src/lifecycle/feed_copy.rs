@@ -28,12 +28,20 @@ pub struct FeedPart {
     pub deliveries: Vec<Delivery>,
     /// Offset that the oldest message of the whole copy must get, as far as it is known up to this part.
     pub first_offset: u64,
+    /// Numbers of the damaged messages that leave gaps in the offsets, newest first.
+    pub damaged: Vec<u64>,
 }
 
 /// Reads the messages that a session had at one moment, without removing them.
 pub struct FeedExport {
     router: Arc<Router>,
     unread: QueueSnapshot,
+    /// Number that follows the newest message.
+    end: u64,
+    /// Number that follows the unread messages.
+    unread_end: u64,
+    /// Whether all nodes can record gaps.
+    has_gaps: bool,
     damaged: u64,
 }
 
@@ -50,7 +58,11 @@ impl FeedExport {
     pub async fn new(router: &Arc<Router>, session: &Arc<Session>) -> Self {
         loop {
             if let Some(unread) = router.store.snapshot_queue(session.id) {
+                let end = unread.first_offset + unread.parts.iter().map(message_count).sum::<u64>();
                 return FeedExport {
+                    end,
+                    unread_end: end,
+                    has_gaps: router.record_format().has_gaps(),
                     router: router.clone(),
                     unread,
                     damaged: 0,
@@ -75,23 +87,38 @@ impl FeedExport {
             return Ok(None);
         }
         let (mut deliveries, mut bytes) = (Vec::new(), 0);
+        let mut damaged = Vec::new();
         while let Some(part) = self.unread.parts.pop_if(|_| bytes < PART_BYTES) {
             let messages = match part {
                 QueuePart::Memory(message) => vec![message],
                 QueuePart::Page(page) => self.read(page).await?,
             };
-            self.damaged += messages.iter().filter(|it| it.is_none()).count() as u64;
-            for message in messages.into_iter().rev().flatten() {
+            for message in messages.into_iter().rev() {
+                self.unread_end -= 1;
+                let Some(message) = message else {
+                    damaged.push(self.unread_end);
+                    continue;
+                };
                 bytes += message.memory_bytes();
                 deliveries.push(delivery(message, true));
             }
         }
         deliveries.reverse();
-        // Older messages get higher offsets in place of damaged ones, so that readers may repeat messages but skip none.
-        let first_offset = self.unread.first_offset + self.damaged;
+        self.damaged += damaged.len() as u64;
+        let mut first_offset = self.unread.first_offset;
+        debug_assert!(
+            first_offset <= self.unread_end,
+            "more messages were read than counted"
+        );
+        if self.damaged > 0 && !self.has_gaps {
+            // All messages get unused offsets instead. Readers get them again, but skip none.
+            first_offset = self.end;
+            damaged.clear();
+        }
         Ok(Some(FeedPart {
             deliveries,
             first_offset,
+            damaged,
         }))
     }
 
@@ -129,12 +156,13 @@ impl FeedImport {
     /// Stores the next older part.
     ///
     /// # Errors
-    /// The disk budget is used up.
+    /// The disk budget is used up, or the gaps can't be recorded.
     pub fn prepend(&self, mut part: FeedPart) -> io::Result<()> {
         let (router, session) = (&self.router, &self.session);
         if router.queues.capacity.backlogs.max_bytes() < usize::MAX {
             return Err(io::Error::other("the disk budget is used up (limits.disk)"));
         }
+        self.add_gaps(&part.damaged)?;
         // No reader has seen the messages that both have, so it doesn't matter if their offsets change.
         (part.deliveries).retain(|it| !self.collected.contains(it.message.provenance()));
         if !part.deliveries.is_empty() {
@@ -146,5 +174,33 @@ impl FeedImport {
             router.record(&[Change::Progressed { session, change }], Urgency::Later);
         }
         Ok(())
+    }
+
+    /// Leaves out the offsets of damaged messages, so that the others keep theirs.
+    fn add_gaps(&self, damaged: &[u64]) -> io::Result<()> {
+        let mut progress = self.router.progress(&self.session);
+        if damaged.is_empty() || progress.offsets.is_none() {
+            return Ok(());
+        }
+        if !self.router.record_format().has_gaps() {
+            return Err(io::Error::other(
+                "this node has not applied the new cluster version yet",
+            ));
+        }
+        for &number in damaged {
+            progress.gaps.remove_message(number);
+        }
+        let session = self.session.id;
+        let change = ProgressChange::GapsSet(progress.gaps);
+        self.router
+            .record(&[Change::Progressed { session, change }], Urgency::Later);
+        Ok(())
+    }
+}
+
+fn message_count(part: &QueuePart) -> u64 {
+    match part {
+        QueuePart::Memory(_) => 1,
+        QueuePart::Page(page) => page.messages.into(),
     }
 }

@@ -11,7 +11,7 @@ use crate::frames::moves::{
 };
 
 #[test]
-fn move_frames_have_the_bytes_of_version_4() {
+fn move_frames_have_fixed_bytes() {
     let request = HoldRequest {
         began_at: 300,
         relays: vec![RelayPosition {
@@ -58,6 +58,12 @@ fn move_frames_have_the_bytes_of_version_4() {
                 first_offset: 300,
             },
             "3f 02 05 00 ac 02",
+        ),
+        (
+            MoveFrame::Damaged {
+                numbers: vec![7, 5],
+            },
+            "44 02 07 05",
         ),
     ]);
 }

@@ -52,6 +52,11 @@ pub(crate) enum MoveFrame {
         /// See [`FeedPart::first_offset`](dunlin_router::FeedPart::first_offset).
         first_offset: u64,
     },
+    /// Precedes a `Part` that lacks damaged messages.
+    Damaged {
+        /// See [`FeedPart::damaged`](dunlin_router::FeedPart::damaged).
+        numbers: Vec<u64>,
+    },
 }
 
 /// Sessions that the target of a move asks for.
@@ -108,6 +113,7 @@ wire_enum! {
         58 Hurry {} since 4
         62 Fetch { session } since 4
         63 Part { entries first_offset } since 4
+        68 Damaged { numbers } since 5
     }
 }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dunlin_meta::DecodeError;
 use dunlin_router::{FeedExport, FeedImport, FeedPart, MovedEntry, Router, Session};
 use tokio::time::timeout;
 
@@ -25,6 +26,10 @@ pub(super) async fn send_part(
     for delivery in part.deliveries {
         put_entry(&MovedEntry::Pending(delivery), now, &mut entries);
     }
+    if !part.damaged.is_empty() {
+        let numbers = part.damaged;
+        stream.send(MoveFrame::Damaged { numbers }).await?;
+    }
     let frame = MoveFrame::Part {
         entries,
         first_offset,
@@ -42,7 +47,16 @@ pub(super) async fn fetch(
     let import = timeout(PART_TIMEOUT, FeedImport::new(router, copy)).await??;
     while has_room() {
         source.send(MoveFrame::Fetch { session: position }).await?;
-        let (entries, first_offset) = match source.receive(PART_TIMEOUT).await? {
+        let mut frame = source.receive(PART_TIMEOUT).await?;
+        let mut damaged = Vec::new();
+        if let MoveFrame::Damaged { numbers } = frame {
+            if numbers.contains(&u64::MAX) || !numbers.is_sorted_by(|newer, older| newer > older) {
+                return Err(DecodeError("invalid numbers of damaged messages").into());
+            }
+            damaged = numbers;
+            frame = source.receive(PART_TIMEOUT).await?;
+        }
+        let (entries, first_offset) = match frame {
             MoveFrame::Part {
                 entries,
                 first_offset,
@@ -55,6 +69,7 @@ pub(super) async fn fetch(
         import.prepend(FeedPart {
             deliveries: deliveries.collect(),
             first_offset,
+            damaged,
         })?;
         timeout(PART_TIMEOUT, router.commit_now(router.last_recorded())).await?;
     }
