@@ -163,10 +163,4 @@ fn spawn_housekeeping(broker: &Broker) {
         storage.clone(),
     ));
     spawn_local(clock::save(broker.clock, storage.clone()));
-    let admissions = broker.admin.admissions.clone();
-    spawn_local(clock::count_downtime(
-        storage.clone(),
-        router.clone(),
-        admissions,
-    ));
 }

@@ -36,6 +36,7 @@ use dunlin_subsystems::process::supervisor::Supervisor;
 use dunlin_subsystems::process::usage::{CpuUsage, resident_memory_bytes};
 use dunlin_subsystems::process::workers::{Heartbeat, Workers};
 use dunlin_subsystems::scrub::Scrubber;
+use dunlin_subsystems::storage::clock::count_downtime;
 use dunlin_subsystems::storage::damaged::LossNotice;
 use dunlin_subsystems::storage::restore::{Restored, complete_staging, restore};
 use dunlin_subsystems::storage::{Storage, StoreThreads};
@@ -138,6 +139,11 @@ pub async fn start(
             router.clone(),
         ));
     }
+    spawn_local(count_downtime(
+        storage.clone(),
+        router.clone(),
+        admissions.clone(),
+    ));
     cluster.evict_moved_sessions(&router, &dispatch);
     let plugins = Plugins::start(&loaded, &router, &dispatch)?;
     let connectors = || ConnectorFactory::new(workers.clone(), &admissions);
