@@ -240,6 +240,10 @@ impl<P: Placement> Host<P> {
         // If a crash undid the creation, the stream would otherwise count as the second one with its name.
         let router = &self.site.router;
         router.commit_now(router.last_recorded()).await;
+        // Asking the cluster for its version would cost more.
+        while !router.record_format().has_gaps() {
+            sleep(4 * CHECK_INTERVAL).await;
+        }
         let name = StreamName::of(&self.id.client_id());
         self.site.placement.remember_stream(name).await;
     }

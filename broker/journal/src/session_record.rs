@@ -278,8 +278,8 @@ impl SessionRecord {
         removed
     }
 
-    /// Updates the offsets for messages that were added or removed. If damaged messages leave from the middle, older ones get
-    /// higher offsets, so readers may repeat messages but skip none.
+    /// Updates the offsets for messages that were added or removed. The messages of a stream only leave from the front:
+    /// damaged ones stay in their pages.
     #[inline]
     pub(crate) fn count_offsets(&mut self, added: u64, removed: u64) {
         if let Some(offsets) = self.progress.as_mut().and_then(|it| it.offsets.as_mut()) {

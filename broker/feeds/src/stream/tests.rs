@@ -12,15 +12,19 @@ use dunlin_journal::{
 use dunlin_log::{MemoryDisk, Options};
 use dunlin_metrics::Registry;
 use dunlin_router::ports::{Store, Urgency};
-use dunlin_router::{Router, Settings};
-use dunlin_session::{Identifiers, MessageParts, SessionId};
+use dunlin_router::{FeedExport, FeedImport, Router, Settings};
+use dunlin_session::{Delivery, Identifiers, MessageParts, SessionId};
 use dunlin_store::DiskStore;
 use dunlin_time::Clock;
 
 use super::*;
 
 fn open() -> (Stream, Arc<DiskStore>) {
-    let files = Arc::new(MemoryDisk::default());
+    open_on(MemoryDisk::default())
+}
+
+fn open_on(files: MemoryDisk) -> (Stream, Arc<DiskStore>) {
+    let files = Arc::new(files);
     let store = Arc::new(DiskStore::open(files, Options::default(), &mut |_| ()).unwrap());
     store.allow_format(FormatVersion::NEWEST);
     let metrics = Arc::new(Registry::default());
@@ -30,7 +34,7 @@ fn open() -> (Stream, Arc<DiskStore>) {
     (Stream::new(Reader { session }), store)
 }
 
-fn add_message(store: &DiskStore, session: SessionId) {
+fn message(payload: &[u8]) -> Message {
     let parts = MessageParts {
         publisher: SessionId::SERVER,
         qos: Qos::AtLeastOnce,
@@ -39,8 +43,12 @@ fn add_message(store: &DiskStore, session: SessionId) {
         topic: "t",
         forwarded: &[],
         provenance: &[],
-        payload: &[],
+        payload,
     };
+    Message::new(parts, &mut Vec::new())
+}
+
+fn add_message(store: &DiskStore, session: SessionId) {
     let entry = QueueEntry {
         message: None,
         identifiers: Identifiers::None,
@@ -50,7 +58,7 @@ fn add_message(store: &DiskStore, session: SessionId) {
         shared: false,
     };
     let change = Change::Published {
-        message: Cow::Owned(Message::new(parts, &mut Vec::new())),
+        message: Cow::Owned(message(&[])),
         retained: RetainedChange::Untouched,
         queued: vec![QueuedDelivery { session, entry }].into(),
     };
@@ -92,4 +100,57 @@ fn a_gap_does_not_count_as_skipped_messages() {
         stream.find_offset(stored.epoch, offset, stored);
         assert_eq!(stream.totals.take().skipped, skipped, "from {offset}");
     }
+}
+
+#[tokio::test]
+async fn a_move_leaves_gaps_for_damaged_messages() {
+    let files = MemoryDisk::default();
+    let (original, source) = open_on(files.clone());
+    let text = |offset: u64| format!("message {offset:02}").into_bytes();
+    let delivery = |offset| Delivery {
+        message: message(&text(offset)),
+        identifiers: Identifiers::None,
+        group: None,
+        qos: Qos::AtLeastOnce,
+        retain: false,
+        unchecked: false,
+        stored: true,
+    };
+    let original = original.session();
+    source.prepend(original.session().id, (0..40).map(delivery).collect());
+    source.log().commit_all().unwrap();
+    let damaged = [0, 7, 8, 39];
+    let name = dunlin_log::segment_name(source.log().attachments()[0]);
+    let mut bytes = files.read(&name).unwrap();
+    for marker in damaged.map(text) {
+        let at = bytes
+            .windows(marker.len())
+            .position(|part| part == marker)
+            .unwrap();
+        bytes[at] ^= 1;
+    }
+    files.put(&name, bytes);
+
+    let (copy, target) = open();
+    target.log().commit_all().unwrap();
+    let mut export = FeedExport::new(original.router(), original.session()).await;
+    let import = FeedImport::new(copy.session().router(), copy.session().session())
+        .await
+        .unwrap();
+    while let Some(part) = export.previous().await.unwrap() {
+        import.prepend(part).unwrap();
+    }
+    target.log().commit_all().unwrap();
+
+    let moved = Stream::new(copy.reader.clone());
+    let mut range = 0..moved.session().offsets().end;
+    let mut count = 0;
+    while !range.is_empty() {
+        for (number, message) in moved.reader.next(&mut range).await.unwrap() {
+            assert_eq!(message.payload(), text(moved.gaps.offset_of(number)));
+            count += 1;
+        }
+    }
+    assert_eq!(count, 40 - damaged.len());
+    assert_eq!(moved.gaps.offset_of(range.end), 40);
 }
