@@ -32,6 +32,11 @@ pub enum FileError {
 /// Reason why stores cannot be merged.
 #[derive(Debug, thiserror::Error)]
 pub enum MergeError {
+    /// The name of a store, and the client ID of a session in it.
+    #[error(
+        "the store of {0} is damaged: the offsets of {1} don't match its messages; use another backup"
+    )]
+    InvalidOffsets(String, String),
     #[error("cannot read the store of {0}: {1}")]
     Read(String, OpenError),
     #[error("the store of {0} is incomplete: {1}")]

@@ -27,7 +27,7 @@ mod transit;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use dunlin_journal::{Change, MissingMessage, Page};
+use dunlin_journal::{Change, MissingMessage, Page, SessionRecord};
 use dunlin_log::Disk;
 use dunlin_session::{Message, MessageId, MessageParts};
 use dunlin_topic::tenant;
@@ -153,10 +153,23 @@ impl Merge<'_> {
             if !self.part.contains(session.id, &session.record.client_id) {
                 continue;
             }
+            if !has_valid_offsets(session.record) {
+                let source = self.sources[session.source].name.clone();
+                return Err(MergeError::InvalidOffsets(
+                    source,
+                    session.record.client_id.to_string(),
+                ));
+            }
             let mut record = session.record.clone();
             let tail = record.backlog.iter_mut().flat_map(|it| &mut it.tail);
             for entry in record.queue.iter_mut().chain(tail) {
-                entry.message = entry.message.and_then(|id| new_id(session.source, id));
+                let copy = entry.message.and_then(|id| new_id(session.source, id));
+                debug_assert_eq!(
+                    copy.is_some(),
+                    entry.message.is_some(),
+                    "a queued message was not copied"
+                );
+                entry.message = copy;
             }
             // Even a source that counts as current may have missed messages, if its node was cut off from the others.
             if let Some(progress) = &mut record.progress
@@ -250,4 +263,15 @@ impl Merge<'_> {
         }
         needed
     }
+}
+
+/// Returns whether a session has one offset for each of its messages, or no offsets at all.
+fn has_valid_offsets(record: &SessionRecord) -> bool {
+    let offsets = record
+        .progress
+        .as_ref()
+        .and_then(|progress| progress.offsets);
+    offsets.is_none_or(|offsets| {
+        offsets.first.checked_add(record.queued_messages() as u64) == Some(offsets.end)
+    })
 }

@@ -53,6 +53,10 @@ impl Reader {
         let messages = wanted
             .filter_map(|(offset, it)| Some((offset, it?)))
             .collect();
+        debug_assert!(
+            range.start <= end,
+            "an excerpt ends before the wanted offset"
+        );
         range.start = end;
         Ok(messages)
     }

@@ -266,6 +266,10 @@ impl Queue {
                 return false;
             };
             for message in messages {
+                debug_assert!(
+                    message.id().is_some(),
+                    "a queue has a message that is not stored"
+                );
                 let failures = message.id().and_then(|id| state.failures.remove(&id));
                 state.schedule.add(message, failures.unwrap_or(0));
             }

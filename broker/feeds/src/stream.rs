@@ -119,6 +119,16 @@ impl Stream {
         let offsets = self.session().offsets();
         status.next_offset = self.gaps.end_offset(offsets.end);
         status.first_offset = self.gaps.offset_of(offsets.first).min(status.next_offset);
+        // A session that has ended has no offsets, while its readers may still be listed.
+        debug_assert!(
+            self.session().has_ended()
+                || self
+                    .readers
+                    .borrow()
+                    .values()
+                    .all(|(_, next)| *next <= offsets.end),
+            "a reader is beyond the end of its stream"
+        );
         let describe = |(consumer, next): &(Consumer, u64)| ConsumerStatus {
             client_id: consumer.client_id.clone(),
             filter: consumer.filter.clone(),
@@ -190,6 +200,10 @@ impl Stream {
             };
             let mut items = self.read(&mut range, matcher).await?;
             items.retain(|item| !is_selective || last_values.contains(item));
+            debug_assert!(
+                next < range.start && range.start <= end,
+                "a reader must advance within the committed messages"
+            );
             next = range.start;
             let has_caught_up = reported < opened.end && next >= opened.end;
             if !items.is_empty() || has_caught_up || next - reported >= MAX_UNREPORTED {
@@ -200,6 +214,14 @@ impl Stream {
     }
 
     fn deliver(&self, peer: &Peer, mut items: Vec<Item>, next: u64) {
+        debug_assert!(
+            items
+                .iter()
+                .map(|item| item.number)
+                .chain([next])
+                .is_sorted_by(|one, other| one < other),
+            "a reader gets each message once, in order"
+        );
         self.totals.borrow_mut().delivered += items.len() as u64;
         for item in &mut items {
             item.number = self.gaps.offset_of(item.number);
@@ -218,9 +240,10 @@ impl Stream {
                 self.find_offset(epoch, offset, stored)
             }
         };
+        debug_assert!(first <= end && from <= end, "{from} is beyond {stored:?}");
         Ok(Opened {
             epoch,
-            from: from.max(first).min(end),
+            from: from.max(first),
             end,
             has_last_values: matches!(cursor, Cursor::LastValues { .. }),
         })
@@ -282,8 +305,7 @@ impl Stream {
     async fn read(&self, range: &mut Range<u64>, matcher: &TopicMatcher) -> io::Result<Vec<Item>> {
         let (start, router) = (range.start, self.session().router());
         let messages = self.reader.next(range).await?;
-        self.totals.borrow_mut().skipped +=
-            (range.start - start).saturating_sub(messages.len() as u64);
+        self.totals.borrow_mut().skipped += range.start - start - messages.len() as u64;
         // The store drops whole pages, so it still has some messages that are too old.
         let max_age = self.retention.get().map(|retention| retention.max_age);
         let limit = router.age_limit(self.session().session(), max_age);

@@ -45,6 +45,11 @@ impl Archive {
     }
 
     fn new(file: File, (manifest, positions): (Manifest, Vec<u64>)) -> Self {
+        debug_assert_eq!(
+            manifest.entries.len(),
+            positions.len(),
+            "each entry is verified"
+        );
         let file = Arc::new(file);
         let entries = manifest.entries.iter().zip(positions);
         let entries = entries.map(|(entry, position)| {

@@ -48,7 +48,15 @@ impl CopiedPages {
                     progress.gaps.remove_message(page_start + position);
                 }
             }
+            debug_assert_eq!(page_start, stored.first + record.queue.len() as u64);
         }
+        debug_assert!(
+            backlog
+                .pages
+                .iter()
+                .all(|page| self.copies.contains_key(page) || self.damaged.contains_key(page)),
+            "an intact page was not copied"
+        );
         let copy = |page| self.copies.get(page).copied();
         backlog.pages = backlog.pages.iter().filter_map(copy).collect();
     }
@@ -127,6 +135,7 @@ impl<'a> PageFiles<'a> {
                 }
             }
             let copies = output.add_file(writer)?;
+            debug_assert_eq!(copies.len(), originals.len(), "each page has one copy");
             copied.copies.extend(originals.into_iter().zip(copies));
         }
         Ok(copied)

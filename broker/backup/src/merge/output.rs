@@ -66,6 +66,13 @@ impl Output {
         session: SessionId,
         record: SessionRecord,
     ) -> Result<(), MergeError> {
+        debug_assert!(
+            record
+                .entries()
+                .filter_map(|entry| entry.message)
+                .all(|id| id.get() <= self.message_count),
+            "a session refers to a message that is not in the new store"
+        );
         let record = Cow::Owned(record);
         self.append(&Change::SessionSnapshot { session, record })
     }

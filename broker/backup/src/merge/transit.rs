@@ -114,6 +114,7 @@ pub(super) fn add_shared_elsewhere(
             // A move stores the messages of the original as unshared ones.
             if !arrivals.has(id, position, true) && !arrivals.has(id, position, false) {
                 let message = new_id(source, message);
+                debug_assert!(message.is_some(), "a shared message was not copied");
                 session.delivered.push(QueueEntry {
                     message,
                     ..entry.clone()
@@ -194,6 +195,10 @@ pub(super) fn deliver(
                     shared,
                     ..entry_for(transit, &matching[&position])
                 };
+                debug_assert!(
+                    entry.message.is_some(),
+                    "a message in transit was not copied"
+                );
                 // Offline sessions get no messages with QoS 0.
                 if entry.qos != Qos::AtMostOnce {
                     sessions.list[position].delivered.push(entry);

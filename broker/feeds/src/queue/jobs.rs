@@ -162,6 +162,10 @@ impl Jobs {
     }
 
     pub fn lease(&mut self, id: JobId) -> Option<&Job> {
+        debug_assert!(
+            self.get(id).is_none_or(|job| job.state != State::Blocked),
+            "a message overtakes an older one with its key"
+        );
         self.set_state(id, State::Leased);
         self.get(id)
     }
@@ -182,6 +186,11 @@ impl Jobs {
         self.get(id)?;
         let mut job = self.all.remove(id.slot);
         self.bytes -= job.message.memory_bytes();
+        debug_assert_eq!(
+            self.all.is_empty(),
+            self.bytes == 0,
+            "bytes and messages disagree"
+        );
         match job.state {
             State::Blocked => job.key = None,
             State::Ready(turn) => drop(self.ready[usize::from(job.needs_care)].remove(&turn)),
@@ -203,6 +212,7 @@ impl Jobs {
             return;
         }
         let Entry::Occupied(mut followers) = self.keys.entry(key) else {
+            debug_assert!(false, "a key was released more often than it was taken");
             return;
         };
         match std::iter::from_fn(|| followers.get_mut().pop_front())
@@ -234,6 +244,10 @@ impl Jobs {
             State::Paused(until) => drop(self.paused.remove(&(until, id))),
             State::Blocked | State::Leased => {}
         }
+        debug_assert!(
+            state != State::Blocked,
+            "a message never gives its key back"
+        );
         match state {
             State::Ready(turn) => drop(ready.insert(turn, id)),
             State::Paused(until) => drop(self.paused.insert((until, id))),

@@ -214,6 +214,10 @@ impl Worker {
         let at = self.find(number)?;
         let lease = self.leases.remove(at)?;
         self.overdue -= usize::from(lease.is_overdue);
+        debug_assert!(
+            self.overdue <= self.leases.len(),
+            "more leases are overdue than exist"
+        );
         if let Some(next) = self.leases.get_mut(at) {
             next.since = next.since.max(lease.since);
         }
