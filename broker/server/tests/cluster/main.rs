@@ -53,3 +53,4 @@ mod trust;
 mod users;
 mod voters;
 mod wills;
+mod wrong_clocks;

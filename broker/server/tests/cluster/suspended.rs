@@ -13,6 +13,27 @@ use tempfile::TempDir;
 
 use crate::nodes::{NO_FAILOVER, expect_voters, init_cluster, node};
 
+/// Starts a broker, and returns it with the file that shifts its clocks.
+pub fn start_shifted(toml: &str) -> (Daemon, File) {
+    let directory = TempDir::new().expect("a directory");
+    let [library, path] = ["clocks.so", "shifts"].map(|name| directory.path().join(name));
+    let built = Command::new("cc")
+        .args(["-shared", "-fPIC", "-o"])
+        .arg(&library)
+        .arg(concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/tests/cluster/clocks.c"
+        ))
+        .arg("-ldl")
+        .status();
+    assert!(built.is_ok_and(|status| status.success()), "cc builds it");
+    let shifts = File::create(&path).expect("a file");
+    shifts.set_len(24).expect("space for three numbers");
+    let mut program = Command::new(binary());
+    program.env("LD_PRELOAD", library).env("CLOCK_SHIFTS", path);
+    (Daemon::within(program, directory, toml), shifts)
+}
+
 /// Three nodes. The clocks of the last one can be shifted.
 struct Cluster {
     nodes: [Daemon; 3],
@@ -29,23 +50,7 @@ impl Cluster {
         );
         let two = Daemon::start(&node(0, &join));
 
-        let directory = TempDir::new().expect("a directory");
-        let [library, path] = ["clocks.so", "shifts"].map(|name| directory.path().join(name));
-        let built = Command::new("cc")
-            .args(["-shared", "-fPIC", "-o"])
-            .arg(&library)
-            .arg(concat!(
-                env!("CARGO_MANIFEST_DIR"),
-                "/tests/cluster/clocks.c"
-            ))
-            .arg("-ldl")
-            .status();
-        assert!(built.is_ok_and(|status| status.success()), "cc builds it");
-        let shifts = File::create(&path).expect("a file");
-        shifts.set_len(24).expect("space for three numbers");
-        let mut program = Command::new(binary());
-        program.env("LD_PRELOAD", library).env("CLOCK_SHIFTS", path);
-        let three = Daemon::within(program, directory, &node(0, &join));
+        let (three, shifts) = start_shifted(&node(0, &join));
         expect_voters(&one, 3);
         let nodes = [one, two, three];
         Cluster { nodes, shifts }
