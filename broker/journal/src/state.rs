@@ -2,6 +2,7 @@
 
 mod backlogs;
 mod preparation;
+mod session;
 
 use std::borrow::Cow;
 use std::collections::btree_map::Entry;
@@ -421,7 +422,7 @@ impl StoreState {
             return;
         };
         let before = record.bytes;
-        let removed = apply(change, record);
+        let removed = session::apply(change, record);
         debug_assert!(
             record.has_correct_size(),
             "the size of a session differs from its content"
@@ -455,46 +456,6 @@ impl StoreState {
     pub fn message(&self, id: MessageId) -> Option<&Message> {
         self.messages.get(&id)?.message.as_ref()
     }
-}
-
-/// Applies a change to a session. If the queue no longer needs a message afterwards, returns the ID of the message.
-fn apply(change: Change<'_>, record: &mut SessionRecord) -> Option<MessageId> {
-    match change {
-        Change::SessionResumed { expiry, will, .. } => {
-            record.expiry = expiry;
-            record.disconnected_at = None;
-            record.set_will(will.map(|will| Box::new(will.into_owned())));
-        }
-        Change::SessionDisconnected {
-            at, expiry, will, ..
-        } => {
-            record.expiry = expiry;
-            record.disconnected_at = Some(at);
-            if !will {
-                record.set_will(None);
-            }
-        }
-        Change::PacketIdsLost { .. } => record.has_lost_packet_ids = true,
-        Change::WillCleared { .. } => record.set_will(None),
-        Change::Identified { identity, .. } => record.set_identity(identity.into()),
-        Change::Subscribed {
-            filter,
-            subscription,
-            ..
-        } => record.subscribe(filter, subscription),
-        Change::Unsubscribed { filter, .. } => record.unsubscribe(&filter),
-        Change::PublishReceived { packet_id, .. } => record.receive(packet_id),
-        Change::PubrelReceived { packet_id, .. } => record.release(packet_id),
-        Change::Sent {
-            entry, packet_id, ..
-        } => record.send(entry, packet_id),
-        Change::PubrecReceived { packet_id, .. } => return record.confirm(packet_id),
-        Change::PubcompReceived { packet_id, .. } => return record.complete(packet_id),
-        Change::Dequeued { entry, .. } => return record.dequeue(entry),
-        // Other changes affect more than the state of a single session.
-        _ => {}
-    }
-    None
 }
 
 /// Approximate size of a message in the log, in bytes.

@@ -1,0 +1,45 @@
+//! Effect of the changes that concern a single session.
+
+use dunlin_session::MessageId;
+
+use crate::{Change, SessionRecord};
+
+/// Applies a change to a session. If the queue no longer needs a message afterwards, returns the ID of the message.
+pub(super) fn apply(change: Change<'_>, record: &mut SessionRecord) -> Option<MessageId> {
+    match change {
+        Change::SessionResumed { expiry, will, .. } => {
+            record.expiry = expiry;
+            record.disconnected_at = None;
+            record.set_will(will.map(|will| Box::new(will.into_owned())));
+        }
+        Change::SessionDisconnected {
+            at, expiry, will, ..
+        } => {
+            record.expiry = expiry;
+            record.disconnected_at = Some(at);
+            if !will {
+                record.set_will(None);
+            }
+        }
+        Change::PacketIdsLost { .. } => record.has_lost_packet_ids = true,
+        Change::WillCleared { .. } => record.set_will(None),
+        Change::Identified { identity, .. } => record.set_identity(identity.into()),
+        Change::Subscribed {
+            filter,
+            subscription,
+            ..
+        } => record.subscribe(filter, subscription),
+        Change::Unsubscribed { filter, .. } => record.unsubscribe(&filter),
+        Change::PublishReceived { packet_id, .. } => record.receive(packet_id),
+        Change::PubrelReceived { packet_id, .. } => record.release(packet_id),
+        Change::Sent {
+            entry, packet_id, ..
+        } => record.send(entry, packet_id),
+        Change::PubrecReceived { packet_id, .. } => return record.confirm(packet_id),
+        Change::PubcompReceived { packet_id, .. } => return record.complete(packet_id),
+        Change::Dequeued { entry, .. } => return record.dequeue(entry),
+        // Other changes affect more than the state of a single session.
+        _ => {}
+    }
+    None
+}
