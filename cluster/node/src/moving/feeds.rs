@@ -13,6 +13,9 @@ use crate::frames::moves::{MoveFrame, put_entry, read_entries};
 /// Maximum time to read or to write one part. It is generous, because a failure repeats the whole transfer.
 pub(super) const PART_TIMEOUT: Duration = Duration::from_secs(8);
 
+/// Limit for received offsets. No stream reaches it, and counting on from it cannot overflow.
+const MAX_OFFSET: u64 = u64::MAX / 2;
+
 /// Answers a [`MoveFrame::Fetch`], except for its `Done`.
 pub(super) async fn send_part(
     router: &Router,
@@ -50,9 +53,6 @@ pub(super) async fn fetch(
         let mut frame = source.receive(PART_TIMEOUT).await?;
         let mut damaged = Vec::new();
         if let MoveFrame::Damaged { numbers } = frame {
-            if numbers.contains(&u64::MAX) || !numbers.is_sorted_by(|newer, older| newer > older) {
-                return Err(DecodeError("invalid numbers of damaged messages").into());
-            }
             damaged = numbers;
             frame = source.receive(PART_TIMEOUT).await?;
         }
@@ -64,6 +64,7 @@ pub(super) async fn fetch(
             MoveFrame::Done {} => return Ok(()),
             _ => return Err(MoveError::UnexpectedFrame),
         };
+        check_offsets(first_offset, &damaged)?;
         source.expect(MoveFrame::Done {}, PART_TIMEOUT).await?;
         let deliveries = entries.iter().filter_map(MovedEntry::delivery).cloned();
         import.prepend(FeedPart {
@@ -74,4 +75,14 @@ pub(super) async fn fetch(
         timeout(PART_TIMEOUT, router.commit_now(router.last_recorded())).await?;
     }
     Err(MoveError::Unavailable)
+}
+
+fn check_offsets(first: u64, damaged: &[u64]) -> Result<(), DecodeError> {
+    let is_in_range = damaged
+        .iter()
+        .all(|number| (first..MAX_OFFSET).contains(number));
+    if first >= MAX_OFFSET || !is_in_range || !damaged.is_sorted_by(|newer, older| newer > older) {
+        return Err(DecodeError("invalid offsets in a part of a stream"));
+    }
+    Ok(())
 }
