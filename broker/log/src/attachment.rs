@@ -2,7 +2,7 @@
 
 use std::io;
 
-use crate::disk::{Disk, DiskFile, read_exact_at};
+use crate::disk::{Disk, DiskFile, is_unreadable, read_exact_at};
 use crate::format::{Frame, HEADER_BYTES, LENGTH_BYTES, SegmentHeader, SegmentKind, file_name};
 
 use crate::disk::{BLOCK_BYTES, read_readable};
@@ -46,11 +46,18 @@ impl Attachment {
 }
 
 /// Returns the kind of a segment, or `None` if its header is invalid.
-pub(crate) fn kind_of(file: &dyn DiskFile) -> io::Result<Option<SegmentKind>> {
+pub(crate) fn kind_of(number: u64, file: &dyn DiskFile) -> io::Result<Option<SegmentKind>> {
     let mut header = [0; HEADER_BYTES as usize];
     match read_exact_at(file, 0, &mut header) {
-        Ok(()) => Ok(SegmentHeader::decode(&header).ok().map(|it| it.kind)),
+        Ok(()) => {
+            let header = SegmentHeader::decode(&header).ok();
+            // A misplaced block must not make an attachment look like a dropped segment.
+            Ok(header
+                .filter(|header| header.segment == number)
+                .map(|header| header.kind))
+        }
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(None),
+        Err(error) if is_unreadable(&error) => Ok(None),
         Err(error) => Err(error),
     }
 }

@@ -3,12 +3,13 @@
 use std::fmt;
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
+use std::time::UNIX_EPOCH;
 
 use parking_lot::Mutex;
-use rustix::fs::FallocateFlags;
+use rustix::fs::{Advice, FallocateFlags};
 use rustix::io::Errno;
 
 use crate::disk::{Disk, DiskFile, SyncPoint};
@@ -142,6 +143,14 @@ impl Disk for Directory {
         let space = rustix::fs::fstatvfs(&self.names)?;
         Ok(space.f_bavail.saturating_mul(space.f_frsize))
     }
+
+    fn boot_id(&self) -> u64 {
+        static BOOT_ID: LazyLock<u64> = LazyLock::new(|| {
+            let id = fs::read("/proc/sys/kernel/random/boot_id");
+            id.map_or(0, |id| crc32fast::hash(&id).into())
+        });
+        *BOOT_ID
+    }
 }
 
 struct OpenFile(File, Arc<Path>, Mutex<MappedTail>);
@@ -205,6 +214,21 @@ impl DiskFile for OpenFile {
         timed(&self.1, || self.0.sync_data())?;
         self.2.lock().reset(&self.0);
         Ok(())
+    }
+
+    fn identity(&self) -> u64 {
+        let Ok(metadata) = self.0.metadata() else {
+            return 0;
+        };
+        // A copy can get the inode number of a deleted original, but not its time of creation.
+        let created = metadata.created().unwrap_or(UNIX_EPOCH);
+        let created = created.duration_since(UNIX_EPOCH).unwrap_or_default();
+        metadata.ino() ^ created.as_nanos() as u64
+    }
+
+    fn evict(&self) {
+        // If the file system doesn't support this, the cached content is read.
+        let _ = rustix::fs::fadvise(&self.0, 0, None, Advice::DontNeed);
     }
 }
 

@@ -1,6 +1,9 @@
 //! Interface between the log and its storage, such as a directory.
 
+use std::collections::BTreeSet;
 use std::io;
+
+use rustix::io::Errno;
 
 /// A flat directory of files.
 ///
@@ -25,6 +28,11 @@ pub trait Disk: Send + Sync + 'static {
 
     /// Returns the free disk space in bytes.
     fn free_bytes(&self) -> io::Result<u64>;
+
+    /// Returns a number that changes whenever unsynced data may have been lost, or 0 if that is unknown.
+    fn boot_id(&self) -> u64 {
+        0
+    }
 }
 
 /// An open file.
@@ -57,6 +65,14 @@ pub trait DiskFile: Send + Sync {
 
     /// Persists the content and length of the file.
     fn sync(&self, point: SyncPoint) -> io::Result<()>;
+
+    /// Returns a number that stays the same when the file is renamed, but differs for a copy of it.
+    fn identity(&self) -> u64 {
+        0
+    }
+
+    /// Drops the cached content of the file, so that the next reads reach the device.
+    fn evict(&self) {}
 }
 
 /// Every place in which the log syncs data or file names to the disk. `tests/log/crashes.rs` shows that none of them
@@ -79,10 +95,12 @@ pub enum SyncPoint {
     Recovered,
     /// Sync of the file names found when the log is opened, because they may only be in the page cache.
     RecoveredNames,
+    /// Sync of the end mark. No record depends on it, but without it, a power failure could hide damage.
+    EndMark,
 }
 
 impl SyncPoint {
-    /// All places in which the log syncs.
+    /// All syncs that records depend on.
     pub const ALL: [SyncPoint; 7] = [
         SyncPoint::Batch,
         SyncPoint::Finished,
@@ -115,6 +133,52 @@ pub(crate) fn read_exact_at(
         }
     }
     Ok(())
+}
+
+/// Size of the units in which a disk becomes unreadable.
+pub(crate) const BLOCK_BYTES: u64 = 4096;
+
+/// Fills `into` with the bytes from `offset`, as far as the file has them. Unreadable blocks become zeros, and their offsets
+/// are returned.
+///
+/// # Errors
+/// The disk failed in another way.
+pub fn read_readable(
+    file: &dyn DiskFile,
+    offset: u64,
+    into: &mut [u8],
+) -> io::Result<BTreeSet<u64>> {
+    let try_read = |offset, into: &mut [u8]| match read_exact_at(file, offset, into) {
+        Err(error) if is_unreadable(&error) => Ok(false),
+        Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => Err(error),
+        _ => Ok(true),
+    };
+    let mut unreadable = BTreeSet::new();
+    if !try_read(offset, into)? {
+        let offsets = (offset..).step_by(BLOCK_BYTES as usize);
+        for (offset, block) in offsets.zip(into.chunks_mut(BLOCK_BYTES as usize)) {
+            if !try_read(offset, block)? {
+                block.fill(0);
+                unreadable.insert(offset);
+            }
+        }
+    }
+    Ok(unreadable)
+}
+
+/// Whether an error means that the device or the file system has lost the data.
+pub fn is_unreadable(error: &io::Error) -> bool {
+    matches!(
+        Errno::from_io_error(error),
+        Some(Errno::IO | Errno::BADMSG | Errno::UCLEAN)
+    )
+}
+
+pub(crate) fn open_or_create(disk: &dyn Disk, name: &str) -> io::Result<Box<dyn DiskFile>> {
+    match disk.open(name) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => disk.create(name),
+        file => file,
+    }
 }
 
 /// Writes a range of a file again with its current content. After a failed sync, the kernel may consider unwritten

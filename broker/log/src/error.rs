@@ -4,6 +4,8 @@ use std::fmt;
 use std::io;
 use std::sync::Arc;
 
+use crate::disk::is_unreadable;
+
 /// Reason why a log cannot be opened. Its files are unchanged, except possibly after [`OpenError::Disk`].
 #[derive(Debug)]
 pub enum OpenError {
@@ -46,6 +48,17 @@ pub enum OpenError {
     },
     /// [`Options::segment_bytes`](crate::Options) exceeds [`MAX_SEGMENT_BYTES`](crate::MAX_SEGMENT_BYTES).
     SegmentBytes(u64),
+}
+
+impl OpenError {
+    /// Returns whether stored data is invalid, missing or unreadable.
+    pub fn is_damage(&self) -> bool {
+        match self {
+            OpenError::Damaged { .. } | OpenError::Missing { .. } => true,
+            OpenError::Disk { error, .. } => is_unreadable(error),
+            _ => false,
+        }
+    }
 }
 
 impl fmt::Display for OpenError {

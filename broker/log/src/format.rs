@@ -165,6 +165,16 @@ impl Frame {
         HEADER_BYTES + u64::from(self.length)
     }
 
+    /// Returns whether this frame can be the next one after the batch with this position.
+    pub fn follows(&self, position: u64) -> bool {
+        self.position == position + u64::from(self.records > 0)
+    }
+
+    /// Returns whether these bytes are the intact body of this frame.
+    pub fn has_body(&self, body: &[u8]) -> bool {
+        body.len() as u64 == u64::from(self.length) && crc32fast::hash(body) == self.body_crc
+    }
+
     pub fn encode(&self, tag: u64) -> [u8; HEADER_BYTES as usize] {
         let mut bytes = [0; HEADER_BYTES as usize];
         put_u64s(&mut bytes, [tag]);
@@ -236,13 +246,13 @@ fn put_u64s<const N: usize>(into: &mut [u8], numbers: [u64; N]) {
     }
 }
 
-fn u32_at(bytes: &[u8], at: usize) -> u32 {
+pub(crate) fn u32_at(bytes: &[u8], at: usize) -> u32 {
     let mut number = [0; 4];
     number.copy_from_slice(&bytes[at..at + 4]);
     u32::from_le_bytes(number)
 }
 
-fn u64_at(bytes: &[u8], at: usize) -> u64 {
+pub(crate) fn u64_at(bytes: &[u8], at: usize) -> u64 {
     let mut number = [0; 8];
     number.copy_from_slice(&bytes[at..at + 8]);
     u64::from_le_bytes(number)

@@ -15,8 +15,8 @@
 //!
 //! Committed records survive crashes. With [`Durability::Fsync`], they also survive power loss, provided that the disk
 //! keeps synced data. Of the records appended later, either all batches up to some point survive, or none. Damage to
-//! synced data is reported with file and offset. The last batch is an exception, because a damaged one looks like a
-//! torn write.
+//! synced data is reported with file and offset. A damaged last batch looks like a torn write, but [`LogEnd`] tells them
+//! apart. [`Scrub`] finds damage early, and [`LogPatcher`] repairs it with the files of another copy.
 //!
 //! Disk space is reclaimed in whole segments. The caller appends the live records of the oldest segments again, waits
 //! until they are committed, and calls [`Log::drop_before`]. Data that is too large to be replayed or written again
@@ -36,15 +36,20 @@ mod attachment;
 mod cursor;
 mod directory;
 mod disk;
+mod end;
+mod end_mark;
 mod error;
 mod faulty;
 mod format;
 mod latency;
+mod image;
 mod log;
 mod mapped_tail;
 mod memory;
+mod merge;
 mod options;
 mod outdated;
+mod patch;
 mod queue;
 mod recovery;
 mod repairs;
@@ -55,6 +60,7 @@ mod reserve;
 mod run;
 mod salvage;
 mod schedule;
+mod scrub;
 mod segment;
 mod segments;
 mod space;
@@ -68,17 +74,21 @@ mod writer;
 pub use attachment::Attachment;
 pub use cursor::LogCursor;
 pub use directory::{Directory, DirectoryError, create_private_directory};
-pub use disk::{Disk, DiskFile, SyncPoint};
+pub use disk::{Disk, DiskFile, SyncPoint, is_unreadable, read_readable};
+pub use end::{EndState, LogEnd};
+pub use end_mark::END_MARK;
 pub use error::{CommitError, OpenError};
 pub use faulty::{
     FaultyDisk, FileDamage, SimulatedCrash, SimulatedSyncFailure, is_simulated_fault,
 };
 pub use format::{MAX_RECORD_BYTES, file_name as segment_name, is_segment};
 pub use latency::{SLOW_OPERATION, slow_file};
+pub use image::{SegmentImage, segment_numbers};
 pub use log::Log;
 pub use memory::MemoryDisk;
 pub use options::{CommitStage, Durability, MAX_SEGMENT_BYTES, Options};
 pub use outdated::OutdatedMark;
+pub use patch::LogPatcher;
 pub use queue::{Appended, Position, Urgency};
 pub use recovery::{RecoveryProgress, RecoveryReport, ReplayFn, TornWrite, inspect};
 pub use repairs::{RepairState, Repairs};
@@ -88,6 +98,7 @@ pub use replicator::{LogOffset, Replicator};
 pub use reserve::{fill_reserve, is_reserve};
 pub use salvage::{FileDamage, LogSalvage, Precedence, Salvaged, Successor};
 pub use stall::{DiskSample, DiskState, StallDetector};
+pub use scrub::{CheckedSegment, Scrub, damaged_segments, is_segment_intact};
 pub use stats::LogStats;
 pub use trim::trim_replica;
 pub use watermark::Watermark;

@@ -289,7 +289,8 @@ impl Log {
     /// The disk has failed, and the process has to end because nothing can be acknowledged any more. Or the disk was
     /// too full to write the remaining records at the end.
     pub fn run(&self) -> Result<(), CommitError> {
-        self.commit_until_closed()
+        self.commit_until_closed()?;
+        self.committer.lock().writer.sync_end_mark()
     }
 
     /// Makes [`Log::run`] commit the remaining records and return. It also returns if the replicator doesn't confirm a
@@ -321,7 +322,7 @@ impl Log {
         self.repairs.set_replicated();
     }
 
-    /// Returns the requests to repair attachments from a replica.
+    /// Returns the requests to repair segments from other copies.
     pub fn repairs(&self) -> &Repairs {
         &self.repairs
     }

@@ -17,7 +17,7 @@ impl OutdatedMark<'_> {
         Ok(self.0.list()?.iter().any(|name| name == FILE))
     }
 
-    pub(crate) fn set(&self) -> io::Result<()> {
+    pub fn set(&self) -> io::Result<()> {
         if !self.exists()? {
             self.0.create(FILE)?;
         }

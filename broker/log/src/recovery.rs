@@ -13,7 +13,8 @@ use std::error::Error;
 use crate::attachment::kind_of;
 use crate::disk::{Disk, DiskFile};
 use crate::error::OpenError;
-use crate::format::{SegmentHeader, SegmentKind, file_name, segment_of, split_records};
+use crate::format::{SegmentHeader, SegmentKind, file_name, split_records};
+use crate::image::segment_numbers;
 use crate::segment::{Segment, SegmentEnd, damaged, reading};
 use crate::segments::SegmentFile;
 
@@ -134,7 +135,10 @@ pub(crate) fn read(
         }
         for &number in &numbers {
             let (file, failed) = (open(disk, number)?, |error| reading(number, error));
-            let kind = match (kind_of(&*file).map_err(failed)?, number < tail.oldest) {
+            let kind = match (
+                kind_of(number, &*file).map_err(failed)?,
+                number < tail.oldest,
+            ) {
                 (Some(SegmentKind::Records), true) => {
                     found.leftovers.push(file_name(number));
                     continue;
@@ -166,13 +170,10 @@ pub(crate) fn oldest_segment(disk: &dyn Disk) -> Result<Option<u64>, OpenError> 
 
 /// Returns the numbers of all segment files, sorted.
 pub(crate) fn numbers(disk: &dyn Disk) -> Result<Vec<u64>, OpenError> {
-    let names = disk.list().map_err(|error| OpenError::Disk {
+    segment_numbers(disk).map_err(|error| OpenError::Disk {
         operation: "listing the directory".into(),
         error,
-    })?;
-    let mut numbers: Vec<u64> = names.iter().filter_map(|name| segment_of(name)).collect();
-    numbers.sort_unstable();
-    Ok(numbers)
+    })
 }
 
 /// Finds the end of the log. If a crash interrupted the creation of the last segment, the log ends in the previous

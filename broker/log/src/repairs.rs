@@ -1,4 +1,4 @@
-//! Damaged attachments that wait for an intact copy from a replica.
+//! Damaged segments of an open log that wait for data from another copy.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -7,28 +7,29 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 
-use crate::disk::{Disk, SyncPoint};
-use crate::format::{Frame, HEADER_BYTES, SegmentHeader, SegmentKind, file_name};
+use crate::disk::Disk;
+use crate::format::file_name;
 use crate::segments::Segments;
 
-/// State of the repair of an attachment.
+/// State of the repair of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RepairState {
-    /// No replica has answered yet.
+    /// A node with a copy has not answered yet.
     Pending,
-    /// The file was replaced by an intact copy.
+    /// The file is intact again.
     Repaired,
-    /// The log has no replica, or the replica has no intact copy.
+    /// No copy has the damaged data. Other parts of the file may have been repaired.
     Failed,
 }
 
-/// Requests to repair attachments. Readers add them, and the sender of a replica serves them.
+/// Requests to repair segments. Readers add them, and the cluster serves them.
 pub struct Repairs {
     disk: Arc<dyn Disk>,
     segments: Arc<Segments>,
     is_replicated: AtomicBool,
-    // Bounded by the number of attachments. Never locked during I/O.
+    // Bounded by the number of segments. Never locked during I/O.
     by_segment: Mutex<BTreeMap<u64, RepairState>>,
+    awaited: Mutex<Vec<String>>,
 }
 
 impl Repairs {
@@ -38,6 +39,7 @@ impl Repairs {
             segments,
             is_replicated: AtomicBool::new(false),
             by_segment: Mutex::default(),
+            awaited: Mutex::default(),
         }
     }
 
@@ -45,14 +47,13 @@ impl Repairs {
         self.is_replicated.store(true, Ordering::Relaxed);
     }
 
-    /// Requests the repair of an attachment, or returns the state of an earlier request. [`RepairState::Repaired`] ends the
+    /// Requests the repair of a segment, or returns the state of an earlier request. [`RepairState::Repaired`] ends the
     /// request.
     pub fn request(&self, segment: u64) -> RepairState {
-        if !self.is_replicated.load(Ordering::Relaxed) {
+        if !self.is_replicated.load(Ordering::Relaxed) || self.segments.length(segment).is_none() {
             return RepairState::Failed;
         }
         let mut all = self.by_segment.lock();
-        all.retain(|segment, _| self.segments.length(*segment).is_some());
         let state = *all.entry(segment).or_insert(RepairState::Pending);
         if state == RepairState::Repaired {
             all.remove(&segment);
@@ -60,54 +61,44 @@ impl Repairs {
         state
     }
 
-    /// Returns an attachment that waits for its copy.
-    pub fn next(&self) -> Option<u64> {
-        let all = self.by_segment.lock();
-        let pending = all.iter().find(|(_, it)| **it == RepairState::Pending);
-        pending.map(|(segment, _)| *segment)
+    /// Returns the segments that wait for a repair.
+    pub fn pending(&self) -> Vec<u64> {
+        let mut all = self.by_segment.lock();
+        all.retain(|segment, _| self.segments.length(*segment).is_some());
+        let pending = all
+            .iter()
+            .filter(|(_, state)| **state == RepairState::Pending);
+        pending.map(|(segment, _)| *segment).collect()
     }
 
-    /// Overwrites an attachment with the content of its file in a replica, and ends the wait for it.
+    /// Forgets the repairs that have failed, so that the next request asks the other copies again.
+    pub fn retry_failed(&self) {
+        self.by_segment
+            .lock()
+            .retain(|_, state| *state != RepairState::Failed);
+    }
+
+    /// Returns the names of the nodes that pending repairs wait for.
+    pub fn awaited(&self) -> Vec<String> {
+        self.awaited.lock().clone()
+    }
+
+    pub fn set_awaited(&self, nodes: Vec<String>) {
+        *self.awaited.lock() = nodes;
+    }
+
+    /// Records the result of an attempt to repair a segment, which may have made its file longer.
     ///
     /// # Errors
-    /// The copy is damaged too, or the disk failed.
-    pub fn finish(&self, segment: u64, copy: &[u8]) -> io::Result<()> {
-        let written = self.overwrite(segment, copy);
-        let state = match written {
-            Ok(()) => RepairState::Repaired,
-            Err(_) => RepairState::Failed,
-        };
+    /// The disk failed.
+    pub fn record(&self, segment: u64, state: RepairState) -> io::Result<()> {
+        if self.segments.attachments().contains(&segment) && segment < self.segments.newest().0 {
+            match self.disk.open(&file_name(segment)) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                file => self.segments.extend_to(segment, file?.len()?),
+            }
+        }
         self.by_segment.lock().insert(segment, state);
-        written
-    }
-
-    fn overwrite(&self, segment: u64, copy: &[u8]) -> io::Result<()> {
-        if !is_intact(segment, copy).unwrap_or(false) {
-            return Err(io::Error::other("the replica has no intact copy"));
-        }
-        // Intact bytes stay the same, so a crash meanwhile does no harm.
-        let file = self.disk.open(&file_name(segment))?;
-        file.write_at(0, copy)?;
-        file.sync(SyncPoint::Recovered)?;
-        self.segments.extend_to(segment, copy.len() as u64);
         Ok(())
-    }
-}
-
-/// Returns whether all checksums of an attachment's file are right, or `None` if it is cut short or has invalid headers.
-fn is_intact(segment: u64, file: &[u8]) -> Option<bool> {
-    const HEADER: usize = HEADER_BYTES as usize;
-    let (header, mut rest) = file.split_first_chunk::<HEADER>()?;
-    let header = SegmentHeader::decode(header).ok()?;
-    loop {
-        let (frame, after) = rest.split_first_chunk::<HEADER>()?;
-        let frame = Frame::decode(frame, header.tag)?;
-        if frame.records > 0 {
-            let is_whole = crc32fast::hash(after.get(..frame.length as usize)?) == frame.body_crc;
-            return Some(
-                is_whole && (header.kind, header.segment) == (SegmentKind::Attachment, segment),
-            );
-        }
-        rest = after;
     }
 }

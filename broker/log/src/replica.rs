@@ -3,9 +3,12 @@
 use std::io;
 use std::sync::Arc;
 
-use crate::disk::{Disk, DiskFile, SyncPoint, read_exact_at};
-use crate::format::{HEADER_BYTES, file_name, segment_of};
-use crate::recovery::numbers;
+use crate::disk::{Disk, DiskFile, SyncPoint, open_or_create, read_readable};
+use crate::end::{EndState, LogEnd};
+use crate::end_mark::{self, EndMark, EndMarkWriter};
+use crate::format::{HEADER_BYTES, file_name};
+use crate::image::segment_numbers;
+use crate::replicator::LogOffset;
 use crate::window::checksum;
 
 /// Replica of a log that another node owns. It can be opened as a [`Log`](crate::Log), as if that log had been
@@ -17,6 +20,7 @@ pub struct LogReplica {
     disk: Arc<dyn Disk>,
     /// The segment to which data was written last.
     current: Option<Current>,
+    end_mark: EndMarkWriter,
 }
 
 struct Current {
@@ -48,6 +52,7 @@ impl LogReplica {
     /// Opens the replica stored on `disk`, or starts an empty one.
     pub fn new(disk: Arc<dyn Disk>) -> Self {
         LogReplica {
+            end_mark: EndMarkWriter::new(disk.clone()),
             disk,
             current: None,
         }
@@ -68,13 +73,18 @@ impl LogReplica {
         Ok(extents)
     }
 
-    fn files(&self) -> io::Result<Vec<(u64, u64)>> {
-        let names = self.disk.list()?;
-        let numbers = names.iter().filter_map(|name| segment_of(name));
-        let mut extents = numbers
-            .map(|number| Ok((number, self.disk.open(&file_name(number))?.len()?)))
-            .collect::<io::Result<Vec<_>>>()?;
-        extents.sort_unstable();
+    /// Returns the number and length of each segment, oldest first. Another thread may remove segments meanwhile.
+    ///
+    /// # Errors
+    /// The disk failed.
+    pub fn files(&self) -> io::Result<Vec<(u64, u64)>> {
+        let mut extents = Vec::new();
+        for number in segment_numbers(&*self.disk)? {
+            match self.disk.open(&file_name(number)) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                file => extents.push((number, file?.len()?)),
+            }
+        }
         Ok(extents)
     }
 
@@ -86,14 +96,15 @@ impl LogReplica {
         Self::checksum_of(&*self.disk.open(&file_name(segment))?, bytes)
     }
 
-    /// Returns up to `bytes` of a segment from `offset`. Returns fewer only at the end of its file.
+    /// Returns up to `bytes` of a segment from `offset`. Returns fewer only at the end of its file. Unreadable blocks are
+    /// zeros.
     ///
     /// # Errors
     /// The disk failed, or the replica doesn't have the segment.
     pub fn read(&self, segment: u64, offset: u64, bytes: u64) -> io::Result<Vec<u8>> {
         let file = self.disk.open(&file_name(segment))?;
         let mut content = vec![0; file.len()?.saturating_sub(offset).min(bytes) as usize];
-        read_exact_at(&*file, offset, &mut content)?;
+        read_readable(&*file, offset, &mut content)?;
         Ok(content)
     }
 
@@ -113,14 +124,9 @@ impl LogReplica {
     pub fn write(&mut self, segment: u64, offset: u64, bytes: &[u8]) -> io::Result<()> {
         if self.current.as_ref().map(|current| current.segment) != Some(segment) {
             self.sync()?;
-            let name = file_name(segment);
-            let file = match self.disk.open(&name) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => self.disk.create(&name),
-                file => file,
-            };
             self.current = Some(Current {
                 segment,
-                file: file?,
+                file: open_or_create(&*self.disk, &file_name(segment))?,
                 written: offset,
                 synced: offset,
             });
@@ -155,12 +161,36 @@ impl LogReplica {
         }
     }
 
+    /// Records that the replica has all batches up to `end`, and whether they are synced.
+    ///
+    /// # Errors
+    /// The disk failed.
+    pub fn mark_end(&mut self, end: LogOffset, is_durable: bool) -> io::Result<()> {
+        self.end_mark.update(end, is_durable)
+    }
+
+    /// Resets the end mark before valid batches that the owner doesn't have are cut off. If the replica is cut because it
+    /// is damaged, the mark stays, and shows what is missing until the owner has sent it again.
+    fn release_end(&self, cut: LogOffset) -> io::Result<()> {
+        if EndMark::read(&*self.disk)?.is_some_and(|mark| cut < mark.end) {
+            let end = LogEnd::examine(&*self.disk)?;
+            if end.state == EndState::Complete && end.valid.segment == cut.segment {
+                end_mark::set(&*self.disk, LogOffset::default())?;
+            }
+        }
+        Ok(())
+    }
+
     /// Truncates a segment of the replica to `bytes`. Removes the segment if `bytes` is 0.
     ///
     /// # Errors
     /// The disk failed.
     pub fn truncate(&mut self, segment: u64, bytes: u64) -> io::Result<()> {
         self.current = None;
+        self.release_end(LogOffset {
+            segment,
+            offset: bytes,
+        })?;
         if bytes == 0 {
             self.disk.remove(&file_name(segment))?;
             return self.disk.sync_names(SyncPoint::Created);
@@ -187,7 +217,7 @@ impl LogReplica {
     /// # Errors
     /// The disk failed.
     pub fn drop_before(&self, segment: u64) -> io::Result<()> {
-        let mut dropped = numbers(&*self.disk).map_err(io::Error::other)?;
+        let mut dropped = segment_numbers(&*self.disk)?;
         dropped.retain(|number| *number < segment);
         dropped.iter().try_for_each(|number| self.remove(*number))
     }

@@ -109,7 +109,7 @@ impl<'a> Segment<'a> {
             };
             // A frame with a valid checksum but an unexpected position is not a torn write, so it is reported as
             // damage.
-            let follows = frame.position == end.position + u64::from(frame.records > 0);
+            let follows = frame.follows(end.position);
             if !follows || !(end.oldest..=number).contains(&frame.oldest) {
                 return Err(damaged(
                     number,

@@ -2,6 +2,7 @@
 
 use crate::attachment::kind_of;
 use crate::disk::{Disk, SyncPoint};
+use crate::end::LogEnd;
 use crate::error::OpenError;
 use crate::format::{SegmentKind, file_name};
 use crate::outdated::OutdatedMark;
@@ -24,7 +25,7 @@ pub fn trim_replica(disk: &dyn Disk) -> Result<bool, OpenError> {
     for &number in &numbers {
         let file = open(disk, number)?;
         let has = |number| numbers.binary_search(&number).is_ok();
-        let kind = kind_of(&*file).map_err(|error| reading(number, error))?;
+        let kind = kind_of(number, &*file).map_err(|error| reading(number, error))?;
         if kind != Some(SegmentKind::Records) && !has(number - 1) && !has(number + 1) {
             continue;
         }
@@ -56,7 +57,8 @@ pub fn trim_replica(disk: &dyn Disk) -> Result<bool, OpenError> {
             error,
         })?;
     }
-    OutdatedMark(disk).set().map_err(|error| OpenError::Disk {
+    let marked = OutdatedMark(disk).set().and_then(|()| LogEnd::accept(disk));
+    marked.map_err(|error| OpenError::Disk {
         operation: "marking the replica as outdated".into(),
         error,
     })?;

@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use crate::disk::{Disk, DiskFile, SyncPoint, is_out_of_space, rewrite};
+use crate::end_mark::{END_MARK, EndMarkWriter};
 use crate::error::{CommitError, OpenError};
 use crate::format::{Frame, HEADER_BYTES, SegmentHeader, SegmentKind, file_name, tag};
 use crate::options::{Durability, Options};
@@ -49,6 +50,7 @@ pub(crate) struct Writer {
     segments: Arc<Segments>,
     options: Options,
     current: Current,
+    end_mark: EndMarkWriter,
     /// Position of the last written batch.
     position: u64,
     /// Number of the log's oldest segment, according to the last marker.
@@ -104,6 +106,7 @@ impl Writer {
                 .map_err(|error| failed("removing", name, error))?;
         }
         Ok(Writer {
+            end_mark: EndMarkWriter::new(disk.clone()),
             disk,
             counters,
             segments,
@@ -171,10 +174,22 @@ impl Writer {
 
     /// Syncs the segment after a batch was written, if the configured durability requires it.
     pub fn sync(&mut self) -> Result<(), WriteError> {
-        match self.options.durability {
-            Durability::Fsync => self.current.sync(SyncPoint::Batch, &self.counters),
-            Durability::Os => Ok(()),
+        if self.options.durability == Durability::Fsync {
+            self.current.sync(SyncPoint::Batch, &self.counters)?;
         }
+        self.update_end_mark()
+    }
+
+    fn update_end_mark(&mut self) -> Result<(), WriteError> {
+        let is_durable = self.current.synced == self.current.end;
+        let updated = self.end_mark.update(self.offset_at_end(), is_durable);
+        updated.map_err(|error| failed("writing the file", END_MARK, error))
+    }
+
+    /// Makes the end mark durable, at a clean stop.
+    pub fn sync_end_mark(&self) -> Result<(), CommitError> {
+        let synced = self.end_mark.sync();
+        synced.map_err(|error| CommitError::new(format!("syncing the file {END_MARK}"), error))
     }
 
     /// Counts the written batches as committed, unless the replicator doesn't confirm them. In that case, returns `false`,
@@ -200,6 +215,7 @@ impl Writer {
             self.write_frame(&marker.encode(self.current.header.tag), 0, false)?;
             self.oldest = oldest;
             self.current.sync(SyncPoint::Dropping, &self.counters)?;
+            self.update_end_mark()?;
         }
         if !self.replicator.wait_replicated(self.offset_at_end()) {
             let (what, error) = (

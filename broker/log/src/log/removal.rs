@@ -3,8 +3,9 @@
 use std::io;
 
 use super::Log;
+use crate::disk::open_or_create;
 use crate::error::CommitError;
-use crate::format::file_name;
+use crate::format::{SegmentKind, file_name};
 use crate::writer::WriteError;
 
 impl Log {
@@ -55,8 +56,24 @@ impl Log {
         }
     }
 
+    /// Keeps an attachment that records refer to from counting as removed if its file is missing, because replicas would
+    /// then remove theirs. An empty file takes its place until it is repaired.
+    ///
+    /// # Errors
+    /// The disk failed.
+    pub fn expect_attachment(&self, segment: u64) -> io::Result<()> {
+        if segment < self.segments.oldest() && self.segments.length(segment).is_none() {
+            open_or_create(&*self.disk, &file_name(segment))?;
+            self.segments.add_bytes(segment, SegmentKind::Attachment, 0);
+        }
+        Ok(())
+    }
+
     fn remove_file(&self, segment: u64) -> io::Result<()> {
-        self.disk.remove(&file_name(segment))?;
+        match self.disk.remove(&file_name(segment)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            removed => removed?,
+        }
         self.segments.remove(segment);
         Ok(())
     }

@@ -1,0 +1,104 @@
+//! Tells from one disk whether a log still has everything that it has committed.
+
+use std::io;
+
+use crate::disk::{Disk, SyncPoint};
+use crate::end_mark::{self, EndMark};
+use crate::format::{HEADER_BYTES, file_name};
+use crate::image::{SegmentImage, segment_numbers};
+use crate::replicator::LogOffset;
+
+/// Whether the end of a log has all committed batches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EndState {
+    /// Nothing suggests a loss. Invalid data at the end is a write that was never committed.
+    Complete,
+    /// Only another copy can tell: the end is invalid after a power failure, or the mark is missing or was copied.
+    Unknown,
+    /// The log ends before its mark.
+    Lost,
+}
+
+/// The end of a log on a disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LogEnd {
+    pub state: EndState,
+    /// End of the valid part of the newest segment that has a valid header. Segment 0 if there is none.
+    pub valid: LogOffset,
+    /// Offset that the log has reached according to its end mark.
+    pub marked: Option<LogOffset>,
+    /// Position of the last batch before `valid`.
+    pub position: u64,
+    /// Number of the oldest segment according to that batch.
+    pub oldest: u64,
+    /// Whether invalid data follows `valid`.
+    pub is_torn: bool,
+    /// Whether the files were copied after the last commit.
+    pub is_copied: bool,
+    /// Whether the machine has been running since the last commit, so that the mark lacks no update.
+    pub is_exact: bool,
+}
+
+impl LogEnd {
+    /// Reads the end mark and the newest segment of a log, which may be in use.
+    ///
+    /// # Errors
+    /// The disk failed. Unreadable sectors count as invalid data.
+    pub fn examine(disk: &dyn Disk) -> io::Result<Self> {
+        // The mark is read first, because it is written last.
+        let mark = EndMark::read(disk)?;
+        let mut end = LogEnd {
+            state: EndState::Unknown,
+            valid: LogOffset::default(),
+            marked: mark.map(|mark| mark.end),
+            position: 0,
+            oldest: 1,
+            is_torn: false,
+            is_copied: mark.is_some_and(|mark| mark.is_copied),
+            is_exact: mark.is_some_and(|mark| mark.is_exact),
+        };
+        for segment in segment_numbers(disk)?.into_iter().rev() {
+            let image = SegmentImage::read(disk, segment)?;
+            let Some(valid) = image.valid_part() else {
+                end.is_torn |= image.len() > HEADER_BYTES;
+                continue;
+            };
+            end.valid = LogOffset {
+                segment,
+                offset: valid.bytes,
+            };
+            end.position = valid.position;
+            end.oldest = valid.oldest;
+            end.is_torn |= !image.is_blank_from(valid.bytes);
+            break;
+        }
+        end.state = match end.marked {
+            Some(marked) if end.valid < marked => EndState::Lost,
+            Some(_) if !end.is_copied && (end.is_exact || !end.is_torn) => EndState::Complete,
+            _ => EndState::Unknown,
+        };
+        Ok(end)
+    }
+
+    /// Declares the present end of a log complete. Nothing may write to the log meanwhile.
+    ///
+    /// # Errors
+    /// The disk failed.
+    pub fn accept(disk: &dyn Disk) -> io::Result<()> {
+        let end = LogEnd::examine(disk)?.valid;
+        if end.segment > 0 {
+            disk.open(&file_name(end.segment))?
+                .sync(SyncPoint::Recovered)?;
+            disk.sync_names(SyncPoint::RecoveredNames)?;
+        }
+        end_mark::set(disk, end)
+    }
+
+    /// Records that another copy reaches `end`. This one counts as [`EndState::Lost`] until it does too.
+    ///
+    /// # Errors
+    /// The disk failed.
+    pub fn expect(disk: &dyn Disk, end: LogOffset) -> io::Result<()> {
+        end_mark::set(disk, end)
+    }
+}

@@ -1,0 +1,191 @@
+//! A segment in memory that may be damaged anywhere.
+
+use std::collections::BTreeSet;
+use std::io;
+
+use crate::disk::{BLOCK_BYTES, Disk, SyncPoint, open_or_create, read_readable};
+use crate::format::{Frame, HEADER_BYTES, SegmentHeader, VALID_NUMBERS, file_name, segment_of};
+
+/// Content of a segment's file.
+pub struct SegmentImage {
+    pub(crate) number: u64,
+    bytes: Vec<u8>,
+    /// Offsets of the blocks that the disk can't read. They are zeros in `bytes`.
+    unreadable: BTreeSet<u64>,
+    /// Offsets of the blocks that differ from the file.
+    changed: BTreeSet<u64>,
+}
+
+/// The part of a segment before its first invalid byte.
+pub(crate) struct ValidPart {
+    pub bytes: u64,
+    pub position: u64,
+    pub oldest: u64,
+}
+
+impl SegmentImage {
+    /// Creates the image of a file in another copy of the log.
+    pub fn new(number: u64, bytes: Vec<u8>) -> Self {
+        SegmentImage {
+            number,
+            bytes,
+            unreadable: BTreeSet::new(),
+            changed: BTreeSet::new(),
+        }
+    }
+
+    /// Reads a segment. A missing file counts as empty, and unreadable blocks as zeros.
+    ///
+    /// # Errors
+    /// The disk failed in another way.
+    pub fn read(disk: &dyn Disk, number: u64) -> io::Result<Self> {
+        Self::read_until(disk, number, u64::MAX)
+    }
+
+    /// Reads at most the first `limit` bytes of a segment.
+    ///
+    /// # Errors
+    /// Fails like [`SegmentImage::read`].
+    pub fn read_until(disk: &dyn Disk, number: u64, limit: u64) -> io::Result<Self> {
+        let mut image = SegmentImage::new(number, Vec::new());
+        let file = match disk.open(&file_name(number)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(image),
+            file => file?,
+        };
+        image.bytes = vec![0; file.len()?.min(limit) as usize];
+        image.unreadable = read_readable(&*file, 0, &mut image.bytes)?;
+        Ok(image)
+    }
+
+    pub fn bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
+    /// Returns whether both images have the same valid header. Their logs then have the same history before this segment.
+    pub fn has_header_of(&self, other: &SegmentImage) -> bool {
+        self.header().is_some() && self.header() == other.header()
+    }
+
+    pub(crate) fn len(&self) -> u64 {
+        self.bytes.len() as u64
+    }
+
+    /// Returns up to `bytes` from `offset`.
+    pub(crate) fn part(&self, offset: u64, bytes: u64) -> &[u8] {
+        let end = offset.saturating_add(bytes).min(self.len());
+        &self.bytes[offset.min(end) as usize..end as usize]
+    }
+
+    pub(crate) fn header(&self) -> Option<SegmentHeader> {
+        let header = SegmentHeader::decode(self.bytes.first_chunk()?).ok()?;
+        let is_valid = header.segment == self.number && VALID_NUMBERS.contains(&header.first);
+        is_valid.then_some(header)
+    }
+
+    /// Returns the header of the frame at `offset`, whose body may be invalid.
+    pub(crate) fn frame_at(&self, offset: u64, tag: u64) -> Option<Frame> {
+        Frame::decode(self.part(offset, HEADER_BYTES).as_array()?, tag)
+    }
+
+    pub(crate) fn body(&self, offset: u64, frame: &Frame) -> &[u8] {
+        self.part(offset + HEADER_BYTES, frame.length.into())
+    }
+
+    /// Returns the valid frames with their offsets, also those after damage. Returns none if the header is invalid.
+    pub(crate) fn frames(&self) -> impl Iterator<Item = (u64, Frame)> {
+        let tag = self.header().map(|header| header.tag);
+        let mut next = HEADER_BYTES;
+        std::iter::from_fn(move || {
+            let tag = tag?;
+            let valid = |offset| Some((offset, self.valid_frame_at(offset, tag)?));
+            let (offset, frame) = (next..self.len()).find_map(valid)?;
+            next = offset + frame.total_bytes();
+            Some((offset, frame))
+        })
+    }
+
+    fn valid_frame_at(&self, offset: u64, tag: u64) -> Option<Frame> {
+        self.frame_at(offset, tag)
+            .filter(|frame| frame.has_body(self.body(offset, frame)))
+    }
+
+    /// Returns `None` if the header is invalid.
+    pub(crate) fn valid_part(&self) -> Option<ValidPart> {
+        let header = self.header()?;
+        let mut valid = ValidPart {
+            bytes: HEADER_BYTES,
+            position: header.first - 1,
+            oldest: header.oldest,
+        };
+        while let Some(frame) = self.valid_frame_at(valid.bytes, header.tag)
+            && frame.follows(valid.position)
+        {
+            valid.bytes += frame.total_bytes();
+            valid.position = frame.position;
+            valid.oldest = frame.oldest;
+        }
+        Some(valid)
+    }
+
+    /// Returns whether only preallocated space follows `offset`.
+    pub(crate) fn is_blank_from(&self, offset: u64) -> bool {
+        let is_readable = self
+            .unreadable
+            .last()
+            .is_none_or(|block| block + BLOCK_BYTES <= offset);
+        let zeros = [0; BLOCK_BYTES as usize];
+        let mut blocks = self.part(offset, u64::MAX).chunks(zeros.len());
+        is_readable && blocks.all(|block| zeros.starts_with(block))
+    }
+
+    /// Sets bytes that are known to be right.
+    pub(crate) fn put(&mut self, mut offset: u64, mut bytes: &[u8]) {
+        while !bytes.is_empty() {
+            let block = offset - offset % BLOCK_BYTES;
+            let length = (block + BLOCK_BYTES - offset).min(bytes.len() as u64);
+            let (piece, rest) = bytes.split_at(length as usize);
+            if self.unreadable.remove(&block) || self.part(offset, length) != piece {
+                self.changed.insert(block);
+                self.bytes
+                    .resize(self.len().max(offset + length) as usize, 0);
+                self.bytes[offset as usize..][..piece.len()].copy_from_slice(piece);
+            }
+            offset += length;
+            bytes = rest;
+        }
+    }
+
+    /// Writes the changed blocks to the file. Whole blocks are written, because only that replaces a bad sector. Returns
+    /// whether there were any.
+    pub(crate) fn save(self, disk: &dyn Disk) -> io::Result<bool> {
+        if self.changed.is_empty() {
+            return Ok(false);
+        }
+        let file = open_or_create(disk, &file_name(self.number))?;
+        for &block in &self.changed {
+            file.write_at(block, self.part(block, BLOCK_BYTES))?;
+        }
+        file.sync(SyncPoint::Recovered)?;
+        disk.sync_names(SyncPoint::RecoveredNames)?;
+        Ok(true)
+    }
+}
+
+/// Returns the header of a segment, or `None` if it is missing or invalid.
+pub(crate) fn header_of(disk: &dyn Disk, number: u64) -> io::Result<Option<SegmentHeader>> {
+    Ok(SegmentImage::read_until(disk, number, HEADER_BYTES)?.header())
+}
+
+/// Returns the numbers of all segment files, sorted.
+///
+/// # Errors
+/// The disk failed.
+pub fn segment_numbers(disk: &dyn Disk) -> io::Result<Vec<u64>> {
+    let mut numbers: Vec<_> = disk
+        .list()?
+        .iter()
+        .filter_map(|name| segment_of(name))
+        .collect();
+    numbers.sort_unstable();
+    Ok(numbers)
+}

@@ -1,0 +1,144 @@
+//! Compares two images of a segment, and completes one with the valid parts of the other.
+
+use std::ops::Range;
+
+use crate::format::{Frame, HEADER_BYTES, SegmentHeader, SegmentKind};
+use crate::image::SegmentImage;
+
+const SECTOR_BYTES: usize = 512;
+/// Maximum number of places in which two damaged copies of a batch may differ. Each one doubles the attempts.
+const MAX_DIFFERENCES: usize = 8;
+
+/// The frames of a segment, as far as two images of it agree.
+pub(crate) struct Comparison {
+    header: Option<SegmentHeader>,
+    /// Frames whose header is valid in at least one image, with their offsets.
+    frames: Vec<(u64, Frame)>,
+    /// Length up to which both images are known to have the same history.
+    pub shared_bytes: u64,
+    /// Offset at which the images have different valid data.
+    pub fork: Option<u64>,
+}
+
+impl Comparison {
+    pub fn new(own: &SegmentImage, other: &SegmentImage) -> Self {
+        let mut comparison = Comparison {
+            header: None,
+            frames: Vec::new(),
+            shared_bytes: 0,
+            fork: None,
+        };
+        match (own.header(), other.header()) {
+            (Some(one), Some(another)) if one != another => comparison.fork = Some(0),
+            (Some(header), _) | (_, Some(header)) => {
+                comparison.header = Some(header);
+                comparison.compare_frames([own, other], header);
+                // An attachment never gets another batch.
+                if header.kind == SegmentKind::Attachment && own.has_header_of(other) {
+                    comparison.shared_bytes = u64::MAX;
+                }
+            }
+            (None, None) => {}
+        }
+        comparison
+    }
+
+    fn compare_frames(&mut self, images: [&SegmentImage; 2], header: SegmentHeader) {
+        let mut offset = HEADER_BYTES;
+        let mut position = header.first - 1;
+        let mut is_after_gap = false;
+        while images.iter().any(|image| offset < image.len()) {
+            // The position excludes frames in a block that the disk has written to the wrong place.
+            let fits = |frame: &Frame| {
+                frame.follows(position) || is_after_gap && frame.position > position
+            };
+            let [own, other] = images.map(|image| image.frame_at(offset, header.tag).filter(fits));
+            let Some(frame) = own.or(other) else {
+                if !is_after_gap && images.iter().all(|image| image.is_blank_from(offset)) {
+                    return;
+                }
+                is_after_gap = true;
+                offset += 1;
+                continue;
+            };
+            if other.is_some_and(|other| other != frame) {
+                self.fork = Some(offset);
+                return;
+            }
+            self.frames.push((offset, frame));
+            offset += frame.total_bytes();
+            position = frame.position;
+            is_after_gap = false;
+            // Different histories can have equal markers.
+            if own == other && frame.records > 0 {
+                self.shared_bytes = offset;
+            }
+        }
+    }
+
+    /// Restores the header and the batches of `own` that end within `limit` bytes, and have a position below `before`.
+    pub fn merge(&self, own: &mut SegmentImage, other: &SegmentImage, limit: u64, before: u64) {
+        let Some(header) = self.header.filter(|_| limit >= HEADER_BYTES) else {
+            return;
+        };
+        own.put(0, &header.encode());
+        for (offset, frame) in &self.frames {
+            if offset + frame.total_bytes() > limit || frame.position >= before {
+                return;
+            }
+            if let Some(body) =
+                find_body(frame, own.body(*offset, frame), other.body(*offset, frame))
+            {
+                own.put(*offset, &frame.encode(header.tag));
+                own.put(offset + HEADER_BYTES, &body);
+            }
+        }
+    }
+}
+
+/// Returns the valid body of a frame, if each of its sectors is intact in one of two copies.
+fn find_body(frame: &Frame, one: &[u8], other: &[u8]) -> Option<Vec<u8>> {
+    if let Some(valid) = [one, other].into_iter().find(|body| frame.has_body(body)) {
+        return Some(valid.to_vec());
+    }
+    let (longer, shorter) = if one.len() < other.len() {
+        (other, one)
+    } else {
+        (one, other)
+    };
+    let places = differences(longer, shorter);
+    if places.len() > MAX_DIFFERENCES {
+        return None;
+    }
+    let mut body = longer.to_vec();
+    for choice in 1..1_usize << places.len() {
+        for (bit, place) in places.iter().enumerate() {
+            let source = if (choice >> bit) & 1 == 1 {
+                shorter
+            } else {
+                longer
+            };
+            body[place.clone()].copy_from_slice(&source[place.clone()]);
+        }
+        if frame.has_body(&body) {
+            return Some(body);
+        }
+    }
+    None
+}
+
+/// Returns the runs of sectors in which two byte strings differ.
+fn differences(longer: &[u8], shorter: &[u8]) -> Vec<Range<usize>> {
+    let mut places = Vec::<Range<usize>>::new();
+    for start in (0..shorter.len()).step_by(SECTOR_BYTES) {
+        let end = shorter.len().min(start + SECTOR_BYTES);
+        if longer[start..end] == shorter[start..end] {
+            continue;
+        }
+        match places.last_mut() {
+            Some(place) if place.end == start => place.end = end,
+            _ => places.push(start..end),
+        }
+    }
+    places
+}

@@ -1,0 +1,97 @@
+//! Changes the files of a log with data from another copy.
+
+use std::io;
+
+use crate::disk::{Disk, SyncPoint};
+use crate::format::{SegmentKind, file_name};
+use crate::image::{SegmentImage, header_of, segment_numbers};
+use crate::merge::Comparison;
+use crate::replicator::LogOffset;
+
+/// Repairs the log on a disk. All methods fail if the disk does, and can then be repeated.
+pub struct LogPatcher<'a>(pub &'a dyn Disk);
+
+impl LogPatcher<'_> {
+    /// Replaces what is invalid or missing in the first `limit` bytes of a segment by valid batches of `other`. Unless the
+    /// caller knows that both have the same history, only the part that proves this is used. Returns whether the file has
+    /// changed. Valid batches never change, so the log may be in use beyond `limit`.
+    pub fn patch(
+        &self,
+        other: &SegmentImage,
+        is_same_history: bool,
+        limit: u64,
+    ) -> io::Result<bool> {
+        let mut own = SegmentImage::read_until(self.0, other.number, limit)?;
+        let next = header_of(self.0, other.number + 1)?.map(|header| header.first);
+        let comparison = Comparison::new(&own, other);
+        let trusted = if is_same_history {
+            limit
+        } else {
+            limit.min(comparison.shared_bytes)
+        };
+        comparison.merge(&mut own, other, trusted, next.unwrap_or(u64::MAX));
+        clear_unused_space(&mut own, next);
+        own.save(self.0)
+    }
+
+    /// Returns the offset from which this log contradicts a segment of another copy.
+    pub fn find_fork(&self, other: &SegmentImage) -> io::Result<Option<LogOffset>> {
+        let segment = other.number;
+        let at = |segment, offset| Ok(Some(LogOffset { segment, offset }));
+        let own = SegmentImage::read(self.0, segment)?;
+        // One log may have begun a new segment where the other one continued.
+        if let Some(header) = other.header().filter(|_| !own.has_header_of(other)) {
+            let previous = SegmentImage::read(self.0, segment - 1)?;
+            let surplus = previous
+                .frames()
+                .find(|(_, frame)| frame.position >= header.first);
+            if let Some((offset, _)) = surplus {
+                return at(segment - 1, offset);
+            }
+        }
+        if let Some(offset) = Comparison::new(&own, other).fork {
+            return at(segment, offset);
+        }
+        match (header_of(self.0, segment + 1)?, other.valid_part()) {
+            (Some(next), Some(valid)) if next.first <= valid.position => at(segment + 1, 0),
+            _ => Ok(None),
+        }
+    }
+
+    /// Returns the offset of the first invalid byte of a segment, or of its end.
+    pub fn valid_end(&self, segment: u64) -> io::Result<LogOffset> {
+        let valid = SegmentImage::read(self.0, segment)?.valid_part();
+        Ok(LogOffset {
+            segment,
+            offset: valid.map_or(0, |valid| valid.bytes),
+        })
+    }
+
+    /// Removes everything from `end` on. The log must not be in use.
+    pub fn truncate(&self, end: LogOffset) -> io::Result<()> {
+        // The newest segments go first, so that an interruption leaves no gap.
+        for segment in segment_numbers(self.0)?.into_iter().rev() {
+            if (segment, 0) >= (end.segment, end.offset) {
+                self.0.remove(&file_name(segment))?;
+                self.0.sync_names(SyncPoint::Created)?;
+            } else if segment == end.segment {
+                let file = self.0.open(&file_name(segment))?;
+                file.set_len(end.offset)?;
+                file.sync(SyncPoint::Recovered)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Overwrites damage behind the last batch of a finished segment. `next` is the first position of the next segment.
+fn clear_unused_space(image: &mut SegmentImage, next: Option<u64>) {
+    let (Some(header), Some(valid)) = (image.header(), image.valid_part()) else {
+        return;
+    };
+    let is_whole_attachment =
+        header.kind == SegmentKind::Attachment && valid.position == header.first;
+    if is_whole_attachment || next == Some(valid.position + 1) {
+        image.put(valid.bytes, &vec![0; (image.len() - valid.bytes) as usize]);
+    }
+}

@@ -1,0 +1,88 @@
+//! Runs the checks of this machine's copies of stores, and lets other nodes read them.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use dunlin_failover::{CheckDepth, StoreCheck, check_before_serving, check_own_store, own_store};
+use dunlin_log::{Directory, Disk};
+use dunlin_node::{FailoverDirectories, Node, StoreId, divert_streams};
+use dunlin_replication::{REPAIR_LISTENER, serve_copy};
+use tokio::sync::{oneshot, watch};
+
+use super::replication::spawn_thread;
+use super::view::ClusterWait;
+use super::waiting;
+
+/// Lets other nodes read the copies below a data directory from now on, also while this node is not ready.
+pub fn serve_copies(node: &Arc<Node>, data: PathBuf) {
+    let own = node.clone();
+    divert_streams(node, REPAIR_LISTENER, move |stream| {
+        let node = own.clone();
+        let data = data.clone();
+        let started = spawn_thread("repair", async move || {
+            let open = async |store| open_copy(&node, &data, store).await;
+            if let Err(error) = serve_copy(stream, open).await {
+                tracing::info!(%error, "another node could not read a copy of a store on this node");
+            }
+        });
+        if let Err(error) = started {
+            tracing::warn!(%error, "cannot start a thread for another node that reads a copy of a store");
+        }
+    });
+}
+
+async fn open_copy(node: &Node, data: &Path, store: StoreId) -> io::Result<Option<Arc<dyn Disk>>> {
+    let path = if own_store(node).await? == store {
+        data.into()
+    } else {
+        match FailoverDirectories(data.into()).copy_of(store)? {
+            Some(path) => path,
+            None => return Ok(None),
+        }
+    };
+    Ok(Some(Arc::new(open(path)?)))
+}
+
+/// Compares the store of a starting node with its other copies, and tells `report` what it waits for. This process or its
+/// parent must have locked the data directory.
+///
+/// # Errors
+/// The disk failed, or the node has stopped.
+pub async fn check_store(node: &Arc<Node>, data: &Path, depth: CheckDepth, report: impl Fn(ClusterWait)) -> io::Result<StoreCheck> {
+    let (sender, activity) = watch::channel("comparing its store with the copies on other nodes".to_owned());
+    let disk = open(data.into())?;
+    let own = node.clone();
+    let checked = on_thread(async move || {
+        let describe = |obstacle: String| {
+            if sender.send_replace(obstacle.clone()) != obstacle {
+                tracing::warn!(reason = obstacle, "this node cannot serve its sessions yet");
+            }
+        };
+        check_own_store(&own, &disk, depth, describe).await
+    });
+    tokio::select! {
+        checked = checked => checked,
+        never = waiting::report_changes(node, || activity.borrow().clone(), report) => match never {},
+    }
+}
+
+/// Calls [`check_before_serving`] for the copy in a directory.
+///
+/// # Errors
+/// The copy must not be served yet.
+pub async fn check_copy(node: Arc<Node>, store: StoreId, path: PathBuf, depth: CheckDepth) -> io::Result<()> {
+    on_thread(async move || check_before_serving(&node, store, &open(path)?, depth).await).await
+}
+
+/// Opens a directory below the data directory, whose lock keeps other brokers out.
+pub fn open(path: PathBuf) -> io::Result<Directory> {
+    Directory::open_unlocked(path).map_err(io::Error::other)
+}
+
+async fn on_thread<T: Send + 'static>(work: impl AsyncFnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+    let (done, result) = oneshot::channel();
+    // Sending fails if the caller no longer waits.
+    spawn_thread("repair", async move || drop(done.send(work().await)))?;
+    result.await.map_err(io::Error::other)?
+}
