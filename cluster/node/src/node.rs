@@ -7,6 +7,7 @@ pub(crate) mod inbox;
 mod port;
 pub(crate) mod scrub;
 mod start;
+pub(crate) mod streams;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -71,9 +72,7 @@ pub struct Node {
     evictions: Mutex<Option<mpsc::UnboundedReceiver<Eviction>>>,
     // Queue of wills to publish. Taken once by the task that publishes them.
     will_events: Mutex<Option<mpsc::UnboundedReceiver<WillEvent>>>,
-    // Queue of streams that other nodes have opened, for example to relay clients. Taken once by
-    // the task that serves them.
-    relay_streams: Mutex<Option<mpsc::UnboundedReceiver<LinkStream>>>,
+    incoming_streams: streams::IncomingStreams,
     replica_streams: ReplicaStreams,
     threads: u16,
     forwarders: AtomicU16,
@@ -282,10 +281,9 @@ impl Node {
         &self.replica_streams
     }
 
-    /// Returns the queue of streams that other nodes open with [`Node::open_stream`], for example
-    /// to relay clients. Returns `None` after the first call.
-    pub fn take_relay_streams(&self) -> Option<mpsc::UnboundedReceiver<LinkStream>> {
-        self.relay_streams.lock().take()
+    /// Returns the streams that other nodes open with [`Node::open_stream`], for example to relay clients.
+    pub(crate) fn incoming_streams(&self) -> &streams::IncomingStreams {
+        &self.incoming_streams
     }
 }
 

@@ -9,7 +9,7 @@ use super::id;
 use crate::clients::members::rendezvous_node;
 use crate::clients::session_directory::SessionDirectory;
 use crate::node::inbox::process_number;
-use crate::serving::relay::{read_description, send_description};
+use crate::serving::relay::{confirm_description, read_description, send_description};
 
 /// Client descriptions are sent to the node that has the client's session.
 #[tokio::test]
@@ -64,8 +64,8 @@ async fn client_descriptions_match_version_1() {
         assert_eq!(length, (text.len() as u32).to_be_bytes());
         assert_eq!(std::str::from_utf8(text), Ok(expected));
         let mut stream = join(&written[..], Vec::new());
-        let read = read_description(&mut stream).await.expect("a client");
-        assert!(stream.writer().is_empty());
+        let (read, needs_confirmation) = read_description(&mut stream).await.expect("a client");
+        assert!(!needs_confirmation);
         assert_eq!(format!("{read:?}"), format!("{client:?}"));
     }
 }
@@ -75,7 +75,9 @@ async fn client_descriptions_of_version_2_are_confirmed() {
     let text = r#"{"listener":"a","address":null,"username":null,"expires":null,"attributes":[],"rules":null,"data":null,"confirm":true}"#;
     let written = [&(text.len() as u32).to_be_bytes(), text.as_bytes()].concat();
     let mut stream = join(&written[..], Vec::new());
-    read_description(&mut stream).await.expect("a client");
+    let (_, needs_confirmation) = read_description(&mut stream).await.expect("a client");
+    assert!(needs_confirmation);
+    confirm_description(&mut stream).await;
     assert_eq!(stream.writer(), &[1]);
 }
 

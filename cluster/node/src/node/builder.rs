@@ -205,7 +205,7 @@ impl NodeBuilder {
             moves,
             evictions: Mutex::new(Some(evictions)),
             will_events: Mutex::new(Some(will_events)),
-            relay_streams: Mutex::new(Some(inbox.streams)),
+            incoming_streams: super::streams::IncomingStreams::new(inbox.streams),
             replica_streams: Default::default(),
             threads: self.threads,
             forwarders: AtomicU16::new(0),

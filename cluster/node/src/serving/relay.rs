@@ -230,11 +230,11 @@ impl ClientDescription {
     }
 }
 
-/// Reads the description of a relayed client from the start of another node's stream, and confirms it if that node
-/// waits for this.
+/// Reads the description of a relayed client from the start of another node's stream. Also returns whether that node waits
+/// for [`confirm_description`].
 pub(crate) async fn read_description(
-    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
-) -> Result<PreAuthenticated, String> {
+    stream: &mut (impl AsyncRead + Unpin),
+) -> Result<(PreAuthenticated, bool), String> {
     let read = async {
         let length = stream.read_u32().await?;
         if length > MAX_DESCRIPTION_BYTES {
@@ -243,16 +243,17 @@ pub(crate) async fn read_description(
         let mut bytes = vec![0; length as usize];
         stream.read_exact(&mut bytes).await?;
         let description: ClientDescription = serde_json::from_slice(&bytes)?;
-        if description.confirm {
-            // If the client has given up, its connection ends at the first read.
-            let _ = stream.write_u8(CONFIRMATION).await;
-        }
         Ok(description)
     };
     let description = timeout(DESCRIPTION_TIMEOUT, read)
         .await
         .map_err(|_| "timed out waiting for the client description".to_owned())?;
-    description
-        .map_err(|error| error.to_string())?
-        .into_client()
+    let description = description.map_err(|error| error.to_string())?;
+    let needs_confirmation = description.confirm;
+    Ok((description.into_client()?, needs_confirmation))
+}
+
+pub(crate) async fn confirm_description(stream: &mut (impl AsyncWrite + Unpin)) {
+    // If the client has given up, its connection ends at the first read.
+    let _ = stream.write_u8(CONFIRMATION).await;
 }

@@ -9,7 +9,7 @@ use std::io;
 use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 
-use dunlin_log::{create_private_directory, is_segment, replace_file};
+use dunlin_log::{END_MARK, create_private_directory, is_segment, replace_file};
 use dunlin_meta::{NodeId, StoreId};
 use dunlin_peer::Identity;
 
@@ -61,10 +61,26 @@ impl FailoverDirectories {
 
     /// Returns whether the directory of a failover instance has the log of this store.
     pub fn has_instance_of(&self, store: StoreId) -> io::Result<bool> {
+        Ok(self.instance_of(store)?.is_some())
+    }
+
+    /// Returns the directory with the log of another node's store: that of its failover instance, or its replica.
+    pub fn copy_of(&self, store: StoreId) -> io::Result<Option<PathBuf>> {
+        let replica = replica_directory(&self.0, store);
+        // The directory can move in either direction meanwhile.
+        match self.instance_of(store)? {
+            None if replica.try_exists()? => Ok(Some(replica)),
+            None => self.instance_of(store),
+            instance => Ok(instance),
+        }
+    }
+
+    fn instance_of(&self, store: StoreId) -> io::Result<Option<PathBuf>> {
         let instances = self.0.join(INSTANCES);
-        Ok(names(&instances)?
-            .iter()
-            .any(|name| store_of(&instances.join(name)) == Some(store)))
+        let mut paths = names(&instances)?
+            .into_iter()
+            .map(|name| instances.join(name));
+        Ok(paths.find(|path| store_of(path) == Some(store)))
     }
 
     /// Turns the directory of a failover instance that has ended into a replica, or deletes it if its store is unknown.
@@ -76,7 +92,7 @@ impl FailoverDirectories {
         };
         for name in names(&directory)?
             .iter()
-            .filter(|name| !is_segment(name) && *name != STORE_FILE)
+            .filter(|name| !is_segment(name) && ![STORE_FILE, END_MARK].contains(&name.as_str()))
         {
             let path = directory.join(name);
             if path.is_dir() {

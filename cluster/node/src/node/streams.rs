@@ -1,0 +1,45 @@
+//! Queues of the streams that other nodes have opened. The links limit the number of open streams.
+
+use dunlin_connection::PreAuthenticated;
+use dunlin_peer::LinkStream;
+use parking_lot::Mutex;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+
+/// A stream whose description was read.
+pub(crate) struct DescribedStream {
+    pub stream: LinkStream,
+    pub client: PreAuthenticated,
+    pub needs_confirmation: bool,
+}
+
+/// Streams before and after their description is read. Each queue is taken once, by the task that serves it.
+pub(crate) struct IncomingStreams {
+    opened: Mutex<Option<UnboundedReceiver<LinkStream>>>,
+    described: Mutex<Option<UnboundedReceiver<DescribedStream>>>,
+}
+
+impl IncomingStreams {
+    pub fn new(opened: UnboundedReceiver<LinkStream>) -> Self {
+        IncomingStreams {
+            opened: Mutex::new(Some(opened)),
+            described: Mutex::default(),
+        }
+    }
+
+    /// Returns the new streams, and the sender for [`IncomingStreams::take_described`].
+    pub fn take_opened(
+        &self,
+    ) -> Option<(
+        UnboundedReceiver<LinkStream>,
+        UnboundedSender<DescribedStream>,
+    )> {
+        let opened = self.opened.lock().take()?;
+        let (sender, described) = unbounded_channel();
+        *self.described.lock() = Some(described);
+        Some((opened, sender))
+    }
+
+    pub fn take_described(&self) -> Option<UnboundedReceiver<DescribedStream>> {
+        self.described.lock().take()
+    }
+}

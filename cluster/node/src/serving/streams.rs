@@ -1,0 +1,88 @@
+//! Passes the streams that other nodes open to the tasks that serve them.
+
+use std::fmt::Display;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use dunlin_connection::PreAuthenticated;
+use dunlin_net::ByteStream;
+use dunlin_peer::LinkStream;
+use tokio::io::{join, split};
+use tokio::task::spawn_local;
+
+use crate::node::Node;
+use crate::node::streams::DescribedStream;
+use crate::serving::relay::{confirm_description, read_description};
+
+/// Passes the streams for one listener to `serve` from now on, while the others wait for [`accept_relayed_clients`]. Call it
+/// once, before that function.
+pub fn divert_streams(node: &Node, listener: &'static str, serve: impl Fn(LinkStream) + 'static) {
+    read_descriptions(node, move |described| {
+        if *described.client.listener != *listener {
+            return Some(described);
+        }
+        serve(described.stream);
+        None
+    });
+}
+
+/// Passes each stream that another node has opened to `accept`, with the description of its client.
+/// Only the first call of this function has an effect.
+pub async fn accept_relayed_clients<E: Display + 'static>(
+    node: Arc<Node>,
+    accept: Rc<impl Fn(Box<dyn ByteStream>, PreAuthenticated) -> Result<(), E> + 'static>,
+) {
+    read_descriptions(&node, Some);
+    let Some(mut streams) = node.incoming_streams().take_described() else {
+        return;
+    };
+    while let Some(mut described) = streams.recv().await {
+        let accept = accept.clone();
+        spawn_local(async move {
+            if described.needs_confirmation {
+                confirm_description(&mut described.stream).await;
+            }
+            let (reader, writer) = split(described.stream);
+            if let Err(error) = accept(Box::new(join(reader, writer)), described.client) {
+                log_failure(&error.to_string());
+            }
+        });
+    }
+}
+
+/// Starts to read the descriptions of new streams, unless a task does so already. Queues those that `filter` returns.
+fn read_descriptions(
+    node: &Node,
+    filter: impl Fn(DescribedStream) -> Option<DescribedStream> + 'static,
+) {
+    let Some((mut opened, queue)) = node.incoming_streams().take_opened() else {
+        return;
+    };
+    let describe = Rc::new(async move |mut stream: LinkStream| {
+        let (client, needs_confirmation) = match read_description(&mut stream).await {
+            Ok(description) => description,
+            Err(error) => return log_failure(&error),
+        };
+        if let Some(described) = filter(DescribedStream {
+            stream,
+            client,
+            needs_confirmation,
+        }) {
+            // Sending fails only during shutdown.
+            let _ = queue.send(described);
+        }
+    });
+    spawn_local(async move {
+        while let Some(stream) = opened.recv().await {
+            let describe = describe.clone();
+            spawn_local(async move { describe(stream).await });
+        }
+    });
+}
+
+fn log_failure(error: &str) {
+    tracing::warn!(
+        error,
+        "cannot accept a stream from another node, which carries a relayed client, queued messages, a replica or an API request"
+    );
+}
