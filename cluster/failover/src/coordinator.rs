@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::handover::IncomingHandover;
 use crate::host::{FailoverHost, InstanceOptions, StandbyState};
+use crate::repair::CheckDepth;
 use crate::takeover::{Situation, Takeover, TakeoverStep};
 use crate::upkeep::{Upkeep, UpkeepTask};
 
@@ -109,14 +110,11 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
             .copied()
             .filter(|store| !streams.is_open(*store))
             .collect();
-        let tasks = upkeep
-            .poll(view, &instances, &idle, Instant::now())
-            .into_iter();
-        // One task that keeps failing must not block the others, or a takeover.
-        let outcome = tasks
-            .map(|task| self.perform(task))
-            .fold(Ok(()), Result::and);
-
+        let mut outcome = Ok(());
+        for task in upkeep.poll(view, &instances, &idle, Instant::now()) {
+            // One task that keeps failing must not block the others, or a takeover.
+            outcome = outcome.and(self.perform(view, task).await);
+        }
         let standbys: BTreeMap<_, _> = replicas
             .iter()
             .map(|store| (*store, self.host.standby(*store)))
@@ -142,16 +140,16 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
         outcome
     }
 
-    fn perform(&self, task: UpkeepTask) -> io::Result<()> {
+    async fn perform(&self, view: &ClusterView, task: UpkeepTask) -> io::Result<()> {
         match task {
             UpkeepTask::Start(..) if self.is_stopping() => Ok(()),
-            UpkeepTask::Start(instance, name) => self.host.start_instance(
-                instance,
-                &InstanceOptions {
-                    name,
-                    min_service: Duration::ZERO,
-                },
-            ),
+            UpkeepTask::Start(instance, name) => {
+                let store = view.state.member(instance).map_err(io::Error::other)?.store;
+                self.check_copy(store, CheckDepth::Records).await?;
+                let min_service = Duration::ZERO;
+                self.host
+                    .start_instance(instance, &InstanceOptions { name, min_service })
+            }
             UpkeepTask::Retire {
                 instance,
                 is_running,
@@ -181,7 +179,14 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
             TakeoverStep::Load if !self.is_stopping() => {
                 if outdated.is_some() {
                     self.node.replica_streams().close(store);
+                    // Missing segments would count as the end of the log, so they are fetched first. The operator has
+                    // given up the nodes that don't answer.
+                    if let Err(error) = self.check_copy(store, CheckDepth::Records).await {
+                        tracing::warn!(%error, "promoting the usable part of an outdated replica");
+                    }
                     self.host.trim_replica(store).await?;
+                } else {
+                    self.check_copy(store, CheckDepth::End).await?;
                 }
                 self.host.start_standby(
                     store,
@@ -192,6 +197,12 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
                 )?;
             }
             TakeoverStep::TakeOver if !self.is_stopping() => {
+                if self.host.standby(store) == StandbyState::NotRunning {
+                    // An instance that can't load its store would keep the owner from returning with an intact one.
+                    self.check_copy(store, CheckDepth::Records).await?;
+                } else {
+                    self.check_copy(store, CheckDepth::End).await?;
+                }
                 self.create_instance(store, &name).await?;
                 upkeep.taken_over(store, Instant::now());
                 let node_or_store = store_name(view, store);
@@ -214,6 +225,17 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
                 }
             }
             _ => self.host.kill_standby(store),
+        }
+        Ok(())
+    }
+
+    async fn check_copy(&self, store: StoreId, depth: CheckDepth) -> io::Result<()> {
+        let truncations = self.node.replica_streams().truncations();
+        let is_loaded = self.host.standby(store) != StandbyState::NotRunning;
+        self.host.check_copy(&self.node, store, depth).await?;
+        if is_loaded && truncations != self.node.replica_streams().truncations() {
+            // The standby may have read batches that the repair has replaced. The instance then starts without it.
+            self.host.kill_standby(store);
         }
         Ok(())
     }
@@ -253,6 +275,7 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
         let moved = async {
             // A takeover may have begun to load the replica before its owner came back.
             self.host.kill_standby(store);
+            self.check_copy(store, CheckDepth::End).await?;
             self.host.start_standby(store, &options)?;
             handover.stand_by(self.wait_until_loaded(store)).await?;
             self.check_capacity()?;

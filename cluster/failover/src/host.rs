@@ -1,10 +1,13 @@
 //! Interface to the processes and replicas on a node's machine.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_meta::{NodeId, StoreId};
 use dunlin_node::Node;
+
+use crate::repair::CheckDepth;
 
 /// Processes and replicas on a node's machine. All processes end with the node's process.
 #[allow(async_fn_in_trait, reason = "all calls are made on one thread")]
@@ -17,6 +20,15 @@ pub trait FailoverHost {
 
     /// Calls [`dunlin_log::trim_replica`] for an outdated replica. Fails if no complete log remains.
     async fn trim_replica(&self, store: StoreId) -> io::Result<()>;
+
+    /// Calls [`check_before_serving`](crate::check_before_serving) for the replica of a store, or for the log of its
+    /// failover instance.
+    async fn check_copy(
+        &self,
+        node: &Arc<Node>,
+        store: StoreId,
+        depth: CheckDepth,
+    ) -> io::Result<()>;
 
     /// Starts a process that loads a replica and follows it as it grows.
     fn start_standby(&self, store: StoreId, options: &InstanceOptions) -> io::Result<()>;

@@ -9,6 +9,7 @@
 //!
 //! The leader decides where replicas belong (`placement.rs`). The owner decides which nodes get its log now
 //! (`followers.rs`), and `replicator.rs` carries this out. `removal.rs` decides when a node may leave the cluster.
+//! `repair.rs` compares a copy with the others before it is served, and when it is damaged.
 //!
 //! # Moves of a store
 //!
@@ -32,6 +33,7 @@ mod handover;
 mod host;
 mod placement;
 mod removal;
+mod repair;
 mod replicator;
 mod returning;
 mod stopping;
@@ -46,6 +48,10 @@ pub use followers::ReplicationSettings;
 pub use handover::{HANDOVER_LISTENER, OutgoingHandover};
 pub use host::{FailoverHost, InstanceOptions, InstanceState, StandbyState};
 pub use removal::{RemovalObstacle, removal_obstacles};
+pub use repair::{
+    CheckDepth, ReplicaRepair, StoreCheck, check_before_serving, check_own_store, needs_repair,
+    own_store, repair_replica, repair_returned_log,
+};
 pub use replicator::replicate;
 pub use returning::{ReturnStep, Returning};
 pub use stopping::SessionMove;

@@ -16,6 +16,7 @@ use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::followers::{Followers, Plan, ReplicationSettings, Situation, StreamEvent};
+use crate::repair::{REPAIR_VERSION, serve_repair_requests};
 use crate::{placement, removal};
 
 /// Interval between checks whether this node needs another follower for its log.
@@ -36,6 +37,7 @@ pub async fn replicate(
 ) {
     spawn_local(place_replicas(node.clone(), settings.copies - 1));
     spawn_local(removal::complete_removals(node.clone()));
+    spawn_local(serve_repair_requests(node.clone(), log.clone()));
     // Each stream sends at most three events.
     let (events, mut received) = unbounded_channel();
     let mut replicator = Replicator {
@@ -117,6 +119,9 @@ impl Replicator {
             }
             return None;
         };
+        if view.state.version() >= REPAIR_VERSION {
+            self.sources.replication.enable_end_marks();
+        }
         let peers = self.sources.node.peers().into_iter();
         let situation = Situation {
             view,
@@ -204,7 +209,8 @@ impl Replicator {
                 store,
                 incarnation,
                 followers,
-                are_enough,
+                // Otherwise, outdated replicas are deleted, which may have the only intact copy of a damaged file.
+                are_enough: are_enough && self.sources.log.repairs().pending().is_empty(),
                 now,
             }
         } else {

@@ -24,8 +24,9 @@ const ARRIVAL_GRACE: Duration = Duration::from_secs(30);
 const TURN_OF_FOLLOWER: Duration = Duration::from_secs(3);
 /// Time before a takeover from which the replica is loaded.
 const LOAD_AHEAD: Duration = Duration::from_secs(2);
-/// Pause after a failed takeover.
+/// Pause after a failed takeover. It doubles with each further one.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(8);
 
 /// State of this node that takeovers depend on.
 pub(crate) struct Situation<'a> {
@@ -68,6 +69,7 @@ struct Absence {
     links: u64,
     /// Earliest time of the takeover because of a new link, a failed attempt, or the time for loading.
     not_before: Instant,
+    retry_interval: Duration,
     standby: Standby,
 }
 
@@ -123,6 +125,7 @@ impl Takeover {
                 has_stopped: (situation.has_stopped)(id, store.incarnation),
                 links,
                 not_before: now,
+                retry_interval: RETRY_INTERVAL,
                 standby: Standby::NotStarted,
             });
             if std::mem::replace(&mut absence.links, links) != links {
@@ -143,7 +146,8 @@ impl Takeover {
     pub fn failed(&mut self, store: StoreId, now: Instant) {
         if let Some(absence) = self.absences.get_mut(&store) {
             absence.standby = Standby::NotStarted;
-            absence.not_before = now + LOAD_AHEAD + RETRY_INTERVAL;
+            absence.not_before = now + LOAD_AHEAD + absence.retry_interval;
+            absence.retry_interval = MAX_RETRY_INTERVAL.min(2 * absence.retry_interval);
         }
     }
 }

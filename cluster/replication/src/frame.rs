@@ -33,11 +33,14 @@ pub enum ReplicationRequest {
     DropBefore { segment: u64 },
     /// Deletes a log segment that follows an attachment which the log keeps.
     Remove { segment: u64 },
-    /// Requests the next part of a log segment in the replica, because the owner's file is damaged.
+    /// Requests the next part of a log segment in the replica, because the owner's file is damaged. Only release 0.3.0
+    /// sends it.
     Read { segment: u64, offset: u64 },
     /// Requests a response once all previous writes are stored, and synced if `Begin` has requested
     /// this.
     Sync {},
+    /// Like `Sync`, and states that the writes end with a whole batch at this offset, for the end mark of the replica.
+    SyncUntil { segment: u64, offset: u64 },
 }
 
 /// Part of a log, encoded as a byte string with its length.
@@ -88,6 +91,7 @@ wire_enum! {
         41 BeginIncarnation { store incarnation syncs } since 4
         42 Remove { segment } since 4
         43 Read { segment offset } since 4
+        51 SyncUntil { segment offset } since 5
     }
     ReplicationResponse {
         1 Segments { extents }
@@ -176,6 +180,13 @@ mod tests {
                     offset: 48,
                 },
                 "2b 03 30",
+            ),
+            (
+                ReplicationRequest::SyncUntil {
+                    segment,
+                    offset: 48,
+                },
+                "33 03 30",
             ),
         ]);
         let extent = Extent { segment, bytes };

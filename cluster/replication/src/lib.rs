@@ -10,7 +10,7 @@
 //! A follower receives only what its replica lacks, see `send/align.rs`. This crate opens no streams, and doesn't choose
 //! the followers: `dunlin-failover` does both.
 //!
-//! Start reading in `send.rs`.
+//! Start reading in `send.rs`. In the other direction, `repair.rs` fetches what a damaged copy lacks.
 #![forbid(unsafe_code)]
 
 mod frame;
@@ -20,9 +20,11 @@ mod frame;
 mod golden;
 mod progress;
 mod receive;
+mod repair;
 mod send;
 
 pub use frame::{ReplicationRequest, read_frame, write_frame};
 pub use progress::Replication;
-pub use receive::{REPLICATION_LISTENER, ReplicaStreams};
+pub use receive::{REPLICATION_LISTENER, RepairCounts, ReplicaStreams};
+pub use repair::{REPAIR_LISTENER, RemoteCopy, Repair, serve_copy};
 pub use send::ReplicaSender;

@@ -1,6 +1,7 @@
 //! Progress of replicating this node's log to its followers.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use dunlin_log::{LogOffset, Replicator};
 use dunlin_meta::NodeId;
@@ -16,6 +17,7 @@ pub struct Replication {
     pub(crate) grown: Notify,
     required: Mutex<RequiredFollowers>,
     caught_up: Condvar,
+    has_end_marks: AtomicBool,
 }
 
 /// Followers (nodes with a replica of the log) that must store each change before it is committed.
@@ -59,6 +61,17 @@ impl Replication {
     /// Returns whether all required followers have stored the log up to `end`.
     pub fn has_replicated(&self, end: LogOffset) -> bool {
         self.required.lock().have_stored(end)
+    }
+
+    /// Makes followers record the end of their replicas, once the cluster version allows it.
+    pub fn enable_end_marks(&self) {
+        if !self.has_end_marks.swap(true, Ordering::Relaxed) {
+            self.grown.notify_waiters();
+        }
+    }
+
+    pub(crate) fn has_end_marks(&self) -> bool {
+        self.has_end_marks.load(Ordering::Relaxed)
     }
 
     pub fn requires(&self, node: NodeId) -> bool {

@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
-use dunlin_log::{Disk, LogReplica, OutdatedMark};
+use dunlin_log::{Disk, LogOffset, LogReplica, OutdatedMark, is_unreadable};
 use dunlin_meta::{Incarnation, StoreId};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
-use tokio::sync::oneshot;
+use tokio::sync::{OwnedMutexGuard, oneshot};
+use tokio::time::timeout;
 
 use crate::frame::{
     Extent, LogBytes, PIECE_BYTES, ReplicationRequest, ReplicationResponse, read_frame, write_frame,
@@ -24,6 +26,16 @@ pub struct ReplicaStreams {
     by_store: Mutex<BTreeMap<StoreId, LatestStream>>,
     /// Changes before and after each truncation of a replica.
     truncations: AtomicU64,
+    /// Locks that keep streams and repairs from changing the end of a replica at the same time.
+    writers: Mutex<BTreeMap<StoreId, Arc<tokio::sync::Mutex<()>>>>,
+    repairs: Mutex<RepairCounts>,
+}
+
+/// Totals of the repairs in this process.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RepairCounts {
+    pub files: u64,
+    pub fetched_bytes: u64,
 }
 
 /// Latest incarnation that has sent a store, and a sender that ends the store's stream when it is dropped.
@@ -48,6 +60,34 @@ impl ReplicaStreams {
         if let Some((_, sender)) = self.by_store.lock().get_mut(&store) {
             *sender = None;
         }
+    }
+
+    /// Ends the stream of a store, and keeps new ones waiting until the result is dropped.
+    pub async fn claim(&self, store: StoreId) -> OwnedMutexGuard<()> {
+        /// Time after which a stream is ended that has begun during the wait.
+        const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+        loop {
+            self.close(store);
+            if let Ok(claim) = timeout(RETRY_INTERVAL, self.lock_replica(store)).await {
+                self.truncations.fetch_add(1, Ordering::SeqCst);
+                return claim;
+            }
+        }
+    }
+
+    async fn lock_replica(&self, store: StoreId) -> OwnedMutexGuard<()> {
+        let lock = self.writers.lock().entry(store).or_default().clone();
+        lock.lock_owned().await
+    }
+
+    pub fn count_repair(&self, files: u64, fetched_bytes: u64) {
+        let mut counts = self.repairs.lock();
+        counts.files += files;
+        counts.fetched_bytes += fetched_bytes;
+    }
+
+    pub fn repair_counts(&self) -> RepairCounts {
+        *self.repairs.lock()
     }
 
     /// Receives another node's log over a stream and writes it to the disk that `open` returns for the session store,
@@ -82,6 +122,7 @@ impl ReplicaStreams {
         let replaced = self.register(store, incarnation, latest(store).await)?;
         let written = async {
             let disk = Arc::new(open(store).await?);
+            let _lock = self.lock_replica(store).await;
             self.write_replica(stream, disk, reserve, syncs).await
         };
         tokio::select! {
@@ -126,7 +167,9 @@ impl ReplicaStreams {
         while let Ok(request) = read_frame(&mut stream).await {
             let needs_space = matches!(
                 request,
-                ReplicationRequest::Write { .. } | ReplicationRequest::Sync {}
+                ReplicationRequest::Write { .. }
+                    | ReplicationRequest::Sync {}
+                    | ReplicationRequest::SyncUntil { .. }
             );
             if needs_space && disk.free_bytes()? < reserve {
                 respond(&mut stream, &ReplicationResponse::NoRoom {}).await;
@@ -139,7 +182,11 @@ impl ReplicaStreams {
                     return Err(io::Error::other("replication has already started"));
                 }
                 ReplicationRequest::Check { segment, bytes } => {
-                    let checksum = replica.checksum(segment, bytes)?;
+                    let checksum = match replica.checksum(segment, bytes) {
+                        // No checksum has this value, so the owner sends the data again.
+                        Err(error) if is_unreadable(&error) => u64::MAX,
+                        checksum => checksum?,
+                    };
                     respond(&mut stream, &ReplicationResponse::Checksum { checksum }).await;
                 }
                 ReplicationRequest::Truncate { segment, bytes } => {
@@ -161,9 +208,12 @@ impl ReplicaStreams {
                     let bytes = LogBytes(bytes.unwrap_or_default());
                     respond(&mut stream, &ReplicationResponse::Data { bytes }).await;
                 }
-                ReplicationRequest::Sync {} => {
+                ReplicationRequest::Sync {} | ReplicationRequest::SyncUntil { .. } => {
                     if syncs {
                         replica.sync()?;
+                    }
+                    if let ReplicationRequest::SyncUntil { segment, offset } = request {
+                        replica.mark_end(LogOffset { segment, offset }, syncs)?;
                     }
                     respond(&mut stream, &ReplicationResponse::Synced {}).await;
                 }

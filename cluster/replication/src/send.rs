@@ -10,7 +10,7 @@ use std::convert::Infallible;
 use std::io;
 use std::time::Duration;
 
-use dunlin_log::{DiskFile, Log, LogOffset, MAX_RECORD_BYTES, segment_name};
+use dunlin_log::{DiskFile, Log, LogOffset, RepairState, is_segment_intact, read_readable};
 use dunlin_meta::NodeId;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::time::{sleep, timeout};
@@ -32,6 +32,9 @@ const BACKGROUND_PAUSE: Duration = Duration::from_millis(5);
 /// Size of the log data missing on a follower below which commits start to wait for the follower.
 const MAX_MISSING_BYTES: u64 = 1 << 20;
 
+/// Interval at which the repair of a segment is checked.
+const REPAIR_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
 /// Replication of the log to one follower.
 pub struct ReplicaSender<'a, S> {
     log: &'a Log,
@@ -48,6 +51,10 @@ pub struct ReplicaSender<'a, S> {
     stored: LogOffset,
     /// Log segment that is being read, with its number.
     file: Option<(u64, Box<dyn DiskFile>)>,
+    /// Whether the follower has caught up, so that it gets only data that was just written.
+    is_following: bool,
+    /// Whether the follower was told to record the end of its replica.
+    has_end_mark: bool,
 }
 
 impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
@@ -70,6 +77,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
             removals: None,
             stored: LogOffset::default(),
             file: None,
+            is_following: false,
+            has_end_mark: false,
         };
         let ReplicationResponse::Segments { extents } =
             sending.request_response(begin, READ_TIMEOUT).await?
@@ -78,7 +87,9 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
         };
         sending.segments = extents.iter().map(|it| it.segment).collect();
         sending.align(&extents).await?;
-        sending.sync(READ_TIMEOUT).await?;
+        sending
+            .sync(ReplicationRequest::Sync {}, READ_TIMEOUT)
+            .await?;
         Ok(sending)
     }
 
@@ -94,7 +105,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
             .await?;
             sleep(BACKGROUND_PAUSE).await;
         }
-        self.sync(READ_TIMEOUT).await?;
+        self.sync(ReplicationRequest::Sync {}, READ_TIMEOUT).await?;
         self.report_stored();
         self.send_written(self.log.end()).await
     }
@@ -105,7 +116,14 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
                 .await
                 .map_err(|_| timed_out())??;
         }
-        self.sync(BATCH_TIMEOUT).await?;
+        self.has_end_mark = self.replication.has_end_marks();
+        let LogOffset { segment, offset } = written;
+        let request = if self.has_end_mark {
+            ReplicationRequest::SyncUntil { segment, offset }
+        } else {
+            ReplicationRequest::Sync {}
+        };
+        self.sync(request, BATCH_TIMEOUT).await?;
         self.report_stored();
         Ok(())
     }
@@ -131,12 +149,12 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
 
     /// Sends new log data to the follower as it is written.
     pub async fn follow_log(&mut self) -> io::Result<Infallible> {
+        self.is_following = true;
         loop {
             self.drop_old().await?;
-            self.repair_attachment().await?;
             let grown = self.replication.grown.notified();
             let written = self.log.end();
-            if written <= self.sent {
+            if written <= self.sent && self.has_end_mark == self.replication.has_end_marks() {
                 let _ = timeout(BATCH_TIMEOUT, grown).await;
                 continue;
             }
@@ -159,6 +177,13 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
 
     /// Sends the next bytes of one log segment to the follower, at most up to `end`.
     async fn send_piece(&mut self, end: LogOffset) -> io::Result<()> {
+        if !self.is_following
+            && let Some((segment, _)) = self.log.extent_from(self.sent.segment)
+            && self.file.as_ref().is_none_or(|(open, _)| *open != segment)
+        {
+            // If no node can repair the file now, it is sent as it is, because its other data needs a replica too.
+            self.verify(segment).await?;
+        }
         let Some((segment, bytes)) = self.log.extent_from(self.sent.segment) else {
             return Err(io::Error::other("the next segment was already deleted"));
         };
@@ -177,14 +202,16 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
             return Ok(());
         }
         let mut piece = vec![0; (until - offset).min(PIECE_BYTES as u64) as usize];
-        let read = self.open(segment)?.read_at(offset, &mut piece)?;
-        piece.truncate(read);
-        if piece.is_empty() {
+        let is_following = self.is_following;
+        let file = self.open(segment)?;
+        if !is_following {
+            read_readable(file, offset, &mut piece)?;
+        } else if file.read_at(offset, &mut piece)? < piece.len() {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         self.sent = LogOffset {
             segment,
-            offset: offset + read as u64,
+            offset: offset + piece.len() as u64,
         };
         self.segments.insert(segment);
         let request = ReplicationRequest::Write {
@@ -228,39 +255,27 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
         Ok(())
     }
 
-    /// Replaces a damaged attachment of the local log by the follower's copy, if one waits for that.
-    async fn repair_attachment(&mut self) -> io::Result<()> {
-        let next = self.log.repairs().next();
-        let Some(segment) = next.filter(|segment| *segment < self.stored.segment) else {
-            return Ok(());
-        };
-        let mut copy = Vec::new();
-        while copy.len() <= MAX_RECORD_BYTES {
-            let offset = copy.len() as u64;
-            let request = ReplicationRequest::Read { segment, offset };
-            match self.request_response(&request, BATCH_TIMEOUT).await? {
-                ReplicationResponse::Data { bytes } if bytes.0.is_empty() => break,
-                ReplicationResponse::Data { bytes } => copy.extend(bytes.0),
-                _ => return Err(unexpected_response()),
+    /// Has a damaged segment of the local log repaired by the nodes that are reachable. Returns `None` if it was intact.
+    async fn verify(&mut self, segment: u64) -> io::Result<Option<RepairState>> {
+        let repairs = self.log.repairs();
+        let mut result = None;
+        while !is_segment_intact(&**self.log.disk(), segment)? {
+            let mut state = repairs.request(segment);
+            while state == RepairState::Pending && repairs.awaited().is_empty() {
+                sleep(REPAIR_POLL_INTERVAL).await;
+                state = repairs.request(segment);
+            }
+            result = Some(state);
+            self.file = None;
+            if state != RepairState::Repaired {
+                break;
             }
         }
-        let (file, node) = (segment_name(segment), self.to);
-        match self.log.repairs().finish(segment, &copy) {
-            Ok(()) => {
-                tracing::warn!(file, %node, "repaired a damaged file in data_dir from the replica: check the disk")
-            }
-            Err(error) => {
-                tracing::error!(file, %node, %error, "cannot repair a damaged file in data_dir from the replica: check the disk")
-            }
-        }
-        Ok(())
+        Ok(result)
     }
 
-    async fn sync(&mut self, limit: Duration) -> io::Result<()> {
-        match self
-            .request_response(&ReplicationRequest::Sync {}, limit)
-            .await?
-        {
+    async fn sync(&mut self, request: ReplicationRequest, limit: Duration) -> io::Result<()> {
+        match self.request_response(&request, limit).await? {
             ReplicationResponse::Synced {} => Ok(()),
             _ => Err(unexpected_response()),
         }

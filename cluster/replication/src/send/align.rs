@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use dunlin_log::{LogOffset, LogReplica};
+use dunlin_log::{LogOffset, LogReplica, RepairState, is_unreadable};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::sleep;
 
@@ -14,10 +14,16 @@ use crate::frame::{Extent, ReplicationRequest, ReplicationResponse, write_frame}
 const MAX_PADDING_BYTES: u64 = 2 << 20;
 
 impl<S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'_, S> {
-    /// Truncates the follower's replica to the part that matches the local log. Whatever differs was never committed, or
+    /// Truncates the follower's replica to the part that matches the local log. Whatever differs is damaged, was never committed, or
     /// was given up by a promotion. Segments that the local log has dropped are kept until the follower has caught up,
     /// because its replica may soon be the only one.
     pub(super) async fn align(&mut self, extents: &[Extent]) -> io::Result<()> {
+        while !self.try_align(extents).await? {}
+        Ok(())
+    }
+
+    /// Returns `false` if the local log was repaired instead, so that the comparison has to be repeated.
+    async fn try_align(&mut self, extents: &[Extent]) -> io::Result<bool> {
         let own = self.log.extents();
         let lengths: BTreeMap<_, _> = extents.iter().map(|it| (it.segment, it.bytes)).collect();
         let has = |segment| lengths.get(&segment).copied().unwrap_or(0);
@@ -34,14 +40,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'_, S> {
         let is_dropped = newest_common < self.log.segment_range().0;
         let compared_from = newest_common + u64::from(is_dropped);
         let older = own.partition_point(|(segment, _)| *segment < compared_from);
+        let mut incomplete = Vec::new();
         let attachments = self.log.attachments();
         for &(segment, bytes) in &own[..older] {
             // An attachment that was cut short is later repaired from the replica.
             let is_cut = has(segment) > bytes && attachments.binary_search(&segment).is_ok();
-            if !is_cut && !self.is_whole(segment, has(segment), bytes)? {
-                self.repair(segment, has(segment), bytes).await?;
+            if !is_cut && !self.is_whole(segment, has(segment), bytes) {
+                incomplete.push((segment, bytes));
             }
         }
+        let mut common_end = LogOffset::default();
         let mut kept = BTreeMap::new();
         for &(segment, bytes) in &own[older..] {
             let offset = if segment == newest_common {
@@ -50,26 +58,55 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'_, S> {
                 0
             };
             kept.insert(segment, offset);
-            self.sent = LogOffset { segment, offset };
+            common_end = LogOffset { segment, offset };
             if offset < bytes {
                 break;
             }
         }
-        // The newest segments go first, so that the replica has no gap after an interruption.
         let first = own.get(older).map_or(0, |(segment, _)| *segment);
+        let mut cuts = Vec::new();
+        // The newest segments go first, so that the replica has no gap after an interruption.
         for (&segment, &has) in lengths.range(first..).rev() {
             let bytes = kept.get(&segment).copied().unwrap_or(0);
             if has > bytes || has == 0 {
-                let truncate = ReplicationRequest::Truncate { segment, bytes };
-                write_frame(&mut self.stream, &truncate).await?;
+                cuts.push((segment, bytes));
             }
         }
-        Ok(())
+        for &(segment, _) in cuts.iter().chain(&incomplete) {
+            if has(segment) > 0 && !self.may_replace(segment).await? {
+                return Ok(false);
+            }
+        }
+        for (segment, bytes) in incomplete {
+            self.complete(segment, has(segment), bytes).await?;
+        }
+        for (segment, bytes) in cuts {
+            write_frame(
+                &mut self.stream,
+                &ReplicationRequest::Truncate { segment, bytes },
+            )
+            .await?;
+        }
+        self.sent = common_end;
+        Ok(true)
+    }
+
+    /// Checks that a difference to the replica is not due to damage in the local file. Returns `false` if it was, and the
+    /// file is repaired.
+    async fn may_replace(&mut self, segment: u64) -> io::Result<bool> {
+        match self.verify(segment).await? {
+            // A failed repair has taken everything that is valid in the replica.
+            None | Some(RepairState::Failed) => Ok(true),
+            Some(RepairState::Repaired) => Ok(false),
+            Some(RepairState::Pending) => Err(io::Error::other(
+                "a damaged file of this node has to be repaired first",
+            )),
+        }
     }
 
     /// Completes a segment before the end of the common history, of which the replica `has` some bytes or none. A previous
     /// owner lacks the segments that it has dropped after the failover.
-    async fn repair(&mut self, segment: u64, has: u64, bytes: u64) -> io::Result<()> {
+    async fn complete(&mut self, segment: u64, has: u64, bytes: u64) -> io::Result<()> {
         let offset = self.common_bytes(segment, has.min(bytes)).await?;
         if has > offset {
             let truncate = ReplicationRequest::Truncate {
@@ -92,13 +129,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'_, S> {
 
     /// Returns whether a replica with the first `has` bytes of a finished segment has all its data. After a power failure,
     /// the local file can end with preallocated space, which the replica lacks.
-    fn is_whole(&self, segment: u64, has: u64, bytes: u64) -> io::Result<bool> {
+    fn is_whole(&self, segment: u64, has: u64, bytes: u64) -> bool {
         if has >= bytes || has < LogReplica::HEADER_BYTES || bytes - has > MAX_PADDING_BYTES {
-            return Ok(has == bytes);
+            return has == bytes;
         }
         let mut rest = vec![0; (bytes - has) as usize];
-        let read = self.log.open_segment(segment)?.read_at(has, &mut rest)?;
-        Ok(read == rest.len() && rest.iter().all(|byte| *byte == 0))
+        let read = self
+            .log
+            .open_segment(segment)
+            .and_then(|file| file.read_at(has, &mut rest));
+        read.is_ok_and(|read| read == rest.len()) && rest.iter().all(|byte| *byte == 0)
     }
 
     /// Returns the number of bytes at the start of a segment that are the same in the local log and
@@ -135,7 +175,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'_, S> {
         let ReplicationResponse::Checksum { checksum } = response else {
             return Err(unexpected_response());
         };
-        let own = LogReplica::checksum_of(&*self.log.open_segment(segment)?, bytes)?;
-        Ok(own == checksum)
+        let file = self.log.open_segment(segment);
+        match file.and_then(|file| LogReplica::checksum_of(&*file, bytes)) {
+            Err(error) if is_unreadable(&error) => Ok(false),
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(false),
+            // If compaction has removed the file, the comparison starts again with the next stream.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                self.verify(segment).await.and(Err(error))
+            }
+            own => Ok(own? == checksum),
+        }
     }
 }

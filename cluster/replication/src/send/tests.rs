@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dunlin_log::{FaultyDisk, MemoryDisk, Options, RepairState, Urgency};
+use dunlin_log::{FaultyDisk, MemoryDisk, Options, Urgency, segment_name};
 use tokio::io::DuplexStream;
 use tokio::task::JoinHandle;
 
@@ -164,36 +164,27 @@ async fn attachments_are_sent_once_and_removed_with_the_original() {
 }
 
 #[tokio::test]
-async fn a_damaged_attachment_is_repaired_only_from_an_intact_copy() {
-    for (is_cut, is_copy_intact) in [(false, true), (true, true), (false, false)] {
-        let (own, replication) = (MemoryDisk::default(), Arc::new(Replication::default()));
+async fn damage_on_the_owner_never_shortens_a_replica() {
+    for at in [20, 500] {
+        let own = MemoryDisk::default();
         let (log, _) = open(&own);
-        let attachment = log.attach(&vec![7; PIECE_BYTES + 1]);
-        log.append(&[7; 100], Urgency::Now);
-        log.commit_all().expect("it is written");
-        log.drop_before(attachment + 1).expect("older segments");
-        drop(log);
-        let (replica_disk, name) = (own.copy(), segment_name(attachment));
-        let whole = own.read(&name).expect("the file");
-        let changed = |at: usize| [&whole[..at], &[0], &whole[at + 1..]].concat();
-        own.put(&name, if is_cut { Vec::new() } else { changed(500) });
-        if !is_copy_intact {
-            replica_disk.put(&name, changed(600));
+        for _ in 0..3 {
+            log.append(&[7; 1000], Urgency::Now);
+            log.commit().expect("it is written");
         }
-        let (log, _) = open(&own);
+        let replica_disk = own.copy();
+        let file = dunlin_log::Disk::open(&own, &segment_name(1)).expect("the file");
+        file.write_at(at, &[0xff]).expect("it is written");
+        let replication = Arc::new(Replication::default());
         log.set_replicator(replication.clone());
-        let (mut sending, _receiving) = align(&log, &replication, &replica_disk).await;
-        sending.catch_up().await.expect("the follower responds");
-        assert_eq!(log.repairs().request(attachment), RepairState::Pending);
-        sending.repair_attachment().await.expect("a response");
-        let expected = if is_copy_intact {
-            (RepairState::Repaired, whole.clone())
-        } else {
-            (RepairState::Failed, changed(500))
-        };
-        let found = own.read(&name).expect("the file");
-        assert!((log.repairs().request(attachment), found) == expected);
-        assert_eq!(log.segment_bytes(attachment), Some(whole.len() as u64));
+        log.repairs().set_awaited(vec!["another node".into()]);
+        let (near, far) = tokio::io::duplex(1 << 20);
+        let receiving = tokio::spawn(receive(far, 0, replica_disk.clone()));
+        let started = ReplicaSender::begin(&log, &replication, FOLLOWER, near, &BEGIN);
+        assert!(started.await.is_err());
+        receiving.await.expect("no panic").expect("it is readable");
+        assert_eq!(log.repairs().pending(), [1]);
+        assert_eq!(open(&replica_disk).1, 3);
     }
 }
 

@@ -1,0 +1,201 @@
+//! Decides when the copies of stores on this machine are compared with others, and when they may be served.
+//!
+//! All functions block on the disk. `check.rs` has the steps of one attempt, and `dunlin-replication` moves the data.
+
+mod check;
+mod holders;
+mod open_log;
+
+use std::io;
+use std::time::Duration;
+
+use dunlin_log::{Disk, EndState, LogEnd, damaged_segments, segment_numbers};
+use dunlin_meta::StoreId;
+use dunlin_node::{FailoverRecord, Node};
+use tokio::time::{Instant, sleep};
+
+pub use check::CheckDepth;
+use check::CopyCheck;
+use holders::Holders;
+pub(crate) use holders::REPAIR_VERSION;
+pub(crate) use open_log::serve_repair_requests;
+
+/// Time for which a starting node without a sign of damage waits for another copy, in case its disk was rolled back.
+const ABSENCE_GRACE: Duration = Duration::from_secs(3);
+/// Interval at which a starting node checks whether it knows the state of the cluster.
+const VIEW_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Result of [`check_own_store`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StoreCheck {
+    /// The other copies have nothing that this one lacks.
+    Unchanged,
+    /// The files have changed, so a store that is already open must be opened again.
+    Repaired,
+    /// A failover instance serves the store meanwhile.
+    TakenOver(FailoverRecord),
+}
+
+/// Result of [`repair_replica`].
+#[derive(Debug, Default)]
+pub struct ReplicaRepair {
+    pub repaired: Vec<u64>,
+    /// Segments that are still damaged.
+    pub remaining: Vec<u64>,
+}
+
+/// Returns whether a member must call [`check_own_store`] before it opens its log, because opening would fail or remove
+/// signs of a loss. Otherwise it can open the log first, as long as it writes nothing.
+///
+/// # Errors
+/// The disk failed.
+pub fn needs_repair(disk: &dyn Disk) -> io::Result<bool> {
+    let end = LogEnd::examine(disk)?;
+    let is_doubtful = end.state == EndState::Lost || end.state == EndState::Unknown && end.is_torn;
+    Ok(is_doubtful || !damaged_segments(disk, &end)?.is_empty())
+}
+
+/// Compares the log of a node that is not up yet with its other copies, and fetches what it lacks. Waits for as long as an
+/// unreachable node may have missing data, and describes this to `report`. `damaged` are attachments that the start needs.
+///
+/// # Errors
+/// The disk failed, or the node has stopped.
+pub async fn check_own_store(
+    node: &Node,
+    disk: &dyn Disk,
+    depth: CheckDepth,
+    damaged: &[u64],
+    report: impl Fn(String),
+) -> io::Result<StoreCheck> {
+    let store = own_store(node).await?;
+    let grace_end = Instant::now() + ABSENCE_GRACE;
+    let mut result = StoreCheck::Unchanged;
+    loop {
+        let holders = Holders::find(node, store).await?;
+        if let Some(record) = holders.failover() {
+            return Ok(StoreCheck::TakenOver(record));
+        }
+        let mut check = CopyCheck::examine(&holders, disk, depth)?;
+        check.add_damaged(damaged);
+        check.compare().await?;
+        if check.has_changed() {
+            result = StoreCheck::Repaired;
+        }
+        let absent = check.absent();
+        if absent.is_empty() {
+            return Ok(result);
+        }
+        if !check.is_usable() {
+            report(format!(
+                "the store of this node {}",
+                check.describe_obstacle()
+            ));
+            holders.wait_for_any(&absent, || false).await;
+        } else if !check.is_end_known() && Instant::now() < grace_end {
+            holders
+                .wait_for_any(&absent, || Instant::now() >= grace_end)
+                .await;
+        } else {
+            return Ok(result);
+        }
+    }
+}
+
+/// Returns the store of this node, once it knows the state of the cluster. Its disk may have an older state.
+///
+/// # Errors
+/// The node has stopped.
+pub async fn own_store(node: &Node) -> io::Result<StoreId> {
+    loop {
+        let view = node.view().await.ok_or(io::ErrorKind::NotConnected)?;
+        if view.is_current
+            && let Ok(member) = view.state.member(view.me)
+        {
+            return Ok(member.store);
+        }
+        sleep(VIEW_INTERVAL).await;
+    }
+}
+
+/// Checks and repairs a copy that a failover instance is about to serve.
+///
+/// # Errors
+/// The copy must not be served yet. The error names the nodes that it waits for.
+pub async fn check_before_serving(
+    node: &Node,
+    store: StoreId,
+    disk: &dyn Disk,
+    depth: CheckDepth,
+) -> io::Result<()> {
+    let holders = Holders::find(node, store).await?;
+    let mut check = CopyCheck::examine(&holders, disk, depth)?;
+    if !check.is_certain() {
+        check.compare().await?;
+    }
+    // If no copy has the data, the instance reports that like a single broker.
+    if check.is_usable() || check.absent().is_empty() {
+        return Ok(());
+    }
+    Err(io::Error::other(format!(
+        "the replica on this node {}",
+        check.describe_obstacle()
+    )))
+}
+
+/// Repairs the log of a returning node that has caught up. Returns when it can be loaded, or when the node owns it again.
+///
+/// # Errors
+/// The disk failed, or the node has stopped.
+pub async fn repair_returned_log(node: &Node, store: StoreId, disk: &dyn Disk) -> io::Result<()> {
+    const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+    loop {
+        let holders = Holders::find(node, store).await?;
+        let mut check = CopyCheck::examine(&holders, disk, CheckDepth::Records)?;
+        if holders.failover().is_none() || check.damaged().is_empty() {
+            return Ok(());
+        }
+        check.compare().await?;
+        if !check.damaged().is_empty() {
+            let reason = check.describe_obstacle();
+            tracing::warn!(
+                reason,
+                "the store of this node is damaged, so another node keeps its sessions"
+            );
+            sleep(RETRY_INTERVAL).await;
+        }
+    }
+}
+
+/// Repairs damaged segments of a replica that may be in use. Without any, fetches the files that it lacks.
+///
+/// # Errors
+/// The disk failed, or the node has stopped.
+pub async fn repair_replica(
+    node: &Node,
+    store: StoreId,
+    disk: &dyn Disk,
+    damaged: &[u64],
+) -> io::Result<ReplicaRepair> {
+    own_store(node).await?;
+    let holders = Holders::find(node, store).await?;
+    let mut check = CopyCheck::examine(&holders, disk, CheckDepth::End)?;
+    if damaged.is_empty() {
+        // The owner removes a file before its replicas do, so this list has to be the older one.
+        check.add_missing(&segment_numbers(disk)?).await;
+    }
+    check.add_damaged(damaged);
+    let wanted = check.damaged().to_vec();
+    if !wanted.is_empty() {
+        // Without its stream, a replica that can't be written stops being current.
+        let close = |_: &io::Error| node.replica_streams().close(store);
+        check.compare().await.inspect_err(close)?;
+    }
+    let (mut remaining, repaired): (Vec<_>, _) = wanted
+        .into_iter()
+        .partition(|segment| check.damaged().contains(segment));
+    remaining.retain(|segment| check.is_needed(*segment));
+    Ok(ReplicaRepair {
+        repaired,
+        remaining,
+    })
+}

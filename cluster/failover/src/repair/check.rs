@@ -1,0 +1,244 @@
+//! One attempt to verify and repair a copy that is not open as a log.
+
+use std::io;
+use std::time::Duration;
+
+use dunlin_log::{Disk, EndState, LogEnd, damaged_segments, segment_name};
+use dunlin_meta::NodeId;
+use dunlin_peer::LinkStream;
+use dunlin_replication::Repair;
+
+use super::holders::{ANSWER_TIMEOUT, Holders, absent};
+
+/// Time that a node gets to describe its copy if this one shows no sign of damage. Clients wait meanwhile.
+const ROUTINE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The part of a copy that is read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CheckDepth {
+    /// The newest segment, and more only if that shows a loss.
+    End,
+    /// Everything that is needed to open the log.
+    Records,
+}
+
+pub(super) struct CopyCheck<'a> {
+    holders: &'a Holders<'a>,
+    disk: &'a dyn Disk,
+    repair: Repair<'a, LinkStream>,
+    end: LogEnd,
+    damaged: Vec<u64>,
+    /// Nodes whose copies matter.
+    asked: Vec<NodeId>,
+}
+
+impl<'a> CopyCheck<'a> {
+    /// Reads the copy on a disk.
+    pub fn examine(
+        holders: &'a Holders<'a>,
+        disk: &'a dyn Disk,
+        depth: CheckDepth,
+    ) -> io::Result<Self> {
+        let mut check = CopyCheck {
+            holders,
+            disk,
+            repair: Repair::new(disk, holders.is_own_current),
+            end: LogEnd::examine(disk)?,
+            damaged: Vec::new(),
+            asked: Vec::new(),
+        };
+        if depth == CheckDepth::Records || check.is_end_doubtful() {
+            check.damaged = damaged_segments(disk, &check.end)?;
+        }
+        Ok(check)
+    }
+
+    pub fn damaged(&self) -> &[u64] {
+        &self.damaged
+    }
+
+    pub fn add_damaged(&mut self, segments: &[u64]) {
+        self.damaged.extend(segments);
+        self.damaged.sort_unstable();
+        self.damaged.dedup();
+    }
+
+    /// Counts the older files of the owner as damaged that aren't among the `existing` ones of a current replica.
+    pub async fn add_missing(&mut self, existing: &[u64]) {
+        let Some(&owner) = self
+            .holders
+            .current
+            .first()
+            .filter(|_| self.holders.is_own_current)
+        else {
+            return;
+        };
+        self.holders
+            .connect(&mut self.repair, &[owner], ANSWER_TIMEOUT)
+            .await;
+        let files = self
+            .repair
+            .sources
+            .values()
+            .flat_map(|source| source.segments());
+        let is_missing = |segment: &u64| {
+            *segment < self.end.valid.segment && existing.binary_search(segment).is_err()
+        };
+        self.add_damaged(&files.filter(is_missing).collect::<Vec<_>>());
+    }
+
+    /// Returns whether nothing suggests that the copy lacks data.
+    pub fn is_usable(&self) -> bool {
+        self.damaged.is_empty() && !self.is_end_doubtful()
+    }
+
+    /// Returns whether other copies have nothing to add to a replica, because it knows all that it has confirmed.
+    pub fn is_certain(&self) -> bool {
+        self.is_usable()
+            && (self.end.is_exact || !self.holders.have_end_marks() || !self.holders.is_own_current)
+    }
+
+    fn is_end_doubtful(&self) -> bool {
+        let is_doubtful = match self.end.state {
+            EndState::Complete => false,
+            EndState::Unknown => self.holders.have_end_marks() || self.end.valid.segment == 0,
+            EndState::Lost => true,
+        };
+        is_doubtful && self.holders.is_own_current
+    }
+
+    /// Returns whether more than the last moments before a power failure may be missing.
+    fn may_lack_much(&self) -> bool {
+        let has_own_mark = self.end.marked.is_some() && !self.end.is_copied;
+        self.is_end_doubtful() && (self.end.state == EndState::Lost || !has_own_mark)
+    }
+
+    /// Fetches what the copy lacks from the nodes that answer.
+    pub async fn compare(&mut self) -> io::Result<()> {
+        let was_damaged = !self.damaged.is_empty();
+        self.connect().await;
+        let holders = self.holders;
+        let streams = holders.node.replica_streams();
+        let sources = &self.repair.sources;
+        let is_ahead = |node| {
+            sources
+                .get(node)
+                .is_some_and(|source| source.is_ahead_of(&self.end))
+        };
+        // A stream brings the rest anyway.
+        let is_behind = !streams.is_open(holders.store) && holders.current.iter().any(is_ahead);
+        let is_newest_damaged = self.damaged.last() >= Some(&self.end.valid.segment);
+        if !holders.is_own_current {
+            let _claim = streams.claim(holders.store).await;
+            self.repair_segments().await?;
+        } else if is_behind || is_newest_damaged || self.is_end_doubtful() {
+            let _claim = streams.claim(holders.store).await;
+            self.repair_with_end().await?;
+        } else {
+            self.repair_segments().await?;
+        }
+        holders.report(&self.repair, was_damaged);
+        Ok(())
+    }
+
+    async fn connect(&mut self) {
+        let holders = self.holders;
+        self.asked = holders.current.clone();
+        if self.may_lack_much() || !self.damaged.is_empty() {
+            self.asked.extend(&holders.outdated);
+        }
+        let mut limit = ANSWER_TIMEOUT;
+        if self.is_usable() {
+            self.asked.retain(|node| holders.is_updated(*node));
+            limit = ROUTINE_TIMEOUT;
+        }
+        holders.connect(&mut self.repair, &self.asked, limit).await;
+    }
+
+    async fn repair_with_end(&mut self) -> io::Result<()> {
+        // The ends of the other copies must be from a time at which this one no longer grows.
+        if LogEnd::examine(self.disk)? != self.end {
+            self.repair.sources.clear();
+            self.connect().await;
+        }
+        self.repair.fetch_end().await?;
+        self.end = LogEnd::examine(self.disk)?;
+        let have_all_answered = absent(&self.repair, &self.holders.current).is_empty();
+        if self.may_lack_much() && have_all_answered && !self.is_end_known() {
+            self.repair.fetch_outdated_end().await?;
+            self.end = LogEnd::examine(self.disk)?;
+        }
+        if self.has_changed() {
+            // The longer log may have dropped damaged segments, and its own ones may be damaged.
+            let mut damaged = damaged_segments(self.disk, &self.end)?;
+            let is_kept = |segment: &u64| *segment >= self.end.oldest || self.is_listed(*segment);
+            damaged.extend(self.damaged.iter().copied().filter(is_kept));
+            self.damaged.clear();
+            self.add_damaged(&damaged);
+        }
+        self.repair_segments().await?;
+        self.repair.confirm_end(&mut self.damaged)?;
+        self.end = LogEnd::examine(self.disk)?;
+        Ok(())
+    }
+
+    async fn repair_segments(&mut self) -> io::Result<()> {
+        // The header of a segment shows where the previous one ends, so newer segments go first.
+        for segment in std::mem::take(&mut self.damaged).into_iter().rev() {
+            if !self.repair.repair_segment(segment, u64::MAX).await? {
+                self.damaged.insert(0, segment);
+            }
+        }
+        Ok(())
+    }
+
+    pub fn has_changed(&self) -> bool {
+        !self.repair.changed().is_empty()
+    }
+
+    /// Returns whether another copy has told where the acknowledged changes end.
+    pub fn is_end_known(&self) -> bool {
+        self.repair.is_end_known()
+    }
+
+    /// Returns whether the store may still use a segment. A replica keeps dropped ones until it has caught up.
+    pub fn is_needed(&self, segment: u64) -> bool {
+        !self.is_end_known() || self.is_listed(segment)
+    }
+
+    fn is_listed(&self, segment: u64) -> bool {
+        let mut files = self
+            .repair
+            .sources
+            .values()
+            .flat_map(|source| source.segments());
+        files.any(|listed| listed == segment)
+    }
+
+    /// Returns the nodes whose copies matter, and that have not answered.
+    pub fn absent(&self) -> Vec<NodeId> {
+        absent(&self.repair, &self.asked)
+    }
+
+    /// Describes why the copy is not usable and what helps, as the predicate of a sentence.
+    pub fn describe_obstacle(&self) -> String {
+        let problem = match (self.damaged.first(), self.end.state) {
+            (Some(&segment), _) => format!("is damaged in {}", segment_name(segment)),
+            (None, EndState::Lost) => "lacks its latest changes".into(),
+            (None, _) => "may lack its latest changes".into(),
+        };
+        let absent = self.absent();
+        let names = self.holders.names(&absent).join(" or ");
+        if absent.is_empty() {
+            format!("{problem}, and no other node has that data")
+        } else if absent.iter().any(|node| self.holders.is_updated(*node)) {
+            format!(
+                "{problem}: waiting for {names}, which has a copy; start that node, or use `dunlin cluster remove` if it is lost"
+            )
+        } else {
+            format!(
+                "{problem}: waiting for {names}, which has a copy; update that node to this release"
+            )
+        }
+    }
+}

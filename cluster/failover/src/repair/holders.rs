@@ -1,0 +1,186 @@
+//! The other nodes that have a copy of a store.
+
+use std::io;
+use std::time::Duration;
+
+use dunlin_connection::PreAuthenticated;
+use dunlin_log::segment_name;
+use dunlin_meta::{NodeId, StoreId};
+use dunlin_node::{ClusterView, FailoverRecord, Node, send_description};
+use dunlin_peer::LinkStream;
+use dunlin_replication::{REPAIR_LISTENER, RemoteCopy, Repair};
+use tokio::time::{sleep, timeout};
+
+/// Cluster version from which replicas have end marks, and nodes let others read their copies.
+pub(crate) const REPAIR_VERSION: u16 = 5;
+/// Time that a node gets to describe its copy if this one is known to need it.
+pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Interval at which absent nodes are looked for.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Pause before a node is asked again that has a link, but didn't answer.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The machines with a copy of a store according to the metadata log. A node answers for its failover instances.
+pub(super) struct Holders<'a> {
+    pub node: &'a Node,
+    pub store: StoreId,
+    view: ClusterView,
+    /// Whether the copy on this machine has all acknowledged changes, unless it is damaged.
+    pub is_own_current: bool,
+    /// Other machines with a current copy, starting with that of the owner.
+    pub current: Vec<NodeId>,
+    pub outdated: Vec<NodeId>,
+}
+
+impl<'a> Holders<'a> {
+    pub async fn find(node: &'a Node, store: StoreId) -> io::Result<Self> {
+        let view = node.view().await.ok_or(io::ErrorKind::NotConnected)?;
+        let machine_of = |node| view.state.failover_parent(node).unwrap_or(node);
+        let mut current = Vec::new();
+        let mut outdated = Vec::new();
+        if let Some(record) = view.state.store(store) {
+            outdated.extend(record.outdated.iter().map(|replica| replica.node));
+            // The removal of an owner can assign its store to a node with an outdated replica.
+            if !record.is_promoted(record.owner) {
+                current.push(machine_of(record.owner));
+            }
+            current.extend(&record.followers);
+        }
+        let own = machine_of(view.me);
+        let is_own_current = current.contains(&own);
+        current.retain(|node| *node != own);
+        outdated.retain(|node| *node != own && !current.contains(node));
+        Ok(Holders {
+            node,
+            store,
+            view,
+            is_own_current,
+            current,
+            outdated,
+        })
+    }
+
+    pub fn all(&self) -> Vec<NodeId> {
+        [&*self.current, &self.outdated].concat()
+    }
+
+    pub fn have_end_marks(&self) -> bool {
+        self.view.state.version() >= REPAIR_VERSION
+    }
+
+    /// Returns a record of the failover if another member owns the store.
+    pub fn failover(&self) -> Option<FailoverRecord> {
+        let record = self.view.state.store(self.store)?;
+        (record.owner != self.view.me).then_some(FailoverRecord {
+            store: self.store,
+            since: record.incarnation,
+        })
+    }
+
+    /// Adds those of `nodes` to the sources of a repair that answer within `limit`.
+    pub async fn connect(
+        &self,
+        repair: &mut Repair<'_, LinkStream>,
+        nodes: &[NodeId],
+        limit: Duration,
+    ) {
+        for &node in nodes.iter().filter(|node| self.can_ask(**node)) {
+            match timeout(limit, self.open(node))
+                .await
+                .map_err(io::Error::from)
+                .flatten()
+            {
+                Ok(source) => drop(repair.sources.insert(node, source)),
+                Err(error) => {
+                    tracing::debug!(%node, %error, "cannot read the copy of a store on another node")
+                }
+            }
+        }
+    }
+
+    async fn open(&self, node: NodeId) -> io::Result<RemoteCopy<LinkStream>> {
+        let client = PreAuthenticated {
+            listener: REPAIR_LISTENER.into(),
+            ..PreAuthenticated::default()
+        };
+        let stream = send_description(self.node.open_bulk_stream(node).await?, &client).await?;
+        RemoteCopy::open(stream, self.store, self.current.contains(&node)).await
+    }
+
+    fn can_ask(&self, node: NodeId) -> bool {
+        self.is_updated(node) && self.node.is_connected(node)
+    }
+
+    /// Returns whether the release of a node lets others read its copies.
+    pub fn is_updated(&self, node: NodeId) -> bool {
+        let member = self.view.state.member(node);
+        member.is_ok_and(|member| member.node.versions.contains(REPAIR_VERSION))
+    }
+
+    /// Waits until another attempt can have another result, because one of the `absent` nodes is back or the copies have
+    /// changed, or until `is_over` returns `true`.
+    pub async fn wait_for_any(&self, absent: &[NodeId], is_over: impl Fn() -> bool) {
+        if absent.iter().any(|node| self.can_ask(*node)) {
+            return sleep(RETRY_INTERVAL).await;
+        }
+        while !is_over()
+            && let Ok(now) = Holders::find(self.node, self.store).await
+            && (now.all(), now.failover()) == (self.all(), self.failover())
+            && !absent.iter().any(|node| now.can_ask(*node))
+        {
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    pub fn names(&self, nodes: &[NodeId]) -> Vec<String> {
+        let members = nodes
+            .iter()
+            .filter_map(|node| self.view.state.member(*node).ok());
+        members.map(|member| member.node.name.clone()).collect()
+    }
+
+    /// Counts and logs a finished repair. Unless the copy `was_damaged`, it has only fetched a longer end.
+    pub fn report(&self, repair: &Repair<'_, LinkStream>, was_damaged: bool) {
+        let files = repair.changed().len() as u64;
+        let bytes = repair.fetched_bytes();
+        self.node
+            .replica_streams()
+            .count_repair(if was_damaged { files } else { 0 }, bytes);
+        let Some(file) = repair.changed().first().copied().map(segment_name) else {
+            return;
+        };
+        let store = self.store.get();
+        if was_damaged {
+            tracing::warn!(
+                store,
+                file,
+                files,
+                bytes,
+                "repaired a damaged file in data_dir from another node: check the disk"
+            );
+        } else {
+            tracing::warn!(
+                store,
+                file,
+                files,
+                bytes,
+                "fetched the end of a store from another node, after a power failure or a rollback of data_dir"
+            );
+        }
+    }
+}
+
+/// Returns those of `nodes` that may have data which the repair didn't get.
+pub(super) fn absent(repair: &Repair<'_, LinkStream>, nodes: &[NodeId]) -> Vec<NodeId> {
+    let has_answered = |node: &NodeId| {
+        repair
+            .sources
+            .get(node)
+            .is_some_and(RemoteCopy::has_answered)
+    };
+    nodes
+        .iter()
+        .copied()
+        .filter(|node| !has_answered(node))
+        .collect()
+}

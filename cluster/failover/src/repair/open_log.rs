@@ -1,0 +1,95 @@
+//! Repairs the files of the log that this process serves.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dunlin_log::{Log, LogReplica, RepairState, segment_name};
+use dunlin_node::Node;
+use dunlin_replication::Repair;
+use tokio::time::sleep;
+
+use super::holders::{ANSWER_TIMEOUT, Holders, absent};
+
+/// Interval at which new requests are looked for.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Pause after the disk has failed during a repair.
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Serves the requests in [`Log::repairs`] until the node stops.
+pub(crate) async fn serve_repair_requests(node: Arc<Node>, log: Arc<Log>) {
+    while !node.has_ended() {
+        sleep(POLL_INTERVAL).await;
+        let pending = log.repairs().pending();
+        if pending.is_empty() {
+            log.repairs().set_awaited(Vec::new());
+        } else if node.view().await.is_some_and(|view| view.is_up)
+            && let Err(error) = repair(&node, &log, &pending).await
+        {
+            tracing::error!(%error, "cannot repair a damaged file in data_dir, retrying: check the disk");
+            sleep(RETRY_INTERVAL).await;
+        }
+    }
+}
+
+/// Repairs segments. If that needs a node that is absent, waits until another attempt is worthwhile.
+async fn repair(node: &Node, log: &Log, segments: &[u64]) -> io::Result<()> {
+    let holders = Holders::find(node, node.store_id().ok_or(io::ErrorKind::NotConnected)?).await?;
+    let nodes = holders.all();
+    let mut repair = Repair::new(&**log.disk(), holders.is_own_current);
+    holders.connect(&mut repair, &nodes, ANSWER_TIMEOUT).await;
+    let mut waiting = Vec::new();
+    for &segment in segments {
+        let end = log.end();
+        let limit = if segment == end.segment {
+            end.offset
+        } else {
+            u64::MAX
+        };
+        let is_intact = repair.repair_segment(segment, limit).await?;
+        if log.segment_bytes(segment).is_none() {
+            // Compaction has removed the file meanwhile, and the repair may have created it again.
+            LogReplica::new(log.disk().clone()).remove(segment)?;
+            continue;
+        }
+        if segment == end.segment && repair.changed().contains(&segment) {
+            // If the file was deleted, the log still writes to the deleted one.
+            log.start_segment();
+            log.commit_now();
+        }
+        let state = if is_intact {
+            RepairState::Repaired
+        } else if absent(&repair, &nodes).is_empty() {
+            tracing::error!(
+                file = segment_name(segment),
+                "no other node has the damaged part of a file in data_dir: check the disk"
+            );
+            RepairState::Failed
+        } else {
+            waiting.push(segment);
+            RepairState::Pending
+        };
+        log.repairs().record(segment, state)?;
+    }
+    holders.report(&repair, true);
+    let absent = absent(&repair, &nodes);
+    // This ends the streams, which occupy a thread on each of the other nodes.
+    drop(repair);
+    let Some(file) = waiting.first().copied().map(segment_name) else {
+        log.repairs().set_awaited(Vec::new());
+        return Ok(());
+    };
+    let names = holders.names(&absent);
+    if names != log.repairs().awaited() {
+        tracing::warn!(
+            file,
+            nodes = names.join(", "),
+            "a file in data_dir is damaged, waiting for a node that has a copy: start or update that node, or use `dunlin cluster remove` if it is lost"
+        );
+    }
+    log.repairs().set_awaited(names);
+    holders
+        .wait_for_any(&absent, || log.repairs().pending() != waiting)
+        .await;
+    Ok(())
+}

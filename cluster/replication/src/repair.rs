@@ -1,0 +1,197 @@
+//! Repairs a copy of a log with the data of other copies. Decision 079 explains the rules.
+
+mod frame;
+mod remote;
+mod serve;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+
+use dunlin_log::{Disk, EndState, LogEnd, LogPatcher, LogReplica, SegmentImage, is_segment_intact};
+use dunlin_meta::NodeId;
+use tokio::io::{AsyncRead, AsyncWrite};
+
+pub use remote::RemoteCopy;
+pub use serve::{REPAIR_LISTENER, serve_copy};
+
+/// Repair of the copy on one disk. All methods block on that disk and fail only if it does. They can be repeated after any
+/// interruption.
+pub struct Repair<'a, S> {
+    local: LocalCopy<'a>,
+    /// The other copies. Check afterwards whether each [has answered](RemoteCopy::has_answered).
+    pub sources: BTreeMap<NodeId, RemoteCopy<S>>,
+}
+
+impl<'a, S: AsyncRead + AsyncWrite + Unpin> Repair<'a, S> {
+    /// Starts a repair without sources. `is_current` is what the metadata log says about the copy on the disk.
+    pub fn new(disk: &'a dyn Disk, is_current: bool) -> Self {
+        let changed = BTreeSet::new();
+        Repair {
+            local: LocalCopy {
+                disk,
+                is_current,
+                changed,
+            },
+            sources: BTreeMap::new(),
+        }
+    }
+
+    /// Returns the segments that were changed so far.
+    pub fn changed(&self) -> &BTreeSet<u64> {
+        &self.local.changed
+    }
+
+    pub fn fetched_bytes(&self) -> u64 {
+        self.sources
+            .values()
+            .map(|source| source.fetched_bytes)
+            .sum()
+    }
+
+    /// Repairs the first `limit` bytes of a segment, and returns whether it is intact. The log may be in use beyond them.
+    pub async fn repair_segment(&mut self, segment: u64, limit: u64) -> io::Result<bool> {
+        for source in self.sources.values_mut() {
+            if is_segment_intact(self.local.disk, segment)? {
+                return Ok(true);
+            }
+            self.local.patch(source, segment, limit).await?;
+        }
+        is_segment_intact(self.local.disk, segment)
+    }
+
+    /// Fetches what the current copies have beyond the end of this one, which must be current too and not in use.
+    pub async fn fetch_end(&mut self) -> io::Result<()> {
+        debug_assert!(
+            self.local.is_current,
+            "an outdated copy catches up as a replica"
+        );
+        for source in self.sources.values_mut().filter(|source| source.is_current) {
+            self.local.extend(source).await?;
+        }
+        Ok(())
+    }
+
+    /// Continues the log with outdated copies. This is the last resort after all current ones have answered.
+    pub async fn fetch_outdated_end(&mut self) -> io::Result<()> {
+        let is_usable = |source: &&mut RemoteCopy<S>| !source.is_current && !source.has_gap();
+        for source in self.sources.values_mut().filter(is_usable) {
+            self.local.extend(source).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether another copy knows where the acknowledged changes end.
+    pub fn is_end_known(&self) -> bool {
+        self.sources.values().any(RemoteCopy::knows_end)
+    }
+
+    /// If this copy reaches the end of a complete one, declares it complete too. Damage behind that end is cut off and
+    /// removed from `damaged`, because it affects nothing that was acknowledged. The log must not be in use.
+    pub fn confirm_end(&mut self, damaged: &mut Vec<u64>) -> io::Result<()> {
+        let complete = self.sources.values().filter(|source| source.knows_end());
+        let Some(longest) = complete.max_by_key(|source| (source.position, source.end)) else {
+            return Ok(());
+        };
+        let disk = self.local.disk;
+        if let Some(&first) = damaged
+            .iter()
+            .filter(|segment| **segment >= longest.end.segment)
+            .min()
+        {
+            let valid = LogPatcher(disk).valid_end(first)?;
+            if valid < longest.end {
+                return Ok(());
+            }
+            LogPatcher(disk).truncate(valid)?;
+            self.local.changed.insert(first);
+            damaged.retain(|segment| *segment < first);
+        }
+        if !longest.is_ahead_of(&LogEnd::examine(disk)?) {
+            LogEnd::accept(disk)?;
+        }
+        Ok(())
+    }
+}
+
+struct LocalCopy<'a> {
+    disk: &'a dyn Disk,
+    is_current: bool,
+    changed: BTreeSet<u64>,
+}
+
+impl LocalCopy<'_> {
+    async fn patch(
+        &mut self,
+        source: &mut RemoteCopy<impl AsyncRead + AsyncWrite + Unpin>,
+        segment: u64,
+        limit: u64,
+    ) -> io::Result<()> {
+        let are_current = self.is_current && source.is_current;
+        let is_same_history = are_current || self.newest_common(source).await? > Some(segment);
+        if let Some(image) = source.fetch(segment, limit).await
+            && LogPatcher(self.disk).patch(&image, is_same_history, limit)?
+        {
+            self.changed.insert(segment);
+        }
+        Ok(())
+    }
+
+    async fn extend(
+        &mut self,
+        source: &mut RemoteCopy<impl AsyncRead + AsyncWrite + Unpin>,
+    ) -> io::Result<()> {
+        let own = LogEnd::examine(self.disk)?;
+        let is_ahead = source.is_ahead_of(&own);
+        // A source that seems shorter can have valid batches behind damage of its own.
+        let may_have_more =
+            source.is_current && !source.knows_end() && own.state != EndState::Complete;
+        if !is_ahead && !may_have_more {
+            return Ok(());
+        }
+        if source.knows_end() {
+            LogEnd::expect(self.disk, source.end)?;
+        }
+        let first = match self.newest_common(source).await? {
+            Some(common) if is_ahead => common,
+            None if is_ahead => 0,
+            _ => own.valid.segment,
+        };
+        let patcher = LogPatcher(self.disk);
+        for segment in Vec::from_iter(source.segments().filter(|segment| *segment >= first)) {
+            let Some(image) = source.fetch(segment, u64::MAX).await else {
+                break;
+            };
+            if let Some(fork) = patcher.find_fork(&image)? {
+                if !is_ahead || !source.is_current {
+                    break;
+                }
+                // Two current copies contradict each other only after a batch that was never committed. An owner writes
+                // nothing after such a batch, so the longer log is the one that went on.
+                patcher.truncate(fork)?;
+                self.changed.insert(fork.segment);
+            }
+            if patcher.patch(&image, true, u64::MAX)? {
+                self.changed.insert(segment);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the newest segment that has the same header in both copies.
+    async fn newest_common(
+        &self,
+        source: &mut RemoteCopy<impl AsyncRead + AsyncWrite + Unpin>,
+    ) -> io::Result<Option<u64>> {
+        for segment in dunlin_log::segment_numbers(self.disk)?.into_iter().rev() {
+            if let Some(other) = source.fetch(segment, LogReplica::HEADER_BYTES).await
+                && SegmentImage::read_until(self.disk, segment, LogReplica::HEADER_BYTES)?
+                    .has_header_of(&other)
+            {
+                return Ok(Some(segment));
+            }
+        }
+        Ok(None)
+    }
+}

@@ -1,0 +1,92 @@
+//! Protocol with which a node reads another node's copy of a log.
+
+use dunlin_meta::{StoreId, wire_enum, wire_struct};
+
+use crate::frame::{Extent, LogBytes};
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum RepairRequest {
+    /// Selects a store. This is the first request of a stream.
+    Describe { store: StoreId },
+    Read {
+        segment: u64,
+        offset: u64,
+        bytes: u64,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum RepairResponse {
+    Described {
+        copy: CopyDescription,
+    },
+    /// Has fewer bytes than requested only at the end of the file. Unreadable blocks are zeros.
+    Data {
+        bytes: LogBytes,
+    },
+}
+
+/// The files of a copy, and its [`LogEnd`](dunlin_log::LogEnd). The default describes a node without a copy.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct CopyDescription {
+    pub is_complete: bool,
+    pub position: u64,
+    pub oldest: u64,
+    pub end_segment: u64,
+    pub end_offset: u64,
+    pub extents: Vec<Extent>,
+}
+
+wire_enum! {
+    RepairRequest {
+        1 Describe { store } since 5
+        2 Read { segment offset bytes } since 5
+    }
+    RepairResponse {
+        1 Described { copy } since 5
+        2 Data { bytes } since 5
+    }
+}
+
+wire_struct! {
+    CopyDescription { is_complete position oldest end_segment end_offset extents }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::golden::expect_kinds;
+
+    #[test]
+    fn repair_frames_have_the_bytes_of_version_5() {
+        let store = StoreId::new(2).expect("not 0");
+        let read = RepairRequest::Read {
+            segment: 3,
+            offset: 4,
+            bytes: 5,
+        };
+        expect_kinds(&[
+            (RepairRequest::Describe { store }, "01 02"),
+            (read, "02 03 04 05"),
+        ]);
+        let copy = CopyDescription {
+            is_complete: true,
+            position: 2,
+            oldest: 3,
+            end_segment: 4,
+            end_offset: 5,
+            extents: vec![Extent {
+                segment: 6,
+                bytes: 7,
+            }],
+        };
+        let bytes = LogBytes(vec![7, 8]);
+        expect_kinds(&[
+            (
+                RepairResponse::Described { copy },
+                "01 01 02 03 04 05 01 06 07",
+            ),
+            (RepairResponse::Data { bytes }, "02 02 07 08"),
+        ]);
+    }
+}

@@ -1,0 +1,120 @@
+//! Reads another node's copy of a log.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::time::Duration;
+
+use dunlin_log::{LogEnd, LogOffset, SegmentImage};
+use dunlin_meta::StoreId;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::time::timeout;
+
+use super::frame::{RepairRequest, RepairResponse};
+use crate::frame::{PIECE_BYTES, read_frame, write_frame};
+
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A copy of a log on another node.
+pub struct RemoteCopy<S> {
+    /// `None` after a request has failed.
+    stream: Option<S>,
+    /// Whether the metadata log says that this copy has all acknowledged changes.
+    pub(super) is_current: bool,
+    is_complete: bool,
+    pub(super) position: u64,
+    pub(super) end: LogOffset,
+    oldest: u64,
+    /// Lengths of the files that aren't empty, by segment number.
+    pub(super) files: BTreeMap<u64, u64>,
+    pub(super) fetched_bytes: u64,
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> RemoteCopy<S> {
+    /// Asks [`serve_copy`](crate::serve_copy) at the other end of a stream for its copy of a store.
+    ///
+    /// # Errors
+    /// The other node didn't answer.
+    pub async fn open(mut stream: S, store: StoreId, is_current: bool) -> io::Result<Self> {
+        let response = ask(&mut stream, &RepairRequest::Describe { store }).await?;
+        let RepairResponse::Described { copy } = response else {
+            return Err(io::ErrorKind::InvalidData.into());
+        };
+        let files = copy.extents.iter().filter(|file| file.bytes > 0);
+        Ok(RemoteCopy {
+            stream: Some(stream),
+            is_current,
+            is_complete: copy.is_complete,
+            position: copy.position,
+            end: LogOffset {
+                segment: copy.end_segment,
+                offset: copy.end_offset,
+            },
+            oldest: copy.oldest,
+            files: files.map(|file| (file.segment, file.bytes)).collect(),
+            fetched_bytes: 0,
+        })
+    }
+
+    /// Returns whether the other node has answered all requests.
+    pub fn has_answered(&self) -> bool {
+        self.stream.is_some()
+    }
+
+    /// Returns the numbers of the segments in this copy.
+    pub fn segments(&self) -> impl Iterator<Item = u64> {
+        self.files.keys().copied()
+    }
+
+    /// Returns whether this copy has valid data beyond the end of another one.
+    pub fn is_ahead_of(&self, other: &LogEnd) -> bool {
+        (self.position, self.end) > (other.position, other.valid)
+    }
+
+    /// Returns whether nothing after the end of this copy was acknowledged.
+    pub(super) fn knows_end(&self) -> bool {
+        self.is_current && self.is_complete
+    }
+
+    /// Returns whether segments are missing, as in a replica whose catch-up was interrupted.
+    pub(super) fn has_gap(&self) -> bool {
+        !(self.oldest..=self.end.segment).all(|segment| self.files.contains_key(&segment))
+    }
+
+    /// Fetches at most `limit` bytes of a segment. Returns `None` if the copy lacks it, or the node doesn't answer.
+    pub(super) async fn fetch(&mut self, segment: u64, limit: u64) -> Option<SegmentImage> {
+        let length = limit.min(*self.files.get(&segment)?);
+        let mut stream = self.stream.take()?;
+        let mut content = Vec::new();
+        while (content.len() as u64) < length {
+            let offset = content.len() as u64;
+            let bytes = (length - offset).min(PIECE_BYTES as u64);
+            match ask(
+                &mut stream,
+                &RepairRequest::Read {
+                    segment,
+                    offset,
+                    bytes,
+                },
+            )
+            .await
+            .ok()?
+            {
+                RepairResponse::Data { bytes } if bytes.0.is_empty() => break,
+                RepairResponse::Data { bytes } => content.extend(bytes.0),
+                RepairResponse::Described { .. } => return None,
+            }
+        }
+        self.stream = Some(stream);
+        self.fetched_bytes += content.len() as u64;
+        Some(SegmentImage::new(segment, content))
+    }
+}
+
+async fn ask(
+    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    request: &RepairRequest,
+) -> io::Result<RepairResponse> {
+    write_frame(stream, request).await?;
+    stream.flush().await?;
+    timeout(RESPONSE_TIMEOUT, read_frame(stream)).await?
+}

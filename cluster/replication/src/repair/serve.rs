@@ -1,0 +1,61 @@
+//! Lets other nodes read this node's copies of logs.
+
+use std::io;
+use std::sync::Arc;
+
+use dunlin_log::{Disk, EndState, LogEnd, LogReplica};
+use dunlin_meta::StoreId;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+
+use super::frame::{CopyDescription, RepairRequest, RepairResponse};
+use crate::frame::{Extent, LogBytes, PIECE_BYTES, read_frame, write_frame};
+
+/// Listener name of streams over which another node reads a copy of a log on this one.
+pub const REPAIR_LISTENER: &str = "$repair";
+
+/// Answers the requests of a [`RemoteCopy`](crate::RemoteCopy) until the stream ends. `open` returns the disk with this
+/// machine's copy of a store, if it has one. Blocks on disk access, and changes nothing.
+///
+/// # Errors
+/// The disk or the stream has failed.
+pub async fn serve_copy(
+    mut stream: impl AsyncRead + AsyncWrite + Unpin,
+    open: impl AsyncFnOnce(StoreId) -> io::Result<Option<Arc<dyn Disk>>>,
+) -> io::Result<()> {
+    let RepairRequest::Describe { store } = read_frame(&mut stream).await? else {
+        return Err(io::ErrorKind::InvalidData.into());
+    };
+    let disk = open(store).await?;
+    let copy = disk.as_ref().map(describe).transpose()?.unwrap_or_default();
+    write_frame(&mut stream, &RepairResponse::Described { copy }).await?;
+    stream.flush().await?;
+    let files = disk.map(LogReplica::new);
+    while let Ok(RepairRequest::Read {
+        segment,
+        offset,
+        bytes,
+    }) = read_frame(&mut stream).await
+        && let Some(files) = &files
+    {
+        // If the file was removed or moved meanwhile, the other node starts again.
+        let bytes = LogBytes(files.read(segment, offset, bytes.min(PIECE_BYTES as u64))?);
+        write_frame(&mut stream, &RepairResponse::Data { bytes }).await?;
+        stream.flush().await?;
+    }
+    Ok(())
+}
+
+fn describe(disk: &Arc<dyn Disk>) -> io::Result<CopyDescription> {
+    let end = LogEnd::examine(&**disk)?;
+    let files = LogReplica::new(disk.clone()).files()?.into_iter();
+    Ok(CopyDescription {
+        is_complete: end.state == EndState::Complete,
+        position: end.position,
+        oldest: end.oldest,
+        end_segment: end.valid.segment,
+        end_offset: end.valid.offset,
+        extents: files
+            .map(|(segment, bytes)| Extent { segment, bytes })
+            .collect(),
+    })
+}

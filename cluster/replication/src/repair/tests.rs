@@ -1,0 +1,202 @@
+//! Repairs between copies in memory.
+
+use std::num::NonZeroU64;
+use std::sync::Arc;
+
+use dunlin_log::{
+    Log, MemoryDisk, Options, Scrub, Urgency, inspect, segment_name, segment_numbers,
+};
+use dunlin_meta::StoreId;
+
+use super::*;
+
+const DAMAGES: [fn(&mut Vec<u8>, usize); 4] = [
+    |file, at| file[at] ^= 1,
+    |file, at| file.truncate(at),
+    |file, at| {
+        file.iter_mut()
+            .skip(at)
+            .take(700)
+            .for_each(|byte| *byte = 0)
+    },
+    |file, at| {
+        let bytes = 300.min(file.len() - at);
+        file.copy_within(..bytes, at);
+    },
+];
+
+fn open(disk: &MemoryDisk) -> Log {
+    let options = Options {
+        segment_bytes: 4096,
+        low_space_bytes: 0,
+        ..Options::default()
+    };
+    Log::open(
+        Arc::new(disk.clone()),
+        options,
+        &mut |_, _| Ok(()),
+        &mut |_| (),
+    )
+    .expect("a whole log")
+}
+
+fn append(disk: &MemoryDisk, records: std::ops::Range<u8>) {
+    let log = open(disk);
+    for record in records {
+        log.append(&[record; 600], Urgency::Now);
+        log.commit_all().expect("it is written");
+    }
+}
+
+/// Returns a log with records in the segments 1, 2 and 4, and an attachment in 3.
+fn filled() -> MemoryDisk {
+    let disk = MemoryDisk::default();
+    append(&disk, 1..10);
+    let log = open(&disk);
+    assert_eq!(log.attach(&[7; 5000]), 3);
+    log.commit_all().expect("it is written");
+    append(&disk, 10..14);
+    // Opening the log removes its preallocated space.
+    open(&disk);
+    disk
+}
+
+fn change(disk: &MemoryDisk, segment: u64, change: impl FnOnce(&mut Vec<u8>)) {
+    let mut file = disk.read(&segment_name(segment)).expect("the file");
+    change(&mut file);
+    disk.put(&segment_name(segment), file);
+}
+
+fn records(disk: &MemoryDisk) -> Vec<u8> {
+    let mut records = Vec::new();
+    let mut replay = |_, record: &[u8]| {
+        records.extend(record.first());
+        Ok(())
+    };
+    inspect(disk, &mut replay, &mut |_| ()).expect("a whole log");
+    records
+}
+
+fn damaged(disk: &MemoryDisk) -> Vec<u64> {
+    let checked = Scrub::new(Arc::new(disk.clone())).expect("a list");
+    let checked = checked.map(|file| file.expect("it is readable"));
+    checked
+        .filter(|file| !file.is_intact)
+        .map(|file| file.segment)
+        .collect()
+}
+
+/// Repairs `own` from `other`, and returns whether it is intact and complete.
+async fn repair(own: &MemoryDisk, other: &MemoryDisk, is_other_current: bool) -> bool {
+    let (near, far) = tokio::io::duplex(1 << 16);
+    let repaired = async {
+        let store = StoreId::new(1).expect("not 0");
+        let mut repair = Repair::new(own, true);
+        let source = RemoteCopy::open(near, store, is_other_current).await?;
+        repair.sources.insert(NodeId(NonZeroU64::MIN), source);
+        repair.fetch_end().await?;
+        repair.fetch_outdated_end().await?;
+        for segment in damaged(own) {
+            repair.repair_segment(segment, u64::MAX).await?;
+        }
+        repair.confirm_end(&mut damaged(own))?;
+        LogEnd::examine(own)
+    };
+    let other: Arc<dyn Disk> = Arc::new(other.clone());
+    let (end, served) = tokio::join!(repaired, serve_copy(far, async |_| Ok(Some(other))));
+    served.expect("it is readable");
+    end.expect("it is written").state == EndState::Complete && damaged(own).is_empty()
+}
+
+#[tokio::test]
+async fn any_damage_is_found_and_repaired() {
+    let intact = filled();
+    for segment in segment_numbers(&intact).expect("a list") {
+        let name = segment_name(segment);
+        let original = intact.read(&name).expect("the file");
+        let places = (0..original.len())
+            .step_by(163)
+            .chain([8, 48, 60, original.len() - 1]);
+        for (at, damage) in places.flat_map(|at| DAMAGES.map(|damage| (at, damage))) {
+            let own = intact.copy();
+            change(&own, segment, |file| damage(file, at));
+            if own.read(&name).as_ref() != Some(&original) {
+                assert_eq!(damaged(&own), [segment], "byte {at}");
+            }
+            assert!(repair(&own, &intact, true).await, "{name}, byte {at}");
+            assert!(
+                own.read(&name).as_ref() == Some(&original),
+                "{name}, byte {at}"
+            );
+        }
+        let own = intact.copy();
+        own.remove(&name).expect("the file");
+        assert_eq!(damaged(&own), [segment]);
+        assert!(repair(&own, &intact, true).await);
+        assert_eq!(records(&own), records(&intact));
+    }
+}
+
+#[tokio::test]
+async fn two_copies_with_different_damage_repair_each_other() {
+    let intact = filled();
+    for (segment, damage) in (1..=4).flat_map(|segment| DAMAGES.map(|damage| (segment, damage))) {
+        let [one, other] = [intact.copy(), intact.copy()];
+        change(&one, segment, |file| damage(file, 1500));
+        change(&other, segment, |file| file[200] ^= 1);
+        assert!(repair(&one, &other, true).await, "segment {segment}");
+        assert!(repair(&other, &one, true).await, "segment {segment}");
+        assert_eq!(records(&one), records(&intact));
+    }
+}
+
+#[tokio::test]
+async fn a_batch_that_no_copy_has_stays_lost() {
+    let own = filled();
+    change(&own, 4, |file| file.truncate(1000));
+    assert!(!repair(&own, &own.copy(), true).await);
+    assert_eq!(LogEnd::examine(&own).expect("a log").state, EndState::Lost);
+}
+
+#[tokio::test]
+async fn a_rolled_back_copy_gets_the_longer_history() {
+    // The uncommitted batch is in the middle of a segment, at its end, or in a new one.
+    for (common, is_compacted) in (14..18).flat_map(|common| [(common, false), (common, true)]) {
+        let newer = filled();
+        append(&newer, 14..common);
+        let older = newer.copy();
+        append(&older, 99..100);
+        append(&newer, common..40);
+        if is_compacted {
+            open(&newer).drop_before(7).expect("older segments");
+        }
+        let expected = records(&newer);
+        assert!(repair(&newer, &older, true).await);
+        assert!(repair(&older, &newer, true).await);
+        assert_eq!([records(&older), records(&newer)], [&*expected; 2]);
+    }
+}
+
+#[tokio::test]
+async fn an_outdated_copy_is_used_only_for_the_common_history() {
+    let own = filled();
+    let outdated = own.copy();
+    append(&own, 14..20);
+    append(&outdated, 99..100);
+    change(&own, 1, Vec::clear);
+    change(&own, 4, |file| file[50] ^= 1);
+    assert!(repair(&own, &outdated, false).await);
+    // The other history has a valid batch of the same size at this offset.
+    change(&own, 4, |file| file[48 + 4 * 652] ^= 1);
+    assert!(!repair(&own, &outdated, false).await);
+}
+
+#[tokio::test]
+async fn damage_after_the_end_of_a_complete_copy_is_cut_off() {
+    let own = filled();
+    let follower = own.copy();
+    append(&own, 14..16);
+    change(&own, 4, |file| file[48 + 4 * 652] ^= 1);
+    assert!(repair(&own, &follower, true).await);
+    assert_eq!(records(&own), records(&follower));
+}
