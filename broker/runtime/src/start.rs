@@ -66,6 +66,8 @@ const CLUSTER_WAIT: Duration = Duration::from_secs(4);
 struct Core {
     storage: Storage,
     store_threads: StoreThreads,
+    /// Whether the store still has to be compared with its copies on other nodes. Its threads start afterwards.
+    checks_store: bool,
     /// Time spent reading the store.
     recovery_time: Duration,
     clock: Clock,
@@ -108,12 +110,12 @@ pub async fn start(
     startup.tls().set(load_admin_tls(config)?);
     let address = open_admin(&loaded, startup.clone()).await?;
     let report_wait = |wait| startup.set_stage(StartupStage::Waiting(wait));
-    let preload = cluster::prepare_data_dir(&loaded, report_wait)
-        .await?
-        .unwrap_or(preload);
+    let data = cluster::prepare_data_dir(&loaded, report_wait).await?;
+    let preload = data.preload.unwrap_or(preload);
     let Core {
         storage,
-        store_threads,
+        mut store_threads,
+        checks_store,
         recovery_time,
         clock,
         router,
@@ -126,7 +128,7 @@ pub async fn start(
         traces,
         feeds,
         topic_history,
-    } = start_core(&loaded, &startup, preload).await?;
+    } = start_core(&loaded, &startup, preload, data.is_unchecked).await?;
     let scrubber = Scrubber::start(config, &storage, &cluster).map_err(Error::StoreThreads)?;
     let failover = Failover::start(&cluster, &router, &loaded);
     let disk = DiskWatch::start(config, cluster.disk_reporter()).map_err(Error::StoreThreads)?;
@@ -179,6 +181,13 @@ pub async fn start(
         .borrow_mut()
         .apply(config, &plugins, prepared);
     let mut ready = Box::pin(async {
+        if checks_store {
+            cluster.come_up(&loaded, &storage, report_wait).await?;
+            store_threads = storage.start_writer().map_err(Error::StoreThreads)?;
+            store_threads
+                .start_maintenance(&router, &loaded)
+                .map_err(Error::StoreThreads)?;
+        }
         cluster.wait_until_ready(&loaded, report_wait).await?;
         startup.set_stage(StartupStage::Configuring);
         access.catch_up()?;
@@ -298,6 +307,7 @@ async fn start_core(
     loaded: &LoadedConfig,
     startup: &Startup,
     preload: Preload,
+    is_unchecked: bool,
 ) -> Result<Core, Error> {
     let collector = Collector::from_config(&loaded.config.opentelemetry)?;
     let metrics = Arc::new(Registry::default());
@@ -309,15 +319,22 @@ async fn start_core(
         duration: recovery_time,
     } = restore(loaded, &metrics, startup.progress(), preload).await?;
     warn_unused_store(loaded, &router);
-    let mut store_threads = storage.start_writer().map_err(Error::StoreThreads)?;
+    let is_damaged = !storage.damaged_files().is_empty();
+    let checks_store = is_unchecked || is_damaged && cluster::is_clustered(&loaded.config);
+    let mut store_threads = StoreThreads::default();
+    if !checks_store {
+        store_threads = storage.start_writer().map_err(Error::StoreThreads)?;
+    }
     startup.set_stage(StartupStage::Connecting);
-    let cluster = Cluster::start(loaded, &router, clock, storage.format()).await?;
+    let cluster = Cluster::start(loaded, &router, clock, storage.format(), checks_store).await?;
     startup.set_cluster(&cluster, &router);
     startup.set_stage(StartupStage::Configuring);
     cluster.start_replication(&storage, loaded)?;
-    store_threads
-        .start_maintenance(&router, loaded)
-        .map_err(Error::StoreThreads)?;
+    if !checks_store {
+        store_threads
+            .start_maintenance(&router, loaded)
+            .map_err(Error::StoreThreads)?;
+    }
     let (traces, feeds) = (Arc::<Traces>::default(), Rc::<Declarations>::default());
     feeds.feeds.observe_failures({
         let traces = traces.clone();
@@ -351,6 +368,7 @@ async fn start_core(
     Ok(Core {
         storage,
         store_threads,
+        checks_store,
         recovery_time,
         clock,
         router,

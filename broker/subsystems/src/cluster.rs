@@ -28,6 +28,7 @@ mod bootstrap;
 mod commands;
 mod commit_error;
 mod copier;
+mod data_dir;
 mod error;
 mod exit_notifier;
 mod failback;
@@ -49,6 +50,7 @@ mod problems;
 mod recover;
 mod remains;
 mod removal;
+mod repair;
 mod replication;
 mod restored;
 mod returning;
@@ -63,6 +65,7 @@ pub use access_log::AccessLog;
 pub use bootstrap::init;
 pub use commit_error::CommitError;
 pub use copier::{is_copier, run as run_copier};
+pub use data_dir::prepare_data_dir;
 pub use dunlin_node::{MAX_TOKEN_NODES, name_of_node, with_node_names};
 pub use error::{ClusterError, CommandError};
 pub use exit_notifier::run as run_exit_notifier;
@@ -71,7 +74,6 @@ pub use identity::{is_clustered, node_name};
 pub use members::Member;
 pub use membership::Cluster;
 pub use recover::recover;
-pub use returning::prepare_data_dir;
 pub use view::{
     Alternatives, ClusterCommand, ClusterWait, LocalReplica, OwnCondition, Recovery, ServedStore,
     leader_metric,

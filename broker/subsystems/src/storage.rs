@@ -147,6 +147,14 @@ impl Storage {
         }
     }
 
+    /// Returns the damaged files with messages that could not be loaded.
+    pub fn damaged_files(&self) -> Vec<u64> {
+        match self {
+            Storage::Memory => Vec::new(),
+            Storage::Disk(disk) => disk.damaged_files(),
+        }
+    }
+
     /// Returns the store interface for the router.
     pub fn store(&self) -> Arc<dyn Store> {
         match self {

@@ -147,16 +147,23 @@ impl LocalCopy<'_> {
         // A source that seems shorter can have valid batches behind damage of its own.
         let may_have_more =
             source.is_current && !source.knows_end() && own.state != EndState::Complete;
-        if !is_ahead && !may_have_more {
+        // Current copies contradict each other only if one has batches that were never committed. Either history will do,
+        // unless a copy was rolled back.
+        let prevails = if source.knows_end() {
+            is_ahead || own.is_copied
+        } else {
+            is_ahead && source.is_current && own.state != EndState::Complete
+        };
+        if !is_ahead && !may_have_more && !prevails {
             return Ok(());
         }
-        if source.knows_end() {
+        if is_ahead && source.knows_end() {
             LogEnd::expect(self.disk, source.end)?;
         }
-        let first = match self.newest_common(source).await? {
-            Some(common) if is_ahead => common,
-            None if is_ahead => 0,
-            _ => own.valid.segment,
+        let first = if is_ahead || prevails {
+            self.newest_common(source).await?.unwrap_or(0)
+        } else {
+            own.valid.segment
         };
         let patcher = LogPatcher(self.disk);
         for segment in Vec::from_iter(source.segments().filter(|segment| *segment >= first)) {
@@ -164,11 +171,9 @@ impl LocalCopy<'_> {
                 break;
             };
             if let Some(fork) = patcher.find_fork(&image)? {
-                if !is_ahead || !source.is_current {
+                if !prevails {
                     break;
                 }
-                // Two current copies contradict each other only after a batch that was never committed. An owner writes
-                // nothing after such a batch, so the longer log is the one that went on.
                 patcher.truncate(fork)?;
                 self.changed.insert(fork.segment);
             }

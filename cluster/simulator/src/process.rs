@@ -6,6 +6,7 @@ mod copier;
 mod disk_watch;
 mod feeds;
 mod moves;
+mod repair;
 mod replicator;
 mod server;
 mod serving;
@@ -57,6 +58,8 @@ pub struct ProcessOptions {
     pub secret: ExitSecret,
     /// Part of the session store that was read in advance.
     pub preload: Preload,
+    /// Whether the store still has to be compared with its other copies.
+    pub is_unchecked: bool,
     /// Speed of the process's clocks: 1,000 is exact, 990 is 1 % too slow.
     pub clock_rate: u32,
 }
@@ -98,6 +101,7 @@ impl Process {
             role,
             secret,
             preload,
+            is_unchecked,
             clock_rate,
         } = options;
         let now = machine.environment.now.get();
@@ -106,7 +110,7 @@ impl Process {
             broker,
             metadata,
             confirmations,
-        } = Broker::open(machine, (id, role), &secret, preload)?;
+        } = Broker::open(machine, (id, role), &secret, preload, is_unchecked)?;
         let (broker, status) = (Rc::new(broker), Rc::<Status>::default());
         let runtime = Builder::new_current_thread()
             .enable_time()
@@ -123,9 +127,11 @@ impl Process {
         let exit = Rc::new(Cell::new(None));
         let (main, result) = (broker.clone(), exit.clone());
         tasks.spawn_local(async move {
+            repair::serve_copies(&main);
             result.set(Some(match role {
-                Role::Copier(record) => copier::run(main, record).await,
-                Role::Node | Role::Instance(_) => Ok(serving::run(main).await),
+                Role::Copier(Some(record)) => copier::run(main, record).await,
+                Role::Copier(None) => copier::repair(&main).await,
+                Role::Node | Role::Instance(_) => serving::run(main).await,
             }));
         });
         let woken = Arc::<WakeFlag>::default();
@@ -332,7 +338,8 @@ impl Process {
         } = self;
         let (waker, instant) = (Waker::from(woken.clone()), self.epoch + passed);
         let hardware = &*broker.machine.hardware;
-        let mut may_commit = || commits && store_sync.is_over(hardware, now);
+        let mut may_commit =
+            || commits && !broker.checks_store.get() && store_sync.is_over(hardware, now);
         let store = broker.store.as_ref().filter(|_| may_commit());
         self.runtime.block_on(async {
             // The first poll moves tokio's clock. Due timers fire when this task yields below.

@@ -1,4 +1,4 @@
-//! The child process that copies the sessions of a returning node back from its failover instance.
+//! The child process that copies the sessions of a returning node back from its failover instance, or repairs its store.
 //!
 //! The copier is the node's member of the cluster meanwhile. It is a separate process because a member cannot change its
 //! store, whereas the loaded sessions must stay in the memory of the process that is going to serve them.
@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use dunlin_config::{ByteSize, Config, LoadedConfig, StoreKind};
 use dunlin_connection::PreAuthenticated;
-use dunlin_failover::{ReturnStep, Returning};
+use dunlin_failover::{CheckDepth, ReturnStep, Returning, StoreCheck, repair_returned_log};
 use dunlin_journal::FormatVersion;
 use dunlin_node::{FailoverRecord, Node, accept_relayed_clients};
 use dunlin_replication::REPLICATION_LISTENER;
@@ -27,11 +27,12 @@ use tokio::runtime::{Builder, LocalOptions};
 use tokio::task::spawn_local;
 use tokio::time::sleep;
 
+use super::error::ClusterError;
 use super::identity::directory;
 use super::problems::report_condition;
 use super::replication::receive_replica;
 use super::view::{ClusterWait, OwnCondition};
-use super::{removal, start, waiting};
+use super::{removal, repair, start, waiting};
 use crate::disk_watch::DiskWatch;
 use crate::process::instance_channel::LOADED;
 use crate::process::machine;
@@ -56,6 +57,8 @@ pub enum CopierReport {
         is_complete: bool,
         is_unchanged: bool,
     },
+    /// The store has what the other copies had, or the copier has recorded that a failover instance serves it.
+    Checked,
     /// This node was removed from its cluster.
     Removed,
     /// The copier has failed with this error.
@@ -105,10 +108,24 @@ async fn copy(
 ) -> Result<CopierReport, Box<dyn Error>> {
     let config = &loaded.config;
     let record = FailoverRecord::load(&directory(config))?;
-    let record = record.ok_or("this node has no sessions to copy back")?;
     let empty = restore(loaded, &Arc::default(), &Arc::default(), Preload::default()).await?;
-    let node = start::start(loaded, &empty.router, empty.clock, FormatVersion::OLDEST).await?;
+    let node = start::start(
+        loaded,
+        &empty.router,
+        empty.clock,
+        FormatVersion::OLDEST,
+        record.is_none(),
+    )
+    .await?;
     let node = node.ok_or("this broker belongs to no cluster")?;
+    // If the parent process has exited, `run` ends the copier.
+    let report = |wait| drop(send(parent, &CopierReport::Waiting(wait)));
+    let Some(record) = record else {
+        return tokio::select! {
+            checked = check(&node, config, report) => Ok(checked?),
+            () = removal::wait_until_removed(&node) => Ok(CopierReport::Removed),
+        };
+    };
     accept_replica(
         &node,
         config.clone(),
@@ -116,13 +133,31 @@ async fn copy(
     );
     let reporter = node.clone();
     let _watch = DiskWatch::start(config, move |disk| reporter.report_disk(disk))?;
-    // If the parent process has exited, `run` ends the copier.
-    let report = |wait| drop(send(parent, &CopierReport::Waiting(wait)));
     tokio::select! {
-        never = waiting::report_changes(&node, "copying its sessions back from another node", report) => match never {},
+        never = waiting::report_changes(&node, || "copying its sessions back from another node".into(), report) => match never {},
         returned = wait_for_store(&node, config, record, parent, loads) => returned,
         () = removal::wait_until_removed(&node) => Ok(CopierReport::Removed),
     }
+}
+
+async fn check(
+    node: &Arc<Node>,
+    config: &Config,
+    report: impl Fn(ClusterWait),
+) -> Result<CopierReport, ClusterError> {
+    let checked = repair::check_store(
+        node,
+        &config.data_dir,
+        CheckDepth::Records,
+        Vec::new(),
+        report,
+    );
+    if let StoreCheck::TakenOver(record) = checked.await.map_err(ClusterError::Repair)? {
+        record
+            .save(&directory(config))
+            .map_err(ClusterError::DataDir)?;
+    }
+    Ok(CopierReport::Checked)
 }
 
 fn accept_replica(node: &Arc<Node>, config: Config, own_log: PathBuf) {
@@ -145,6 +180,18 @@ async fn wait_for_store(
 ) -> Result<CopierReport, Box<dyn Error>> {
     let machine = config.cluster.machine.clone().or_else(machine::boot_id);
     let (mut returning, mut was_loaded) = (Returning::new(record), None);
+    // The failover instance keeps the sessions while this node reports a reason.
+    let mut report_loaded = |is_loaded: bool| {
+        if was_loaded.replace(is_loaded) != Some(is_loaded) {
+            let condition = OwnCondition {
+                machine: machine.clone().unwrap_or_default(),
+                unready_reason: (!is_loaded).then_some("copying its sessions back"),
+                is_disk_full: false,
+                configuration_error: None,
+            };
+            report_condition(node, condition);
+        }
+    };
     while let Some(view) = node.view().await {
         let is_loaded =
             match returning.poll(&view, node.replica_streams().truncations(), loads.get()) {
@@ -157,19 +204,16 @@ async fn wait_for_store(
                         is_unchanged,
                     });
                 }
-                ReturnStep::Load => send(parent, &CopierReport::Load).map(|()| false)?,
+                ReturnStep::Load => {
+                    report_loaded(false);
+                    let log = repair::open(record.log_directory(&config.data_dir)?)?;
+                    repair_returned_log(node, record.store, &log).await?;
+                    send(parent, &CopierReport::Load)?;
+                    false
+                }
                 ReturnStep::Wait { is_loaded } => is_loaded,
             };
-        // The failover instance keeps the sessions while this node reports a reason.
-        if was_loaded.replace(is_loaded) != Some(is_loaded) {
-            let condition = OwnCondition {
-                machine: machine.clone().unwrap_or_default(),
-                unready_reason: (!is_loaded).then_some("copying its sessions back"),
-                is_disk_full: false,
-                configuration_error: None,
-            };
-            report_condition(node, condition);
-        }
+        report_loaded(is_loaded);
         sleep(CHECK_INTERVAL).await;
     }
     Err("the node stopped during failback".into())

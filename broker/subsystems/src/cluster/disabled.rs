@@ -25,7 +25,6 @@ use dunlin_journal::FormatVersion;
 use dunlin_log::DiskState;
 use dunlin_net::ByteStream;
 use dunlin_router::{Dispatch, Router};
-use dunlin_store::Preload;
 use dunlin_time::Clock;
 use prometheus::proto::MetricFamily;
 
@@ -59,12 +58,22 @@ impl Cluster {
         _: &Arc<Router>,
         _: Clock,
         _: FormatVersion,
+        _: bool,
     ) -> Result<Self, ClusterError> {
         if loaded.config.cluster.join.is_empty() {
             Ok(Cluster(()))
         } else {
             Err(ClusterError::NotBuilt)
         }
+    }
+
+    pub async fn come_up(
+        &self,
+        _: &LoadedConfig,
+        _: &Storage,
+        _: impl Fn(ClusterWait),
+    ) -> Result<(), ClusterError> {
+        Ok(())
     }
 
     pub async fn claim_bridge(&self, _: &str) -> bool {
@@ -286,8 +295,8 @@ pub fn is_clustered(_: &Config) -> bool {
 pub async fn prepare_data_dir(
     _: &LoadedConfig,
     _: impl Fn(ClusterWait),
-) -> Result<Option<Preload>, ClusterError> {
-    Ok(None)
+) -> Result<view::PreparedStore, ClusterError> {
+    Ok(view::PreparedStore::default())
 }
 
 pub fn is_copier() -> bool {

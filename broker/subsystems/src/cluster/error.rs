@@ -48,10 +48,14 @@ pub enum ClusterError {
     #[error("data_dir {0}: {1}")]
     Failback(PathBuf, io::Error),
     #[error(
-        "data_dir {0} belongs to a member of a cluster, but its *.log files are missing, and an empty store would replace \
-         the replicas of its sessions: put the files back, or empty the directory and join again with the same name"
+        "data_dir {0} belongs to a member of a cluster, but its *.log files are missing, and no other node has \
+         a copy of its sessions: put the files back, or empty the directory and join again with the same name"
     )]
     LogDeleted(PathBuf),
+    #[error(
+        "cannot check data_dir against the copies on other nodes: {0}: check the disk, then start again"
+    )]
+    Repair(io::Error),
     #[error(transparent)]
     Lock(#[from] dunlin_log::DirectoryError),
     #[error("cannot copy sessions back: {0}")]

@@ -10,7 +10,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use dunlin_config::ConfigSnapshot;
-use dunlin_failover::{FailoverHost, InstanceOptions, InstanceState, StandbyState};
+use dunlin_failover::{CheckDepth, FailoverHost, InstanceOptions, InstanceState, StandbyState};
 use dunlin_log::{Directory, trim_replica};
 use dunlin_node::{FailoverDirectories, Node, NodeId, StoreId, enrol_instance, replica_directory};
 use dunlin_router::{MemoryPressure, Router};
@@ -19,6 +19,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::instance::Instance;
+use super::repair;
 use crate::process::instance_channel::{InstanceStart, ToInstance};
 use crate::process::usage;
 use crate::storage::restore::wait_until_unlocked;
@@ -57,6 +58,19 @@ impl FailoverHost for Instances {
                 .ok_or_else(|| io::Error::other("the replica on this node is incomplete"))
         };
         spawn_blocking(trim).await?
+    }
+
+    async fn check_copy(
+        &self,
+        node: &Arc<Node>,
+        store: StoreId,
+        depth: CheckDepth,
+    ) -> io::Result<()> {
+        let path = self
+            .directories
+            .copy_of(store)?
+            .ok_or(io::ErrorKind::NotFound)?;
+        repair::check_copy(node.clone(), store, path, depth).await
     }
 
     fn start_standby(&self, store: StoreId, options: &InstanceOptions) -> io::Result<()> {

@@ -46,10 +46,28 @@ impl Cluster {
         router: &Arc<Router>,
         clock: Clock,
         stored: FormatVersion,
+        checks_store: bool,
     ) -> Result<Self, ClusterError> {
-        start::start(loaded, router, clock, stored)
+        start::start(loaded, router, clock, stored, checks_store)
             .await
             .map(Cluster)
+    }
+
+    /// Lets a node come up that was started with `checks_store`, once its store lacks nothing that other copies have. Nothing
+    /// may be written to the store before.
+    ///
+    /// # Errors
+    /// Fails like [`Cluster::wait_until_ready`].
+    pub async fn come_up(
+        &self,
+        loaded: &LoadedConfig,
+        storage: &Storage,
+        report: impl Fn(ClusterWait),
+    ) -> Result<(), ClusterError> {
+        match &self.0 {
+            Some(node) => start::come_up(node, loaded, storage.damaged_files(), report).await,
+            None => Ok(()),
+        }
     }
 
     /// Replicates the sessions of this node to another one.

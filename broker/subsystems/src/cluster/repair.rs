@@ -49,8 +49,15 @@ async fn open_copy(node: &Node, data: &Path, store: StoreId) -> io::Result<Optio
 ///
 /// # Errors
 /// The disk failed, or the node has stopped.
-pub async fn check_store(node: &Arc<Node>, data: &Path, depth: CheckDepth, report: impl Fn(ClusterWait)) -> io::Result<StoreCheck> {
-    let (sender, activity) = watch::channel("comparing its store with the copies on other nodes".to_owned());
+pub async fn check_store(
+    node: &Arc<Node>,
+    data: &Path,
+    depth: CheckDepth,
+    damaged: Vec<u64>,
+    report: impl Fn(ClusterWait),
+) -> io::Result<StoreCheck> {
+    let (sender, activity) =
+        watch::channel("comparing its store with the copies on other nodes".to_owned());
     let disk = open(data.into())?;
     let own = node.clone();
     let checked = on_thread(async move || {
@@ -59,7 +66,7 @@ pub async fn check_store(node: &Arc<Node>, data: &Path, depth: CheckDepth, repor
                 tracing::warn!(reason = obstacle, "this node cannot serve its sessions yet");
             }
         };
-        check_own_store(&own, &disk, depth, describe).await
+        check_own_store(&own, &disk, depth, &damaged, describe).await
     });
     tokio::select! {
         checked = checked => checked,
@@ -71,7 +78,12 @@ pub async fn check_store(node: &Arc<Node>, data: &Path, depth: CheckDepth, repor
 ///
 /// # Errors
 /// The copy must not be served yet.
-pub async fn check_copy(node: Arc<Node>, store: StoreId, path: PathBuf, depth: CheckDepth) -> io::Result<()> {
+pub async fn check_copy(
+    node: Arc<Node>,
+    store: StoreId,
+    path: PathBuf,
+    depth: CheckDepth,
+) -> io::Result<()> {
     on_thread(async move || check_before_serving(&node, store, &open(path)?, depth).await).await
 }
 
@@ -80,7 +92,9 @@ pub fn open(path: PathBuf) -> io::Result<Directory> {
     Directory::open_unlocked(path).map_err(io::Error::other)
 }
 
-async fn on_thread<T: Send + 'static>(work: impl AsyncFnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+async fn on_thread<T: Send + 'static>(
+    work: impl AsyncFnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
     let (done, result) = oneshot::channel();
     // Sending fails if the caller no longer waits.
     spawn_thread("repair", async move || drop(done.send(work().await)))?;

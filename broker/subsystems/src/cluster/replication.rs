@@ -94,7 +94,7 @@ async fn open_replica(data: &Path, store: StoreId) -> io::Result<Directory> {
 }
 
 /// Runs a task on its own thread, because the task blocks while it reads and syncs files.
-fn spawn_thread<W: Future<Output = ()>>(
+pub fn spawn_thread<W: Future<Output = ()>>(
     name: &str,
     work: impl FnOnce() -> W + Send + 'static,
 ) -> io::Result<()> {

@@ -1,4 +1,4 @@
-//! Start of a node whose sessions a failover instance serves.
+//! Start of a node that gets its store from other nodes: from a failover instance, or from replicas if it is damaged.
 //!
 //! ```text
 //!  failover instance               copier (child process)            this process
@@ -15,9 +15,9 @@ use std::sync::mpsc;
 use std::thread::Builder;
 use std::time::Duration;
 
-use dunlin_config::{LoadedConfig, StoreKind};
+use dunlin_config::LoadedConfig;
 use dunlin_log::Directory;
-use dunlin_node::{FailoverRecord, archive_retired, complete_failback, has_log, is_member};
+use dunlin_node::{FailoverRecord, complete_failback};
 use dunlin_store::Preload;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::net::UnixStream;
@@ -26,33 +26,28 @@ use tokio::time::{sleep, timeout};
 
 use super::copier::{COPIER_VARIABLE, CopierReport};
 use super::error::ClusterError;
-use super::identity::directory;
 use super::removal;
 use super::view::ClusterWait;
 use crate::process::instance_channel::LOADED;
-use crate::storage::{standby, version};
+use crate::storage::standby;
 
 /// Interval at which a failed disk operation is repeated.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Time after its last report at which the copier is killed.
 const EXIT_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// Prepares the data directory before the store is opened. If another node has taken over the sessions of this one,
-/// waits until they are back, and tells `on_wait` what it waits for. Returns the part of the store that was read meanwhile.
+/// Waits until the sessions of this node are back from their failover instance, and tells `on_wait` what it waits for. Returns
+/// the part of the store that was read meanwhile.
 ///
 /// # Errors
 /// The data directory cannot be used, or the node cannot join its cluster. The error message names the fix.
-pub async fn prepare_data_dir(
+pub async fn take_store_back(
     loaded: &LoadedConfig,
+    record: FailoverRecord,
     on_wait: impl Fn(ClusterWait),
 ) -> Result<Option<Preload>, ClusterError> {
     let data = &loaded.config.data_dir;
     let failed = |error| ClusterError::Failback(data.clone(), error);
-    archive_retired(data).map_err(failed)?;
-    complete_failback(data, false).map_err(failed)?;
-    let Some(record) = FailoverRecord::load(&directory(&loaded.config)).map_err(failed)? else {
-        return check_log_exists(loaded).map(|()| None);
-    };
     let _lock = Directory::open(data)?;
     tracing::info!("copying sessions back from the node that took them over");
     let copied = copy_back(&record.log_directory(data).map_err(failed)?, on_wait).await;
@@ -68,7 +63,10 @@ pub async fn prepare_data_dir(
             );
             record.keep_outdated_log(data).map_err(failed)?;
         }
-        CopierReport::Returned { .. } | CopierReport::Load | CopierReport::Waiting(_) => {}
+        CopierReport::Returned { .. }
+        | CopierReport::Checked
+        | CopierReport::Load
+        | CopierReport::Waiting(_) => {}
     }
     while let Err(error) = complete_failback(data, true) {
         tracing::error!(%error, "cannot write to data_dir, so this node cannot take its sessions back, retrying");
@@ -77,14 +75,26 @@ pub async fn prepare_data_dir(
     Ok(preload)
 }
 
-/// Fails if the log of a member's store was deleted. The node would otherwise replace its replicas with an empty log.
-fn check_log_exists(loaded: &LoadedConfig) -> Result<(), ClusterError> {
-    let (config, data) = (&loaded.config, &loaded.config.data_dir);
-    let had_log = config.store == StoreKind::Disk && version::is_recorded(data);
-    let is_lost = || io::Result::Ok(had_log && is_member(&directory(config))? && !has_log(data)?);
-    match is_lost() {
-        Ok(true) => Err(ClusterError::LogDeleted(data.clone())),
-        checked => checked.map(drop).map_err(ClusterError::DataDir),
+/// Waits until a copier has fetched what a damaged store lacks, or has recorded that a failover instance serves it.
+///
+/// # Errors
+/// Fails like [`take_store_back`].
+pub async fn repair_store(
+    loaded: &LoadedConfig,
+    on_wait: impl Fn(ClusterWait),
+) -> Result<(), ClusterError> {
+    let data = &loaded.config.data_dir;
+    let _lock = Directory::open(data)?;
+    tracing::warn!(
+        "the store in data_dir is incomplete or damaged, comparing it with the copies on other nodes"
+    );
+    let (report, _) = copy_back(data, on_wait)
+        .await
+        .map_err(ClusterError::Repair)?;
+    match report {
+        CopierReport::Failed(error) => Err(ClusterError::Copier(error)),
+        CopierReport::Removed => removal::rejoin(loaded),
+        _ => Ok(()),
     }
 }
 

@@ -4,6 +4,7 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 
 use dunlin_config::LoadedConfig;
+use dunlin_failover::{CheckDepth, StoreCheck};
 use dunlin_journal::FormatVersion;
 use dunlin_net::with_ipv4_fallback;
 use dunlin_node::{Node, Settings, Versions, record_instance};
@@ -16,7 +17,7 @@ use super::identity::{advertised_addresses, directory, node_name};
 use super::join::{join, secret};
 use super::port::{self, ReservedPort};
 use super::view::ClusterWait;
-use super::{exit_notifier, failover_port, removal, restored, waiting};
+use super::{exit_notifier, failover_port, removal, repair, restored, waiting};
 use crate::version;
 
 /// Number of times that a node without a configured address tries another port.
@@ -28,7 +29,8 @@ const _: () = assert!(
 );
 
 /// Joins the configured cluster, or reconnects to the one that the data directory belongs to. Returns `None` without
-/// either. `stored` is the format version of the data in the store.
+/// either. `stored` is the format version of the data in the store. With `checks_store`, the node stays down until
+/// [`come_up`] is called.
 ///
 /// # Errors
 /// The cluster refused this node, or the system refused a resource. The error message names the fix.
@@ -37,6 +39,7 @@ pub async fn start(
     router: &Arc<Router>,
     clock: Clock,
     stored: FormatVersion,
+    checks_store: bool,
 ) -> Result<Option<Arc<Node>>, ClusterError> {
     let config = &loaded.config;
     let directory = directory(config);
@@ -67,7 +70,7 @@ pub async fn start(
         secret: secret(config),
         software: version::TEXT.into(),
         oldest_version: stored.number(),
-        checks_store: false,
+        checks_store,
         restart: if loaded.is_failover {
             removal::exit_for_restart
         } else {
@@ -96,8 +99,46 @@ pub async fn start(
         settings.addresses = advertised_addresses(loaded, settings.listen.port());
     };
     tracing::info!(node = %node.id(), port = settings.listen.port(), "listening for other nodes");
+    if !loaded.is_failover {
+        repair::serve_copies(&node, config.data_dir.clone());
+    }
     spawn_local(exit_notifier::keep_running(node.clone()));
     Ok(Some(node))
+}
+
+/// Compares the open store with its other copies, and then lets the node come up. Restarts the process if they had data that
+/// the store lacked. `damaged` are the files with messages that could not be loaded.
+///
+/// # Errors
+/// Fails like [`wait_until_ready`].
+pub async fn come_up(
+    node: &Arc<Node>,
+    loaded: &LoadedConfig,
+    damaged: Vec<u64>,
+    report: impl Fn(ClusterWait),
+) -> Result<(), ClusterError> {
+    let checked = repair::check_store(
+        node,
+        &loaded.config.data_dir,
+        CheckDepth::End,
+        damaged,
+        report,
+    );
+    let checked = tokio::select! {
+        checked = checked => checked,
+        () = removal::wait_until_removed(node) => return removal::rejoin(loaded),
+    };
+    match checked {
+        Ok(StoreCheck::Unchanged) => node.come_up(),
+        Ok(_) if loaded.is_failover => removal::exit_for_restart(),
+        Ok(StoreCheck::Repaired) => removal::restart(),
+        // `restart_on_failover` ends this process.
+        Ok(StoreCheck::TakenOver(_)) => std::future::pending().await,
+        // The node has stopped, and knows why.
+        Err(_) if node.view().await.is_none() => return wait_until_ready(node, loaded, drop).await,
+        Err(error) => return Err(ClusterError::Repair(error)),
+    }
+    Ok(())
 }
 
 /// Waits until this node can serve clients. Meanwhile, tells `report` what it waits for.
@@ -116,7 +157,7 @@ pub async fn wait_until_ready(
             ready => ready.map_err(ClusterError::NotReady)?,
         },
         () = removal::wait_until_removed(node) => return removal::rejoin(loaded),
-        never = waiting::report_changes(node, "catching up with the cluster", &report) => match never {},
+        never = waiting::report_changes(node, || "catching up with the cluster".into(), &report) => match never {},
     }
     let config = &loaded.config;
     let all_parts = restored::wait_for_other_parts(node, &config.data_dir, report).await;

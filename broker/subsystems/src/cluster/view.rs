@@ -7,6 +7,15 @@ use dunlin_text::prometheus::{labelled_metric, metric_family};
 use prometheus::proto::{MetricFamily, MetricType};
 use serde::{Deserialize, Serialize};
 
+/// State of the store in a data directory that is ready to be opened.
+#[derive(Default)]
+pub struct PreparedStore {
+    /// The part of the store that was already read.
+    pub preload: Option<dunlin_store::Preload>,
+    /// Whether the store still has to be compared with its copies on other nodes.
+    pub is_unchecked: bool,
+}
+
 /// State of this node and of the other cluster members, in the format of `GET nodes`.
 pub struct ClusterNodes {
     /// This node, without its name, state and load.

@@ -17,11 +17,11 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// the node does once it is connected to a majority.
 pub async fn report_changes(
     node: &Node,
-    activity: &str,
+    activity: impl Fn() -> String,
     report: impl Fn(ClusterWait),
 ) -> Infallible {
     let (mut reported, mut logged_at) = (None, Instant::now());
-    while let Some(wait) = current(node, activity).await {
+    while let Some(wait) = current(node, &activity()).await {
         if logged_at.elapsed() >= LOG_INTERVAL {
             logged_at = Instant::now();
             let missing = node.unreachable_members().await;

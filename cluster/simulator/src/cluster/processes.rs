@@ -3,6 +3,7 @@
 use std::io;
 use std::time::Duration;
 
+use dunlin_failover::needs_repair;
 use dunlin_log::FaultyDisk;
 use dunlin_meta::NodeId;
 use dunlin_peer::exit_notice::ExitSecret;
@@ -133,13 +134,15 @@ impl Cluster {
         state.update_health(self.now);
         let role = match (node.instance, state.machine.data.borrow().failover) {
             (Some(_), _) => Role::Instance(loader.min_service),
-            (None, Some(record)) => Role::Copier(record),
+            (None, Some(record)) => Role::Copier(Some(record)),
+            (None, None) if !loader.is_checked && needs_repair(&loader.disk)? => Role::Copier(None),
             (None, None) => Role::Node,
         };
         let options = ProcessOptions {
             id: node.id(),
             role,
             secret,
+            is_unchecked: role == Role::Node && !loader.is_checked,
             preload: loader.preload,
             clock_rate,
         };

@@ -59,6 +59,15 @@ impl DataDirectory {
             .map_or(&self.own, |(_, disks)| disks)
     }
 
+    /// Returns the disk with the log of another node's store: that of its failover instance, or its replica.
+    pub fn copy_of(&self, store: StoreId) -> Option<FaultyDisk> {
+        let instance = self.instances.values().find(|(served, _)| *served == store);
+        instance
+            .map(|(_, disks)| &disks.store)
+            .or(self.replicas.get(&store))
+            .cloned()
+    }
+
     /// Prepares the disks for the next process of the node. With `power_lost`, unsynced data is lost.
     pub fn restart(&mut self, power_lost: bool, environment: &Environment) {
         for disk in self.disks() {

@@ -3,8 +3,11 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
 
-use dunlin_failover::{FailoverHost, InstanceOptions, InstanceState, StandbyState};
+use dunlin_failover::{
+    CheckDepth, FailoverHost, InstanceOptions, InstanceState, StandbyState, check_before_serving,
+};
 use dunlin_log::{FaultyDisk, trim_replica};
 use dunlin_meta::{Command, NodeId, StoreId};
 use dunlin_node::Node;
@@ -72,6 +75,21 @@ impl FailoverHost for SimulatedHost {
         is_complete
             .then_some(())
             .ok_or_else(|| io::Error::other("the replica is incomplete"))
+    }
+
+    async fn check_copy(
+        &self,
+        node: &Arc<Node>,
+        store: StoreId,
+        depth: CheckDepth,
+    ) -> io::Result<()> {
+        let disk = self
+            .machine
+            .data
+            .borrow()
+            .copy_of(store)
+            .ok_or(io::ErrorKind::NotFound)?;
+        check_before_serving(node, store, &disk, depth).await
     }
 
     fn start_standby(&self, store: StoreId, options: &InstanceOptions) -> io::Result<()> {

@@ -23,6 +23,8 @@ pub struct Loader {
     pub preload: Preload,
     /// Time for which the process keeps the store if it becomes a failover instance.
     pub min_service: Duration,
+    /// Whether a copier has compared the store with its other copies.
+    pub is_checked: bool,
     failures: u32,
 }
 
@@ -33,6 +35,7 @@ impl Loader {
             disk,
             preload: Preload::default(),
             min_service: Duration::ZERO,
+            is_checked: false,
             failures: 0,
         }
     }

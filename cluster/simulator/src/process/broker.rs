@@ -65,8 +65,8 @@ pub enum Role {
     Node,
     /// A failover instance, which keeps its store at least for this time.
     Instance(Duration),
-    /// The process that copies the store of the machine's node back from a failover instance.
-    Copier(FailoverRecord),
+    /// The process that copies the store of the machine's node back from a failover instance, or else repairs it.
+    Copier(Option<FailoverRecord>),
 }
 
 /// The way in which a process has ended by itself.
@@ -92,6 +92,8 @@ pub struct Broker {
     pub server: Server,
     pub feeds: Feeds,
     pub coordinator: FailoverCoordinator<SimulatedHost>,
+    /// Whether nothing may be written yet, because the store is being compared with its other copies.
+    pub checks_store: Cell<bool>,
     /// Whether the node has been ready once.
     pub has_started: Cell<bool>,
     /// Whether a planned shutdown has closed the listener for clients.
@@ -114,6 +116,7 @@ impl Broker {
         (id, role): (NodeId, Role),
         secret: &ExitSecret,
         preload: Preload,
+        is_unchecked: bool,
     ) -> io::Result<BrokerParts> {
         let (environment, process) = (&machine.environment, process_number(secret));
         let disks = machine.data.borrow().of(id).clone();
@@ -161,8 +164,12 @@ impl Broker {
         let transport = environment
             .network
             .start(id, machine.index, inbox.receiver());
+        let is_damaged = store
+            .as_ref()
+            .is_some_and(|store| !store.damaged_files().is_empty());
+        let checks_store = is_unchecked || is_damaged || role == Role::Copier(None);
         let builder = NodeBuilder {
-            checks_store: false,
+            checks_store,
             info: disks.info,
             process,
             new_cluster: CLUSTER,
@@ -183,7 +190,7 @@ impl Broker {
             !router.may_serve(router.now().monotonic),
             "a node serves only with a lease"
         );
-        if is_copier {
+        if is_copier && !checks_store {
             metadata.stay_down();
         }
 
@@ -220,6 +227,7 @@ impl Broker {
             pager,
             server: Server::new(worker),
             feeds,
+            checks_store: Cell::new(checks_store),
             has_started: Cell::new(false),
             is_stopping: Cell::new(false),
             stop: Notify::new(),

@@ -5,7 +5,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use dunlin_connection::PreAuthenticated;
-use dunlin_failover::{ReturnStep, Returning, StandbyState};
+use dunlin_failover::{
+    CheckDepth, ReturnStep, Returning, StandbyState, StoreCheck, repair_returned_log,
+};
 use dunlin_log::{FaultyDisk, trim_replica};
 use dunlin_node::{FailoverRecord, NodeCondition, accept_relayed_clients};
 use dunlin_replication::REPLICATION_LISTENER;
@@ -13,6 +15,7 @@ use tokio::task::spawn_local;
 use tokio::time::sleep;
 
 use super::broker::{Broker, Exit};
+use super::repair::check_store;
 use super::status::condition;
 use crate::bug::Bug;
 use crate::machine::Loader;
@@ -54,6 +57,30 @@ pub async fn run(broker: Rc<Broker>, record: FailoverRecord) -> io::Result<Exit>
     }
 }
 
+/// Fetches what the node's damaged store lacks, unless the node is told to stop.
+///
+/// # Errors
+/// The disk has failed.
+pub async fn repair(broker: &Broker) -> io::Result<Exit> {
+    let checked = tokio::select! {
+        biased;
+        () = broker.stop.notified() => return Ok(Exit::Stopped),
+        checked = check_store(broker, CheckDepth::Records) => checked?,
+    };
+    let mut data = broker.machine.data.borrow_mut();
+    if let StoreCheck::TakenOver(record) = checked {
+        data.failover = Some(record);
+        return Ok(Exit::Restart(None));
+    }
+    Ok(Exit::Restart(Some(load_checked(broker, &data.own.store))))
+}
+
+fn load_checked(broker: &Broker, log: &FaultyDisk) -> Box<Loader> {
+    let mut loader = Loader::new(log.clone(), &broker.machine.environment);
+    loader.is_checked = true;
+    Box::new(loader)
+}
+
 async fn wait_for_store(
     broker: &Broker,
     record: FailoverRecord,
@@ -62,6 +89,19 @@ async fn wait_for_store(
     let Broker { node, machine, .. } = broker;
     let (mut returning, mut was_loaded) = (Returning::new(record), None);
     let (mut loader, mut requested_loads) = (None::<Box<Loader>>, 0);
+    let mut report_loaded = |is_loaded: bool| {
+        if was_loaded.replace(is_loaded) != Some(is_loaded) {
+            let reason = if is_loaded {
+                ""
+            } else {
+                "copying its sessions back"
+            };
+            node.set_condition(NodeCondition {
+                unready_reason: reason.into(),
+                ..condition(machine.index)
+            });
+        }
+    };
     while let Some(view) = node.view().await {
         let state = loader
             .as_mut()
@@ -83,23 +123,15 @@ async fn wait_for_store(
             }
             ReturnStep::Load => {
                 machine.begin_step("loads by returning nodes", record.store);
-                loader = Some(Box::new(Loader::new(log.clone(), &machine.environment)));
+                report_loaded(false);
+                repair_returned_log(node, record.store, &log).await?;
+                loader = Some(load_checked(broker, &log));
                 requested_loads += 1;
                 false
             }
             ReturnStep::Wait { is_loaded } => is_loaded,
         };
-        if was_loaded.replace(is_loaded) != Some(is_loaded) {
-            let reason = if is_loaded {
-                ""
-            } else {
-                "copying its sessions back"
-            };
-            node.set_condition(NodeCondition {
-                unready_reason: reason.into(),
-                ..condition(machine.index)
-            });
-        }
+        report_loaded(is_loaded);
         sleep(CHECK_INTERVAL).await;
     }
     Ok(Exit::Stopped)

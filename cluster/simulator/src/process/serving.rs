@@ -1,12 +1,13 @@
 //! The life of a simulated node or failover instance, with the steps of the server's `start.rs` and `main_loop.rs`.
 
 use std::future::pending;
+use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_connection::{PreAuthenticated, serve};
-use dunlin_failover::{Failback, HANDOVER_LISTENER, replicate};
+use dunlin_failover::{CheckDepth, Failback, HANDOVER_LISTENER, StoreCheck, replicate};
 use dunlin_feeds::FEED_LISTENER;
 use dunlin_net::ByteStream;
 use dunlin_node::{
@@ -19,6 +20,7 @@ use tokio::time::{Instant, sleep};
 use super::broker::{Broker, Exit, Role};
 use super::feeds;
 use super::moves::take_sessions;
+use super::repair::check_store;
 use super::replicator::PolledReplicator;
 use super::server::PIPE_BYTES;
 use super::shutdown::shut_down;
@@ -51,7 +53,7 @@ pub fn start_replication(broker: &Broker) -> Option<impl Future<Output = ()> + u
 }
 
 /// Serves the broker's store until the process has to end.
-pub async fn run(broker: Rc<Broker>) -> Exit {
+pub async fn run(broker: Rc<Broker>) -> io::Result<Exit> {
     let Broker {
         node,
         router,
@@ -70,9 +72,23 @@ pub async fn run(broker: Rc<Broker>) -> Exit {
     }
     tokio::select! {
         biased;
-        () = serve_until_stopped(&broker) => Exit::Stopped,
-        () = wait_for_failover(&broker) => Exit::Restart(None),
+        () = serve_until_stopped(&broker) => Ok(Exit::Stopped),
+        () = wait_for_failover(&broker) => Ok(Exit::Restart(None)),
+        exit = come_up(&broker), if broker.checks_store.get() => exit,
     }
+}
+
+/// Lets the node come up once its store is checked. Returns only if the process has to start again.
+async fn come_up(broker: &Broker) -> io::Result<Exit> {
+    match check_store(broker, CheckDepth::End).await? {
+        StoreCheck::Unchanged => {
+            broker.checks_store.set(false);
+            broker.node.come_up();
+        }
+        StoreCheck::Repaired => return Ok(Exit::Restart(None)),
+        StoreCheck::TakenOver(_) => {}
+    }
+    pending().await
 }
 
 async fn serve_until_stopped(broker: &Rc<Broker>) {
