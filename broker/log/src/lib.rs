@@ -96,7 +96,7 @@ pub use replace::replace_file;
 pub use replica::LogReplica;
 pub use replicator::{LogOffset, Replicator};
 pub use reserve::{fill_reserve, is_reserve};
-pub use salvage::{FileDamage, LogSalvage, Precedence, Salvaged, Successor};
+pub use salvage::{DamagedPart, LogSalvage, Precedence, Salvaged, Successor};
 pub use scrub::{CheckedSegment, Scrub, damaged_segments, is_segment_intact};
 pub use stall::{DiskSample, DiskState, StallDetector};
 pub use stats::LogStats;

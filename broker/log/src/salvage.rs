@@ -35,7 +35,7 @@ struct ScannedFile {
     /// Position of the first batch, according to the header.
     first: Option<u64>,
     has_batch: bool,
-    damage: Option<FileDamage>,
+    damage: Option<DamagedPart>,
 }
 
 /// Part of a damaged log.
@@ -47,22 +47,22 @@ pub enum Salvaged<'a> {
 
 /// The first thing that is wrong with a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FileDamage {
+pub enum DamagedPart {
     Missing,
     Header,
     Invalid { offset: u64, bytes: u64 },
     Truncated,
 }
 
-impl fmt::Display for FileDamage {
+impl fmt::Display for DamagedPart {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            FileDamage::Missing => f.write_str("the file is missing"),
-            FileDamage::Header => f.write_str("the header is invalid"),
-            FileDamage::Invalid { offset, bytes } => {
+            DamagedPart::Missing => f.write_str("the file is missing"),
+            DamagedPart::Header => f.write_str("the header is invalid"),
+            DamagedPart::Invalid { offset, bytes } => {
                 write!(f, "{bytes} bytes are invalid, starting at byte {offset}")
             }
-            FileDamage::Truncated => f.write_str("the end is missing"),
+            DamagedPart::Truncated => f.write_str("the end is missing"),
         }
     }
 }
@@ -99,8 +99,8 @@ impl<'a> LogSalvage<'a> {
         let invalid = remains.invalid_bytes(may_be_torn);
         let damage = match remains.header {
             None if is_unfinished && may_be_torn => None,
-            None => Some(FileDamage::Header),
-            Some(_) => invalid.map(|(offset, bytes)| FileDamage::Invalid { offset, bytes }),
+            None => Some(DamagedPart::Header),
+            Some(_) => invalid.map(|(offset, bytes)| DamagedPart::Invalid { offset, bytes }),
         };
         if let Some(header) = remains.header {
             self.oldest = self.oldest.max(header.oldest);
@@ -121,10 +121,10 @@ impl<'a> LogSalvage<'a> {
     }
 
     /// Returns what is wrong with an attachment whose content is needed.
-    pub fn attachment_damage(&self, number: u64) -> Option<FileDamage> {
+    pub fn attachment_damage(&self, number: u64) -> Option<DamagedPart> {
         match self.files.get(&number) {
-            None => Some(FileDamage::Missing),
-            Some(file) if file.damage.is_none() && !file.has_batch => Some(FileDamage::Truncated),
+            None => Some(DamagedPart::Missing),
+            Some(file) if file.damage.is_none() && !file.has_batch => Some(DamagedPart::Truncated),
             Some(file) => file.damage,
         }
     }
@@ -153,7 +153,7 @@ impl<'a> LogSalvage<'a> {
         &self,
         attachments: &BTreeSet<u64>,
         visit: &mut dyn FnMut(Salvaged<'_>) -> io::Result<()>,
-    ) -> io::Result<BTreeMap<u64, FileDamage>> {
+    ) -> io::Result<BTreeMap<u64, DamagedPart>> {
         let mut damaged = BTreeMap::new();
         for (&number, file) in &self.files {
             let is_dropped = number < self.oldest && file.kind == Some(SegmentKind::Records);
@@ -169,7 +169,7 @@ impl<'a> LogSalvage<'a> {
             let file = self.files.get(&number);
             let first = file.and_then(|file| file.first);
             if next_position.is_some() && first.is_some() && first != next_position {
-                damaged.entry(number - 1).or_insert(FileDamage::Truncated);
+                damaged.entry(number - 1).or_insert(DamagedPart::Truncated);
                 visit(Salvaged::Gap)?;
             }
             let has_records = match self.kind(number) {
@@ -177,7 +177,7 @@ impl<'a> LogSalvage<'a> {
                 None => !attachments.contains(&number),
             };
             if file.is_none() && (!may_be_dropped || number == self.newest) {
-                damaged.insert(number, FileDamage::Missing);
+                damaged.insert(number, DamagedPart::Missing);
             }
             next_position = match file {
                 _ if !has_records => None,
@@ -192,10 +192,10 @@ impl<'a> LogSalvage<'a> {
             };
         }
         if is_end_lost {
-            if damaged.get(&self.newest) != Some(&FileDamage::Header) || !self.reaches_mark()? {
+            if damaged.get(&self.newest) != Some(&DamagedPart::Header) || !self.reaches_mark()? {
                 visit(Salvaged::Gap)?;
             }
-            damaged.entry(self.newest).or_insert(FileDamage::Truncated);
+            damaged.entry(self.newest).or_insert(DamagedPart::Truncated);
         }
         Ok(damaged)
     }

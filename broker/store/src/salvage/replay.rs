@@ -11,7 +11,7 @@ use dunlin_journal::{
     Change, DeliveryState, FormatVersion, Page, ProgressChange, QueueEntry, QueuedDelivery,
     RecordError, RecordReader, SessionRecord, StoreState,
 };
-use dunlin_log::{Disk, FileDamage, LogSalvage, Salvaged};
+use dunlin_log::{DamagedPart, Disk, LogSalvage, Salvaged};
 use dunlin_router::STREAM_CLIENT_ID_PREFIX;
 use dunlin_session::{Message, MessageId, SessionId};
 
@@ -346,7 +346,7 @@ impl<'a> Replay<'a> {
             add_copied_state(record, copy);
             let pages = copy.backlog.iter().flat_map(|backlog| &backlog.pages);
             let exists =
-                |page: &Page| self.log.attachment_damage(page.file) != Some(FileDamage::Missing);
+                |page: &Page| self.log.attachment_damage(page.file) != Some(DamagedPart::Missing);
             backlog.add_pages(&Vec::from_iter(pages.copied()), |page| {
                 !recorded.contains(page) && exists(page)
             });

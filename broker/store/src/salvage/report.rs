@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use dunlin_log::FileDamage;
+use dunlin_log::DamagedPart;
 
 /// What a repair keeps and loses.
 #[derive(Clone, Debug, Default)]
 pub struct SalvageReport {
     /// Damage by the number of its segment.
-    pub damaged_files: BTreeMap<u64, FileDamage>,
+    pub damaged_files: BTreeMap<u64, DamagedPart>,
     /// Intact backlog files that belong to no known session.
     pub unassigned_files: Vec<u64>,
     /// Whether records of the log are lost. Nothing tells which changes they had.
