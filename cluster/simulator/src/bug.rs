@@ -101,6 +101,14 @@ pub enum Bug {
     ConnectNotHeld,
     /// A node exits at a planned stop without marking itself as down, so other nodes treat the stop as a crash.
     StopNotAnnounced,
+    /// One node publishes no events for its clients.
+    EventsNotPublished,
+    /// The listeners of all tenants assign their clients to the same tenant.
+    TenantsMerged,
+    /// A backup leaves out one store.
+    BackupLacksStore,
+    /// A running node is removed before the other nodes have copied its data.
+    RemovalNotPrepared,
     /// The queue ignores the keys of its messages, so workers get several with the same key at once.
     QueueKeyIgnored,
     /// The queue drops messages that have waited for half a second.
@@ -142,7 +150,7 @@ const INSIST: u8 = 33;
 const KEPT: u8 = 34;
 
 impl Bug {
-    pub const ALL: [Bug; 50] = [
+    pub const ALL: [Bug; 54] = [
         Bug::VotesNotSynced,
         Bug::MessagesNotSynced,
         Bug::DirectoryNotSynced,
@@ -189,6 +197,10 @@ impl Bug {
         Bug::DiskReserveIgnored,
         Bug::ConnectNotHeld,
         Bug::StopNotAnnounced,
+        Bug::EventsNotPublished,
+        Bug::TenantsMerged,
+        Bug::BackupLacksStore,
+        Bug::RemovalNotPrepared,
         Bug::QueueKeyIgnored,
         Bug::QueueDropsMessages,
         Bug::PoisonRetriedForever,

@@ -3,14 +3,17 @@
 mod deliveries;
 mod records;
 mod results;
-
-use std::collections::{BTreeMap, BTreeSet};
+mod shared;
+#[cfg(test)]
+mod tests;
 
 use dunlin_codec::Qos;
 
 use crate::counts::EventCounts;
+use crate::incidents::NodeIndex;
+use crate::session_stores::{ClientIds, Loss, Rollback};
 use crate::time::SimTime;
-use records::{Published, Session, Subscription};
+use records::{Published, Session, SessionEnd, Subscription};
 pub use records::{Retain, SHARED, SHARED_TOPIC, SessionIndex};
 
 /// Recorded events of all clients, and the state that results from them.
@@ -25,44 +28,35 @@ pub struct Checker {
     /// Last time at which at least half of the nodes were down, in a cluster of more than three. Nodes may then serve
     /// clients without having all retained messages.
     many_nodes_down_at: u64,
-    /// Last time at which the disk of a node was full.
-    disk_full_at: u64,
-    /// Last time at which a member left the shared subscription. Messages sent to this member may be lost.
-    member_left_at: u64,
-    /// Members of the shared subscription that have disconnected, while their node still considers them connected.
-    unnoticed_disconnects: BTreeSet<SessionIndex>,
     pub counts: EventCounts,
 }
 
 impl Checker {
-    pub fn connected(&mut self, is_persistent: bool) -> SessionIndex {
+    pub fn connected(&mut self, client_id: &str, is_persistent: bool) -> SessionIndex {
         self.sessions.push(Session {
             is_open: true,
             is_persistent,
-            subscriptions: BTreeMap::new(),
-            received: BTreeSet::new(),
-            retained: BTreeSet::new(),
-            newest: BTreeMap::new(),
+            client_id: client_id.into(),
+            ..Session::default()
         });
         self.sessions.len() - 1
     }
 
-    pub fn closed(&mut self, index: SessionIndex) {
-        self.leave_group(index);
-        self.sessions[index].is_open = false;
+    /// Records that the client of a clean session on `node` has lost or given up its connection.
+    pub fn closed(&mut self, index: SessionIndex, node: NodeIndex, now: SimTime) {
+        let session = &mut self.sessions[index];
+        session.is_open = false;
+        session.end = Some(SessionEnd {
+            node,
+            at: now,
+            noticed_at: now,
+        });
     }
 
-    /// Records that a client abandoned its connection without the node noticing.
-    pub fn abandoned(&mut self, index: SessionIndex) {
-        if !self.sessions[index].is_persistent && self.subscribes_to(index, SHARED) {
-            self.unnoticed_disconnects.insert(index);
-        }
-    }
-
-    /// Records that a client's node has noticed that the client abandoned its connection.
-    pub fn replaced(&mut self, index: SessionIndex) {
-        if self.unnoticed_disconnects.remove(&index) {
-            self.leave_group(index);
+    /// Records that the broker may have kept a connection open until now, although its client has abandoned it.
+    pub fn still_open(&mut self, index: SessionIndex, now: SimTime) {
+        if let Some(end) = &mut self.sessions[index].end {
+            end.noticed_at = now;
         }
     }
 
@@ -71,12 +65,8 @@ impl Checker {
     pub fn interrupted(&mut self, index: SessionIndex) {
         let subscriptions = &mut self.sessions[index].subscriptions;
         subscriptions.retain(|_, subscription| subscription.acknowledged_at.is_some());
-    }
-
-    fn leave_group(&mut self, index: SessionIndex) {
-        if self.subscribes_to(index, SHARED) {
-            self.event_count += 1;
-            self.member_left_at = self.event_count;
+        for message in &mut self.messages {
+            message.is_resent |= message.publisher == index && message.is_pending();
         }
     }
 
@@ -93,8 +83,11 @@ impl Checker {
             acknowledged_at: None,
             active_at: SimTime::ZERO,
         };
-        let subscriptions = &mut self.sessions[index].subscriptions;
-        subscriptions.insert(filter, subscription);
+        let session = &mut self.sessions[index];
+        if filter == SHARED {
+            session.shared_qos = session.shared_qos.max(Some(qos));
+        }
+        session.subscriptions.insert(filter, subscription);
     }
 
     /// Returns the session that has published a message.
@@ -102,27 +95,30 @@ impl Checker {
         self.messages[number as usize].publisher
     }
 
-    /// Records that a store continues from a replica that may be outdated, and so forgets the packet IDs of publishers.
-    pub fn forget_packet_ids(&mut self) {
-        for message in &mut self.messages {
-            message.may_be_repeated |= message.acknowledged_at.is_none();
+    /// Excuses the recent messages from and to the clients of a store that continues from an outdated replica.
+    pub fn roll_back(&mut self, rollback: &Rollback) {
+        let is_affected = |session: &Session| rollback.clients.contains(&session.client_id);
+        let mut recent = Vec::new();
+        for (message, number) in self.messages.iter_mut().zip(0..) {
+            if !message.is_pending() && message.active_at < rollback.since {
+                continue;
+            }
+            recent.push(number);
+            if is_affected(&self.sessions[message.publisher]) {
+                message.is_rolled_back |= rollback.loss == Loss::Changes;
+                message.may_be_repeated |= message.is_pending();
+            }
         }
-    }
-
-    /// Records that a store may have lost all its changes from `since` on.
-    pub fn roll_back(&mut self, since: SimTime) {
-        for message in &mut self.messages {
-            let is_pending = message.qos != Qos::AtMostOnce && message.acknowledged_at.is_none();
-            message.is_rolled_back |= is_pending || message.active_at >= since;
-        }
-        for index in 0..self.sessions.len() {
-            let session = &self.sessions[index];
-            let recent = session
-                .subscriptions
-                .iter()
-                .filter(|(_, it)| session.is_persistent && it.active_at >= since);
-            for filter in recent.map(|(filter, _)| *filter).collect::<Vec<_>>() {
-                self.unsubscribing(index, filter);
+        let sessions = self.sessions.iter_mut();
+        for session in sessions.filter(|session| session.is_persistent && is_affected(session)) {
+            match rollback.loss {
+                Loss::PacketIds => session.repeatable.extend(&recent),
+                Loss::Changes => {
+                    session.rolled_back.extend(&recent);
+                    session
+                        .subscriptions
+                        .retain(|_, subscription| subscription.active_at < rollback.since);
+                }
             }
         }
     }
@@ -131,8 +127,15 @@ impl Checker {
         self.many_nodes_down_at = self.event_count;
     }
 
-    pub fn disk_full(&mut self) {
-        self.disk_full_at = self.event_count;
+    /// Records that the nodes of these clients refuse messages.
+    pub fn disk_full(&mut self, clients: &ClientIds) {
+        for message in self
+            .messages
+            .iter_mut()
+            .filter(|message| message.is_pending())
+        {
+            message.may_be_refused |= clients.contains(&self.sessions[message.publisher].client_id);
+        }
     }
 
     pub fn subscribed(&mut self, index: SessionIndex, filter: &'static str, now: SimTime) {
@@ -145,9 +148,6 @@ impl Checker {
     }
 
     pub fn unsubscribing(&mut self, index: SessionIndex, filter: &'static str) {
-        if filter == SHARED {
-            self.leave_group(index);
-        }
         self.sessions[index].subscriptions.remove(filter);
     }
 
@@ -171,6 +171,8 @@ impl Checker {
             active_at: SimTime::ZERO,
             is_rolled_back: false,
             may_be_repeated: false,
+            may_be_refused: false,
+            is_resent: false,
         });
         self.messages.len() as u64 - 1
     }

@@ -1,6 +1,8 @@
 //! A simulated MQTT client with one connection. The state of a persistent session can be passed to the next client. No
 //! method blocks.
 
+mod presence;
+
 use std::collections::HashMap;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -22,6 +24,7 @@ use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 
 use crate::checker::Retain;
 use crate::wake::WakeFlag;
+pub use presence::PresenceEvent;
 
 /// Expiry interval of persistent sessions. No run is that long, so only a wrong clock could end them.
 const SESSION_EXPIRY_SECS: u32 = 7 * 24 * 3600;
@@ -65,6 +68,8 @@ pub enum ClientEvent {
         number: u64,
         offset: u64,
     },
+    /// A connect or disconnect of any client.
+    Presence(PresenceEvent),
     /// The broker violated the MQTT protocol.
     ProtocolError(String),
 }
@@ -356,7 +361,9 @@ impl Client {
         match event {
             Event::Message(mut incoming) => {
                 let publish = &incoming.publish;
-                if !publish.payload.is_empty() {
+                if let Some(event) = PresenceEvent::decode(publish.payload) {
+                    events.push(ClientEvent::Presence(event));
+                } else if !publish.payload.is_empty() {
                     let number = *publish.payload.first_chunk().ok_or("unexpected payload")?;
                     let number = u64::from_be_bytes(number);
                     events.push(match publish.properties.user_properties().next() {

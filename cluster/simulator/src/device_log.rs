@@ -8,9 +8,12 @@ mod order;
 mod records;
 mod wills;
 
+use std::collections::BTreeSet;
+
 use dunlin_codec::Qos;
 
 use crate::incidents::{Incidents, NodeIndex};
+use crate::session_stores::{Loss, Rollback};
 use crate::time::SimTime;
 use crate::violation::{Violation, ViolationKind, Violations};
 pub use records::{Connection, ConnectionIndex, Content, Ending};
@@ -81,8 +84,9 @@ impl DeviceLog {
             published_at: now,
             is_acknowledged: false,
             active_at: now,
-            is_rolled_back: false,
-            may_be_repeated: false,
+            is_resent: false,
+            rolled_back_for: BTreeSet::new(),
+            repeatable_for: BTreeSet::new(),
         });
         self.0.messages.len() as u64 - 1
     }
@@ -91,17 +95,14 @@ impl DeviceLog {
     pub fn acknowledged(&mut self, number: u64, now: SimTime) {
         let message = &mut self.0.messages[number as usize];
         (message.is_acknowledged, message.active_at) = (true, now);
+        message.is_resent = self.0.connections[message.connection].end.is_some();
     }
 
-    /// Records that a store continues from a replica that may be outdated, and so forgets the packet IDs of publishers.
-    pub fn forget_packet_ids(&mut self) {
-        for message in &mut self.0.messages {
-            message.may_be_repeated |= !message.is_acknowledged;
-        }
-    }
-
-    /// Records that a store may have lost all its changes from `since` on.
-    pub fn roll_back(&mut self, since: SimTime) {
+    /// Excuses the recent messages from and to the clients of a store that continues from an outdated replica.
+    pub fn roll_back(&mut self, rollback: &Rollback, watchers: usize, incidents: &Incidents) {
+        let since = rollback.since;
+        let is_affected =
+            |role: &str, index: usize| rollback.clients.contains(&*format!("{role}-{index}"));
         for message in &mut self.0.messages {
             let connection = &self.0.connections[message.connection];
             let is_pending = match (message.content, connection.end) {
@@ -111,7 +112,25 @@ impl DeviceLog {
                 (Content::Will, None) => true,
                 _ => connection.is_persistent && !message.is_acknowledged,
             };
-            message.is_rolled_back |= is_pending || message.active_at >= since;
+            if !is_pending && message.active_at < since {
+                continue;
+            }
+            let has_device = is_affected("device", connection.device);
+            let (excused, is_sender) = match rollback.loss {
+                Loss::PacketIds => (
+                    &mut message.repeatable_for,
+                    has_device && !message.is_acknowledged && message.content != Content::Will,
+                ),
+                Loss::Changes => {
+                    // Any node can adopt the will of a node that is down.
+                    let mut outages = incidents.outages(since, SimTime::MAX);
+                    let may_be_adopted = message.content == Content::Will
+                        && outages.any(|outage| connection.may_be_owned_by(outage.node));
+                    (&mut message.rolled_back_for, has_device || may_be_adopted)
+                }
+            };
+            excused
+                .extend((0..watchers).filter(|index| is_sender || is_affected("watcher", *index)));
         }
     }
 

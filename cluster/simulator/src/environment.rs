@@ -10,6 +10,7 @@ use dunlin_log::FaultyDisk;
 use dunlin_meta::{NodeId, NodeInfo, StoreId, Versions};
 
 use crate::bug::Bug;
+use crate::features::Features;
 use crate::incidents::MachineIndex;
 use crate::network::{Network, NetworkConditions};
 use crate::rng::Rng;
@@ -27,14 +28,13 @@ pub struct Settings {
     pub load_time_per_mib: Duration,
     /// Number of bytes that clients add to each message, so that stores grow.
     pub padding_bytes: usize,
-    /// Whether all nodes declare a queue and a stream.
-    pub has_feeds: bool,
+    pub features: Features,
     /// Age at which messages expire. No run is that long, so only a wrong clock could make them expire.
     pub max_age: Option<Duration>,
 }
 
 impl Settings {
-    pub fn random(rng: &mut Rng, has_feeds: bool) -> Self {
+    pub fn random(rng: &mut Rng, features: Features) -> Self {
         let (copies, min_copies) = rng.pick(&[
             (1, 1),
             (2, 1),
@@ -62,7 +62,7 @@ impl Settings {
             segment_bytes,
             load_time_per_mib: Duration::from_millis(load_millis),
             padding_bytes,
-            has_feeds,
+            features,
             max_age: None,
         }
     }

@@ -7,7 +7,9 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 
 use dunlin_codec::Qos;
+use dunlin_router::is_feed_client_id;
 
+use crate::session_stores::{Loss, Rollback};
 use crate::time::SimTime;
 use crate::violation::{Violation, ViolationKind};
 
@@ -39,6 +41,7 @@ pub struct FeedLog {
 }
 
 struct Job {
+    publisher: &'static str,
     /// Each key has only one publisher, so its jobs are ordered by their numbers.
     key: u64,
     /// Whether all workers reject the job.
@@ -59,8 +62,15 @@ struct Job {
 
 impl FeedLog {
     /// Records a job that is about to be published, and returns its number.
-    pub fn publishing(&mut self, key: u64, qos: Qos, is_poison: bool) -> u64 {
+    pub fn publishing(
+        &mut self,
+        publisher: &'static str,
+        key: u64,
+        qos: Qos,
+        is_poison: bool,
+    ) -> u64 {
         self.jobs.push(Job {
+            publisher,
             key,
             is_poison,
             is_acknowledged: false,
@@ -80,19 +90,19 @@ impl FeedLog {
         (job.is_acknowledged, job.active_at) = (true, now);
     }
 
-    /// Records that a store continues from a replica that may be outdated, and so forgets the packet IDs of publishers, and
-    /// of nodes that deliver the jobs which they have queued for it from `since` on.
-    pub fn forget_packet_ids(&mut self, since: SimTime) {
-        self.may_have_gaps = true;
+    /// Excuses recent jobs if the store that continues from an outdated replica has their publisher, the queue or the stream.
+    pub fn roll_back(&mut self, rollback: &Rollback) {
+        let has_feed = rollback
+            .clients
+            .iter()
+            .any(|client_id| is_feed_client_id(client_id));
+        self.may_have_gaps |= has_feed;
         for job in &mut self.jobs {
-            job.may_be_repeated |= !job.is_acknowledged || job.active_at >= since;
-        }
-    }
-
-    /// Records that a store may have lost all its changes from `since` on.
-    pub fn roll_back(&mut self, since: SimTime) {
-        for job in &mut self.jobs {
-            job.is_rolled_back |= !job.is_acknowledged || job.active_at >= since;
+            let is_recent = !job.is_acknowledged || job.active_at >= rollback.since;
+            if is_recent && (has_feed || rollback.clients.contains(job.publisher)) {
+                job.is_rolled_back |= rollback.loss == Loss::Changes;
+                job.may_be_repeated |= has_feed || !job.is_acknowledged;
+            }
         }
     }
 

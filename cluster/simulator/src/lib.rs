@@ -23,7 +23,7 @@
 //! Start reading at `run.rs`. [`ViolationKind`] lists the checks. `checker.rs` checks clients that subscribe and
 //! publish at random, and `device_log.rs` checks devices that have wills and change nodes. `run/stores.rs` checks
 //! failovers and replicas. `run/full_disks.rs` and `cluster/planned_stop.rs` check how nodes behave during these two faults.
-//! `feed_log.rs` checks a declared queue and a stream, in the runs from [`Plan::FIRST_SEED_WITH_FEEDS`] on.
+//! `feed_log.rs` checks a declared queue and a stream, and `run/features.rs` the other features that a seed can choose.
 #![forbid(unsafe_code)]
 
 mod bug;
@@ -33,6 +33,7 @@ mod cluster;
 mod counts;
 mod device_log;
 mod environment;
+mod features;
 mod feed_log;
 mod incidents;
 mod machine;
@@ -41,6 +42,7 @@ mod panics;
 mod process;
 mod rng;
 mod run;
+mod session_stores;
 mod time;
 mod violation;
 mod wake;

@@ -1,5 +1,6 @@
 //! A simulated process, which runs the real broker and cluster code with its own clocks.
 
+mod backup;
 mod broker;
 mod clock;
 mod copier;
@@ -28,7 +29,7 @@ use dunlin_meta::{ClusterState, NodeId};
 use dunlin_node::{Metadata, Node};
 use dunlin_peer::exit_notice::ExitSecret;
 use dunlin_router::Router;
-use dunlin_store::Preload;
+use dunlin_store::{DiskStore, Preload};
 use dunlin_time::Now;
 use dunlin_topic::TopicName;
 use tokio::io::DuplexStream;
@@ -40,6 +41,7 @@ use crate::feed_log::QueueReport;
 use crate::machine::{DISK_RESERVE_BYTES, Machine, SyncWait};
 use crate::time::SimTime;
 use crate::wake::WakeFlag;
+pub use backup::PinnedStore;
 use broker::{Broker, BrokerParts};
 pub use broker::{Exit, Role};
 pub use clock::START_TIME;
@@ -173,9 +175,14 @@ impl Process {
 
     /// Opens a client connection to this process and returns the client's end.
     pub fn accept(&self) -> DuplexStream {
+        self.accept_for(None)
+    }
+
+    /// Opens a connection to the listener of a tenant, or else to that of all other clients.
+    pub fn accept_for(&self, tenant: Option<&str>) -> DuplexStream {
         let (near, far) = tokio::io::duplex(PIPE_BYTES);
         let server = &self.broker.server;
-        let connection = server.connection(Box::new(near), None);
+        let connection = server.connection_of_tenant(Box::new(near), tenant);
         self.tasks
             .spawn_local(serve(server.worker.clone(), connection));
         far
@@ -220,6 +227,11 @@ impl Process {
     pub fn extents(&self) -> Vec<(u64, u64)> {
         let store = self.broker.store.as_ref();
         store.map_or_else(Vec::new, |store| store.log().extents())
+    }
+
+    /// Returns the session store. A copier has none.
+    pub fn store(&self) -> Option<&Arc<DiskStore>> {
+        self.broker.store.as_ref()
     }
 
     /// Returns whether a connected client has messages in a backlog.

@@ -4,6 +4,7 @@ mod clients;
 mod damage;
 mod device;
 mod faults;
+mod features;
 mod feed_clients;
 mod full_disks;
 mod hardware;
@@ -22,17 +23,19 @@ use crate::cluster::{Cluster, SimulatedNode};
 use crate::counts::{EventCounts, Trace};
 use crate::device_log::DeviceLog;
 use crate::environment::{Environment, Settings};
+use crate::features::{FIRST_MIXED_SEED, FIRST_SEED_WITH_FEEDS, Features};
 use crate::feed_log::FeedLog;
-use crate::incidents::IncidentKind;
 use crate::network::NetworkConditions;
 use crate::panics;
 use crate::process::Process;
 use crate::rng::Rng;
+use crate::session_stores::SessionStores;
 use crate::time::SimTime;
 use crate::violation::{Violation, ViolationKind, Violations};
 use clients::{Clients, TOPICS};
 use device::Device;
 use faults::Faults;
+use features::Workloads;
 use feed_clients::FeedClient;
 use full_disks::FullDisks;
 use stores::Stores;
@@ -70,9 +73,9 @@ const SETTLE_TIME: Duration = Duration::from_secs(5);
 
 impl Plan {
     /// Seed from which runs also have a declared queue and a stream, with their clients.
-    pub const FIRST_SEED_WITH_FEEDS: u64 = 1_000_000;
-    /// Seed from which each run has its own mix of faults, including damaged files, slow disks and wrong clocks.
-    pub const FIRST_MIXED_SEED: u64 = 2_000_000;
+    pub const FIRST_SEED_WITH_FEEDS: u64 = FIRST_SEED_WITH_FEEDS;
+    /// Seed from which each run has its own mix of features and faults, including damaged files, slow disks and wrong clocks.
+    pub const FIRST_MIXED_SEED: u64 = FIRST_MIXED_SEED;
 
     pub fn new(seed: u64) -> Self {
         Plan {
@@ -104,6 +107,7 @@ struct Run {
     devices: Vec<Device>,
     watchers: Watchers,
     feed_clients: Vec<FeedClient>,
+    workloads: Workloads,
     /// Whether the run injects faults, also after they are repaired.
     has_faults: bool,
     faults: Faults,
@@ -124,7 +128,7 @@ impl Run {
             }),
             bulk_bytes_per_second: rng.pick(&[2 << 20, 10 << 20, 1 << 30]),
         };
-        let mut settings = Settings::random(&mut rng, plan.seed >= Plan::FIRST_SEED_WITH_FEEDS);
+        let mut settings = Settings::random(&mut rng, Features::of_seed(plan.seed));
         let mut mix = mix::BASIC_FAULTS.to_vec();
         if plan.seed >= Plan::FIRST_MIXED_SEED {
             mix = mix::random_mix(&mut rng);
@@ -151,6 +155,10 @@ impl Run {
             watchers_subscribed_at: [SimTime::MAX; WATCHERS],
             sessions_begun_at: BTreeMap::new(),
             rolled_back_sessions: BTreeSet::new(),
+            accepted_at: BTreeMap::new(),
+            session_stores: SessionStores::default(),
+            rollbacks: Vec::new(),
+            leaving: None,
         };
         Run {
             devices: (0..DEVICES)
@@ -159,7 +167,8 @@ impl Run {
             world,
             clients: Clients::default(),
             watchers: Watchers::default(),
-            feed_clients: FeedClient::all(settings.has_feeds),
+            feed_clients: FeedClient::all(settings.features.has_feeds),
+            workloads: Workloads::new(plan.seed, settings.features),
             has_faults,
             faults,
             stores: Stores::default(),
@@ -198,6 +207,7 @@ impl Run {
             if self.faults.may_inject(world) && world.rng.one_in(12) {
                 self.faults.inject(world);
             }
+            self.workloads.random_action(world);
             let millis = world.rng.pick(&[0, 1, 5, 50, 300, 1_000]);
             self.run_for(Duration::from_millis(millis))?;
         }
@@ -208,7 +218,10 @@ impl Run {
             .devices
             .check(WATCHERS, &world.cluster.incidents, &mut world.violations);
         self.world.checker.check(!has_faults)?;
-        self.world.checker.check_shared(!has_faults)?;
+        self.world
+            .checker
+            .check_shared(&self.world.cluster.incidents, !has_faults)?;
+        self.workloads.check(&self.world)?;
         self.check_retained()?;
         self.check_feeds()?;
         self.check_copies()
@@ -332,6 +345,7 @@ impl Run {
             for client in &mut self.feed_clients {
                 has_progress |= client.poll(&mut self.world, self.has_faults)?;
             }
+            has_progress |= self.workloads.poll(&mut self.world)?;
             has_progress |= self.clients.poll(&mut self.world, &mut self.faults)?;
             if !has_advanced && !has_progress {
                 return self.check_invariants();
@@ -342,6 +356,7 @@ impl Run {
     /// Checks the delivery guarantees that must hold at any time, even during faults.
     fn check_invariants(&mut self) -> Result<(), Violation> {
         let world = &mut self.world;
+        world.locate_sessions();
         let nodes = world.cluster.regular_nodes();
         let members = nodes[..world.max_members].iter();
         let nodes_down = members
@@ -351,15 +366,8 @@ impl Run {
         if world.max_members > 3 && nodes_down * 2 >= world.max_members {
             world.checker.many_nodes_down();
         }
-        let now = world.cluster.now;
-        if world
-            .cluster
-            .incidents
-            .during(now, now)
-            .any(|it| it.kind == IncidentKind::FullDisk)
-        {
-            world.checker.disk_full();
-        }
+        let refused = world.clients_with_full_disk();
+        world.checker.disk_full(&refused);
         let machines = nodes
             .iter()
             .zip(&world.cluster.machines)
@@ -382,7 +390,7 @@ impl Run {
         }
         self.faults.damage.observe(world);
         self.stores.check(world);
-        self.clients.forget_closed();
+        self.clients.forget_closed(world);
         self.check_retained_wills();
         Ok(())
     }
@@ -419,6 +427,7 @@ impl Run {
             }
             world.join_machines();
             self.clients.reconnect(world);
+            self.workloads.reconnect(world);
             (self.feed_clients.iter_mut()).for_each(|it| it.reconnect(world));
             self.watchers.reconnect(world);
             if self.watchers.are_subscribed() {
@@ -442,6 +451,7 @@ impl Run {
                 .recovery_problem()
                 .or_else(|| stores::recovery_problem(&self.world))
                 .or_else(|| self.watchers.recovery_problem())
+                .or_else(|| self.workloads.recovery_problem(&self.world))
                 .or_else(|| self.devices.iter().find_map(Device::recovery_problem))
                 .or_else(|| (self.feed_clients.iter()).find_map(FeedClient::recovery_problem)),
         }

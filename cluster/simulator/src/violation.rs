@@ -71,6 +71,14 @@ pub enum ViolationKind {
     NeedlessCopy,
     /// A current copy of a log is still damaged long after the last fault, or differs from another one.
     NotRepaired,
+    /// A client event is missing, or the events of a client ID don't alternate.
+    PresenceWrong,
+    /// A message or an event has crossed the boundary of a tenant.
+    TenantsMixed,
+    /// A backup cannot be restored, or lacks an undelivered message that was acknowledged before it began.
+    BackupIncomplete,
+    /// The planned removal of a node has left a store without a current copy.
+    RemovedTooEarly,
     /// An acknowledged message of the queue was not finished by a worker, and is no dead letter.
     JobLost,
     /// A worker got a message before the previous one with its key was finished.
@@ -117,6 +125,10 @@ impl ViolationKind {
             Self::FailoverLate => "failover-late",
             Self::NeedlessCopy => "needless-copy",
             Self::NotRepaired => "not-repaired",
+            Self::PresenceWrong => "presence-wrong",
+            Self::TenantsMixed => "tenants-mixed",
+            Self::BackupIncomplete => "backup-incomplete",
+            Self::RemovedTooEarly => "removed-too-early",
             Self::JobLost => "job-lost",
             Self::JobReordered => "job-reordered",
             Self::DeadLettersWrong => "dead-letters-wrong",

@@ -20,6 +20,10 @@ fn first_seed(bug: Bug) -> u64 {
         Bug::MinCopiesIgnored => 90,
         Bug::StandbyNotFollowing => 73,
         Bug::StopNotAnnounced => 69,
+        Bug::EventsNotPublished
+        | Bug::TenantsMerged
+        | Bug::BackupLacksStore
+        | Bug::RemovalNotPrepared => Plan::FIRST_MIXED_SEED,
         Bug::QueueKeyIgnored
         | Bug::QueueDropsMessages
         | Bug::PoisonRetriedForever
@@ -69,6 +73,10 @@ fn is_symptom(bug: Bug, kind: ViolationKind) -> bool {
             true
         }
         Bug::ConnectNotHeld | Bug::StopNotAnnounced => kind == RefusedDuringStop,
+        Bug::EventsNotPublished => kind == PresenceWrong,
+        Bug::TenantsMerged => kind == TenantsMixed,
+        Bug::BackupLacksStore => kind == BackupIncomplete,
+        Bug::RemovalNotPrepared => kind == RemovedTooEarly,
         Bug::QueueKeyIgnored => kind == JobReordered,
         Bug::QueueDropsMessages => kind == JobLost,
         Bug::PoisonRetriedForever => kind == DeadLettersWrong,
@@ -128,6 +136,16 @@ fn important_bugs_are_detected() {
         Bug::QueueDropsMessages,
         Bug::PoisonRetriedForever,
         Bug::StreamDropsMessages,
+    ]);
+}
+
+#[test]
+fn bugs_in_optional_features_are_detected() {
+    assert_detected(&[
+        Bug::EventsNotPublished,
+        Bug::TenantsMerged,
+        Bug::BackupLacksStore,
+        Bug::RemovalNotPrepared,
     ]);
 }
 

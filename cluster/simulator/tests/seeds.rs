@@ -29,6 +29,11 @@ const SEEDS_PER_PROCESS: usize = 10;
 /// Environment variable with the range of seeds for a child process.
 const CHILD_SEEDS: &str = "DUNLIN_SIMULATOR_CHILD_SEEDS";
 
+/// Seeds that have had a violation. Changes to the broker alter the run of a seed, so each cause also needs its own test.
+const REGRESSIONS: [u64; 9] = [
+    237, 1063, 1099, 1101, 3713, 4224, 1_000_244, 1_000_350, 1_001_261,
+];
+
 /// Maximum number of seeds that are listed for each kind of violation.
 const MAX_LISTED_SEEDS: usize = 20;
 
@@ -64,6 +69,12 @@ fn delivery_guarantees_hold() {
         kinds.is_empty(),
         "violations: {kinds:?}; to print all events of a seed, set DUNLIN_SIMULATOR_SEED"
     );
+}
+
+#[test]
+fn seeds_that_have_failed_pass() {
+    let summary = run_in_child_processes(&REGRESSIONS.map(|seed| seed..seed + 1));
+    assert_eq!(summary.violations, BTreeMap::new());
 }
 
 /// Results of many simulation runs.

@@ -81,7 +81,7 @@ impl Checker {
             };
         }
         self.counts.add("messages delivered");
-        if message.is_rolled_back {
+        if message.is_rolled_back || session.rolled_back.contains(&number) {
             session.received.insert(number);
             return Ok(());
         }
@@ -93,7 +93,11 @@ impl Checker {
             let is_allowed = match message.qos {
                 Qos::AtMostOnce => false,
                 Qos::AtLeastOnce => true,
-                Qos::ExactlyOnce if message.may_be_repeated => true,
+                Qos::ExactlyOnce
+                    if message.may_be_repeated || session.repeatable.contains(&number) =>
+                {
+                    true
+                }
                 Qos::ExactlyOnce => match granted_qos {
                     None => true,
                     Some(granted_qos) => qos != Qos::AtMostOnce && granted_qos != Qos::ExactlyOnce,
@@ -129,13 +133,13 @@ impl Checker {
             .entry((publisher, topic, qos as u8))
             .or_default();
         if number < *newest {
-            let between = message.published_at..=self.messages[*newest as usize].published_at;
+            let overtaken_at = self.messages[*newest as usize].published_at;
             let newest = *newest;
             // A node with a full disk refuses a message. If the refusal is lost, a persistent session sends the message
             // again, after newer ones were accepted.
-            let may_be_resent = self.sessions[publisher].is_persistent
-                && self.disk_full_at >= *between.start()
-                && message.acknowledged_at.is_none_or(|at| at > *between.end());
+            let may_be_resent = message.may_be_refused
+                && message.is_resent
+                && message.acknowledged_at.is_none_or(|at| at > overtaken_at);
             return if may_be_resent {
                 Ok(())
             } else {

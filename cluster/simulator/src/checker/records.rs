@@ -1,10 +1,12 @@
 //! The recorded sessions, subscriptions and messages of clients.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use dunlin_codec::Qos;
 use dunlin_topic::{TopicFilter, TopicName};
 
+use crate::incidents::NodeIndex;
 use crate::time::SimTime;
 
 /// Index of a client's MQTT session, in the order in which the sessions of a run were created.
@@ -33,13 +35,19 @@ pub struct Published {
     pub acknowledged_at: Option<u64>,
     /// When the message was last acknowledged or delivered.
     pub active_at: SimTime,
-    /// Whether the promotion of an outdated replica may have lost the message, or the record of its delivery.
+    /// Whether an outdated replica of the publisher's store may have lost the message, or the record of its delivery.
     pub is_rolled_back: bool,
-    /// Whether the publisher had no acknowledgement when an outdated replica was promoted.
+    /// Whether the publisher had no acknowledgement when an outdated replica of its store was promoted.
     pub may_be_repeated: bool,
+    /// Whether the disk with the publisher's session was full before the acknowledgement.
+    pub may_be_refused: bool,
+    /// Whether the publisher's persistent session lost its connection before the acknowledgement.
+    pub is_resent: bool,
 }
 
+#[derive(Default)]
 pub struct Session {
+    pub client_id: Arc<str>,
     pub is_open: bool,
     /// Whether the session outlives its connections.
     pub is_persistent: bool,
@@ -49,6 +57,23 @@ pub struct Session {
     pub retained: BTreeSet<u64>,
     /// Number of the newest message received for each publisher, topic and QoS.
     pub newest: BTreeMap<(SessionIndex, &'static str, u8), u64>,
+    /// Messages that an outdated replica of the session's store may lose or deliver again.
+    pub rolled_back: BTreeSet<u64>,
+    /// Messages that may have been on their way to the session's store when it lost its packet IDs.
+    pub repeatable: BTreeSet<u64>,
+    /// Highest QoS with which the session has joined the shared subscription.
+    pub shared_qos: Option<Qos>,
+    pub end: Option<SessionEnd>,
+}
+
+/// The end of a clean session.
+#[derive(Clone, Copy)]
+pub struct SessionEnd {
+    pub node: NodeIndex,
+    /// When the client stopped receiving.
+    pub at: SimTime,
+    /// When the connection was closed.
+    pub noticed_at: SimTime,
 }
 
 pub struct Subscription {
@@ -60,6 +85,13 @@ pub struct Subscription {
     pub active_at: SimTime,
 }
 
+impl Published {
+    /// Returns whether the message needs an acknowledgement, and has none.
+    pub fn is_pending(&self) -> bool {
+        self.qos != Qos::AtMostOnce && self.acknowledged_at.is_none()
+    }
+}
+
 impl Session {
     /// Returns the QoS with which the session should have received a message, or `None` if the session doesn't miss the
     /// message.
@@ -68,6 +100,7 @@ impl Session {
         // them.
         if message.retain == Retain::Clear
             || message.is_rolled_back
+            || self.rolled_back.contains(&number)
             || self.received.contains(&number)
         {
             return None;

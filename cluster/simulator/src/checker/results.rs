@@ -3,7 +3,7 @@
 use dunlin_codec::Qos;
 
 use super::Checker;
-use super::records::{Published, Retain, SHARED, SHARED_TOPIC, Session, matches};
+use super::records::{Published, Retain, SessionIndex, matches};
 use crate::violation::{Violation, ViolationKind};
 
 impl Checker {
@@ -52,48 +52,16 @@ impl Checker {
         Ok(())
     }
 
-    /// Checks that a member of the shared subscription has received each acknowledged message, if all members have
-    /// stayed connected. If the run had no faults, only one member may receive a QoS 2 message.
-    ///
-    /// # Errors
-    /// A message was lost or duplicated. The error names the first one.
-    pub fn check_shared(&self, without_faults: bool) -> Result<(), Violation> {
-        let messages = self.messages.iter().zip(0..);
-        let shared = messages.filter(|(message, _)| {
-            let is_kept = message.qos != Qos::AtMostOnce && message.retain != Retain::Clear;
-            message.topic == SHARED_TOPIC
-                && message.acknowledged_at.is_some()
-                && is_kept
-                && !message.is_rolled_back
-        });
-        for (message, number) in shared {
-            let receivers = self
-                .sessions
-                .iter()
-                .filter(|it| it.received.contains(&number));
-            let receivers = receivers.count();
-            let is_member = |session: &Session| {
-                let since = session
-                    .subscriptions
-                    .get(SHARED)
-                    .and_then(|it| it.acknowledged_at);
-                session.is_open && since.is_some_and(|since| since < message.published_at)
-            };
-            // A QoS 2 message in flight isn't sent to another member of the shared subscription if its receiver
-            // disconnects, so the message may be lost.
-            let have_stayed = self.unnoticed_disconnects.is_empty()
-                && match message.qos {
-                    Qos::ExactlyOnce => self.member_left_at == 0,
-                    _ => self.member_left_at < message.published_at,
-                };
-            let is_lost = receivers == 0 && have_stayed && self.sessions.iter().any(is_member);
-            if is_lost || without_faults && receivers > 1 && message.qos == Qos::ExactlyOnce {
-                return Err(ViolationKind::SharedDelivery.because(format!(
-                    "message {number} reached {receivers} members of the shared subscription"
-                )));
-            }
-        }
-        Ok(())
+    /// Returns the acknowledged messages that a session must still receive.
+    pub fn undelivered(&self, index: SessionIndex) -> impl Iterator<Item = u64> {
+        let session = &self.sessions[index];
+        self.messages
+            .iter()
+            .zip(0..)
+            .filter_map(move |(message, number)| {
+                let is_missing = session.missing_qos(number, message) > Some(Qos::AtMostOnce);
+                (is_missing && message.acknowledged_at.is_some()).then_some(number)
+            })
     }
 
     /// Checks that nodes retain the right message for a topic. `value` is the number of the message that they retain,

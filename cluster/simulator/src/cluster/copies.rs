@@ -72,6 +72,18 @@ impl Copies {
             .unwrap_or(Damage::Fatal)
     }
 
+    /// Returns the stores whose last current copy is on a machine.
+    pub fn only_on(&self, machine: NodeId) -> Vec<StoreId> {
+        let stores = self.by_store.iter().filter(|(_, copies)| {
+            let left = copies
+                .current
+                .iter()
+                .filter(|node| !self.lost.contains(node));
+            left.eq([&machine])
+        });
+        stores.map(|(id, _)| *id).collect()
+    }
+
     /// Returns the stores whose current copies are all lost, with the machine that has the best outdated replica.
     pub fn to_promote(&self) -> impl Iterator<Item = (StoreId, NodeId)> {
         let is_lost = |copies: &StoreCopies| copies.current.iter().all(|it| self.lost.contains(it));

@@ -21,13 +21,15 @@ pub fn check(
 
 fn check_counts(records: &Records, received: &Received, violations: &mut Violations) {
     let messages = records.messages.iter().enumerate();
-    for (number, message) in
-        messages.filter(|(_, it)| it.content != Content::Will && !it.is_rolled_back)
-    {
+    for (number, message) in messages.filter(|(_, message)| {
+        message.content != Content::Will && !message.rolled_back_for.contains(&received.watcher)
+    }) {
         let times = &received.times[number];
         let kind = match times.len() {
             0 if message.is_acknowledged => ViolationKind::MessageLost,
-            2.. if message.qos == Qos::ExactlyOnce && !message.may_be_repeated => {
+            2.. if message.qos == Qos::ExactlyOnce
+                && !message.repeatable_for.contains(&received.watcher) =>
+            {
                 ViolationKind::MessageTwice
             }
             _ => continue,
@@ -49,7 +51,7 @@ fn check_order(
     let mut streams: BTreeMap<_, Vec<usize>> = BTreeMap::new();
     for number in received.order.iter().copied() {
         let (message, connection) = (&records.messages[number], records.connection_of(number));
-        if !message.is_acknowledged || message.is_rolled_back {
+        if !message.is_acknowledged || message.rolled_back_for.contains(&received.watcher) {
             continue;
         }
         let key = (connection.device, message.content, message.qos as u8);
@@ -61,7 +63,7 @@ fn check_order(
             // A node with a full disk refuses a message. If the refusal is lost, a persistent session sends the message
             // again, after newer ones were accepted.
             let mut during = incidents.during(message.published_at, overtaken_at);
-            if connection.is_persistent
+            if message.is_resent
                 && during.any(|it| it.kind == IncidentKind::FullDisk && it.node == connection.owner)
             {
                 continue;

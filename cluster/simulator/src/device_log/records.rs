@@ -1,6 +1,6 @@
 //! The recorded connections and messages of devices.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dunlin_codec::Qos;
 
@@ -65,10 +65,12 @@ pub struct Message {
     pub is_acknowledged: bool,
     /// When the message was last acknowledged or delivered.
     pub active_at: SimTime,
-    /// Whether the promotion of an outdated replica may have lost the message, or the record of its delivery.
-    pub is_rolled_back: bool,
-    /// Whether the message was unacknowledged when a store forgot the packet IDs that it had received.
-    pub may_be_repeated: bool,
+    /// Whether the acknowledgement came on a later connection.
+    pub is_resent: bool,
+    /// Watchers for which an outdated replica may have lost the message, or the record of its delivery.
+    pub rolled_back_for: BTreeSet<usize>,
+    /// Watchers to which the message may have been on its way through a store that lost its packet IDs.
+    pub repeatable_for: BTreeSet<usize>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

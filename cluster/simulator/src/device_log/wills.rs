@@ -24,9 +24,9 @@ pub fn check(
     violations: &mut Violations,
 ) {
     let messages = records.messages.iter().enumerate();
-    for (number, message) in
-        messages.filter(|(_, it)| it.content == Content::Will && !it.is_rolled_back)
-    {
+    for (number, message) in messages.filter(|(_, message)| {
+        message.content == Content::Will && !message.rolled_back_for.contains(&received.watcher)
+    }) {
         let (connection, all_times) = (records.connection_of(number), &received.times[number]);
         let times = &all_times[copies_of_failed_relays(records, received, incidents, number)..];
         let mut report = |kind: ViolationKind, detail: &str| {
@@ -65,6 +65,7 @@ pub fn check(
                 .first_delivery(number)
                 .is_some_and(|at| will.may_be_adopted_after(at))
             && message.qos == Qos::ExactlyOnce
+            && !message.repeatable_for.contains(&received.watcher)
         {
             report(ViolationKind::WillTwice, "");
         }
@@ -85,7 +86,9 @@ pub fn check(
 /// Checks that the message that a node retains is no will that an acknowledged "online" message should have replaced.
 pub fn check_retained(records: &Records, node: NodeIndex, number: usize) -> Result<(), Violation> {
     let message = records.messages.get(number);
-    if message.is_none_or(|message| message.content != Content::Will || message.is_rolled_back) {
+    if message.is_none_or(|message| {
+        message.content != Content::Will || !message.rolled_back_for.is_empty()
+    }) {
         return Ok(());
     }
     let mut later = number..records.messages.len();

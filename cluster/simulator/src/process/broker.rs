@@ -22,7 +22,7 @@ use dunlin_node::{
 use dunlin_peer::exit_notice::ExitSecret;
 use dunlin_peer::{Identity, MIN_SECRET_BYTES, derive_authority};
 use dunlin_router::ports::{NoStore, Store};
-use dunlin_router::{Dispatch, Router, Settings};
+use dunlin_router::{Dispatch, Presence, Router, Settings};
 use dunlin_store::{DiskStore, NextStep, Pager, PagerOptions, Preload};
 use tokio::sync::Notify;
 
@@ -39,6 +39,9 @@ const LEASES: [Duration; 4] = [
     Duration::from_secs(5),
     Duration::from_secs(10),
 ];
+
+/// The server's default for `presence.lifetime`.
+const PRESENCE_LIFETIME: Duration = Duration::from_secs(7 * 24 * 3_600);
 
 /// Approximate memory use of a message without padding.
 const MESSAGE_BYTES: usize = 100;
@@ -148,6 +151,7 @@ impl Broker {
             ..Settings::default()
         };
         let router = Router::new(settings, clock, port, metrics.clone());
+        Presence(&router).set_lifetime(PRESENCE_LIFETIME);
         if let Some(store) = &store {
             store.restore(&router, clock.now(), &metrics.register_thread());
         }
@@ -225,7 +229,7 @@ impl Broker {
             router,
             store,
             pager,
-            server: Server::new(worker),
+            server: Server::new(worker, machine),
             feeds,
             checks_store: Cell::new(checks_store),
             has_started: Cell::new(false),

@@ -24,7 +24,7 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Declares and runs the queue and the stream if the run has them. Returns when the process may accept clients.
 pub async fn start(broker: &Broker) {
     let (feeds, environment) = (&broker.feeds, &broker.machine.environment);
-    if !environment.settings.has_feeds {
+    if !environment.settings.features.has_feeds {
         return;
     }
     feeds.declare(catalog(environment.settings.max_age, environment.bug));

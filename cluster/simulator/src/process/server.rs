@@ -3,14 +3,18 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use dunlin_auth::AccessPolicy;
+use dunlin_auth::{AccessPolicy, Tenancy};
 use dunlin_connection::{
     AdmissionLimits, Admissions, ConnectionLimits, ListenerAdmissions, ListenerContext,
-    NewConnection, PreAuthenticated, Worker,
+    NewConnection, PreAuthenticated, PresenceSource, Worker,
 };
 use dunlin_net::{AcceptedConnection, ByteStream};
 use dunlin_node::{NODE_LISTENER, PEER_RECEIVE_MAXIMUM};
 use dunlin_session::ServerOptions;
+
+use crate::bug::Bug;
+use crate::features::TENANTS;
+use crate::machine::Machine;
 
 /// Number of bytes that a connection to the simulated broker buffers in each direction.
 pub const PIPE_BYTES: usize = 64 * 1024;
@@ -20,19 +24,17 @@ pub struct Server {
     pub worker: Rc<Worker>,
     pub admissions: Arc<ListenerAdmissions>,
     clients: Arc<ListenerContext>,
+    tenants: [Arc<ListenerContext>; TENANTS.len()],
     nodes: Arc<ListenerContext>,
 }
 
 impl Server {
-    pub fn new(worker: Rc<Worker>) -> Self {
+    pub fn new(worker: Rc<Worker>, machine: &Machine) -> Self {
         Server {
             worker,
             admissions: Admissions::new(AdmissionLimits::default()).for_listener(None),
-            clients: listener(
-                "simulated",
-                ConnectionLimits::default(),
-                ServerOptions::default(),
-            ),
+            clients: clients_listener(machine, None),
+            tenants: TENANTS.map(|name| clients_listener(machine, Some(name))),
             nodes: nodes_listener(),
         }
     }
@@ -43,11 +45,23 @@ impl Server {
         stream: Box<dyn ByteStream>,
         pre_authenticated: Option<Box<PreAuthenticated>>,
     ) -> NewConnection {
+        let name = pre_authenticated.as_ref().map(|client| &*client.listener);
         NewConnection {
-            listener: self.clients.clone(),
+            listener: self.listener_of(name),
             accepted: AcceptedConnection::from_stream(stream),
             admission: self.admissions.admit_unchecked(),
             pre_authenticated,
+        }
+    }
+
+    pub fn connection_of_tenant(
+        &self,
+        stream: Box<dyn ByteStream>,
+        tenant: Option<&str>,
+    ) -> NewConnection {
+        NewConnection {
+            listener: self.listener_of(tenant),
+            ..self.connection(stream, None)
         }
     }
 
@@ -57,6 +71,45 @@ impl Server {
             ..self.connection(stream, None)
         }
     }
+
+    fn listener_of(&self, tenant: Option<&str>) -> Arc<ListenerContext> {
+        let own = self
+            .tenants
+            .iter()
+            .find(|listener| Some(&*listener.name) == tenant);
+        own.unwrap_or(&self.clients).clone()
+    }
+}
+
+fn clients_listener(machine: &Machine, tenant: Option<&str>) -> Arc<ListenerContext> {
+    let features = machine.environment.settings.features;
+    let bug = machine.environment.bug;
+    let mut access = AccessPolicy::allow_all();
+    if features.has_tenants {
+        let assigned = match bug {
+            Some(Bug::TenantsMerged) => tenant.and(Some(TENANTS[0])),
+            _ => tenant,
+        };
+        access = access.with_tenancy(Tenancy {
+            tenants: TENANTS.map(String::from).into(),
+            listener: assigned.map(String::from),
+            ..Tenancy::default()
+        });
+    }
+    let is_silent = bug == Some(Bug::EventsNotPublished) && machine.index == 1;
+    let limits = ConnectionLimits {
+        presence: (features.has_presence && !is_silent).then(|| PresenceSource {
+            node: format!("node-{}", machine.index),
+            port: None,
+        }),
+        ..ConnectionLimits::default()
+    };
+    listener(
+        tenant.unwrap_or("simulated"),
+        limits,
+        ServerOptions::default(),
+        access,
+    )
 }
 
 fn nodes_listener() -> Arc<ListenerContext> {
@@ -72,10 +125,15 @@ fn nodes_listener() -> Arc<ListenerContext> {
         is_node: true,
         ..ConnectionLimits::default()
     };
-    listener(NODE_LISTENER, limits, options)
+    listener(NODE_LISTENER, limits, options, AccessPolicy::allow_all())
 }
 
-fn listener(name: &str, limits: ConnectionLimits, options: ServerOptions) -> Arc<ListenerContext> {
+fn listener(
+    name: &str,
+    limits: ConnectionLimits,
+    options: ServerOptions,
+    access: AccessPolicy,
+) -> Arc<ListenerContext> {
     let limits = ConnectionLimits {
         log_connections: false,
         ..limits
@@ -85,7 +143,7 @@ fn listener(name: &str, limits: ConnectionLimits, options: ServerOptions) -> Arc
         key: name.into(),
         transport: dunlin_net::Transport::plain(),
         options: Arc::new(options).into(),
-        access: Arc::new(AccessPolicy::allow_all()).into(),
+        access: Arc::new(access).into(),
         limits: Arc::new(limits).into(),
     })
 }

@@ -116,10 +116,12 @@ impl Clients {
         if is_persistent {
             world.checker.interrupted(session)
         } else {
-            world.checker.closed(session)
+            let owner = world.cluster.node_with_session(&client_id, false);
+            world
+                .checker
+                .closed(session, owner.unwrap_or(node), world.cluster.now)
         }
         if abandoned {
-            world.checker.abandoned(session);
             self.abandoned.push(AbandonedConnection {
                 node,
                 session,
@@ -177,12 +179,12 @@ impl Clients {
                 };
                 for connection in self.abandoned.iter_mut().filter(own) {
                     connection.is_replaced = true;
-                    world.checker.replaced(connection.session);
                 }
             }
             ClientEvent::Refused { .. }
             | ClientEvent::SessionLost
             | ClientEvent::Disconnected(_)
+            | ClientEvent::Presence(_)
             | ClientEvent::Job { .. }
             | ClientEvent::Replayed { .. }
             | ClientEvent::ProtocolError(_) => {}
@@ -222,10 +224,14 @@ impl Clients {
         if is_new && count < MAX_CLIENTS {
             if let Some(node) = world.random_ready_machine() {
                 let is_persistent = world.rng.one_in(2);
-                let saved_session =
-                    is_persistent.then(|| (world.checker.connected(true), SavedSession::default()));
                 self.count += 1;
                 let client_id = format!("client-{}", self.count);
+                let saved_session = is_persistent.then(|| {
+                    (
+                        world.checker.connected(&client_id, true),
+                        SavedSession::default(),
+                    )
+                });
                 self.connect(world, node, client_id, saved_session);
             }
             return;
@@ -314,7 +320,7 @@ impl Clients {
         };
         let (session, saved) = match saved_session {
             Some((session, saved)) => (session, Some(saved)),
-            None => (world.checker.connected(false), None),
+            None => (world.checker.connected(&client_id, false), None),
         };
         let is_persistent = saved.is_some();
         world.cluster.log(|| {
@@ -376,8 +382,11 @@ impl Clients {
     }
 
     /// Forgets the abandoned connections that the broker has closed.
-    pub fn forget_closed(&mut self) {
+    pub fn forget_closed(&mut self, world: &mut World) {
         self.abandoned.retain_mut(|connection| {
+            world
+                .checker
+                .still_open(connection.session, world.cluster.now);
             read_available(&mut connection.stream, &mut Vec::new(), Waker::noop())
         });
     }

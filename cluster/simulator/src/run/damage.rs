@@ -59,9 +59,10 @@ impl DiskDamage {
             cluster,
             rng,
             checker,
+            leaving,
             ..
         } = world;
-        if !cluster.machines[machine].is_member() || has_lost_member(cluster) {
+        if !cluster.machines[machine].is_member() || has_lost_member(cluster) || leaving.is_some() {
             return None;
         }
         let mut logs = all_logs(cluster);

@@ -11,6 +11,7 @@ use crate::run::damage::DiskDamage;
 use crate::run::hardware;
 use crate::run::mix::{DamageKind, Fault};
 use crate::run::world::World;
+use crate::session_stores::Loss;
 use crate::time::SimTime;
 
 /// Steps after which a store continues from an outdated copy.
@@ -207,10 +208,8 @@ impl Faults {
         {
             world.checker.counts.add(name);
             if OUTDATED_STEPS.contains(&name) {
-                world.checker.forget_packet_ids();
-                world.devices.forget_packet_ids();
                 let since = world.cluster.incidents.unsettled_since(now);
-                world.feeds.forget_packet_ids(since);
+                world.roll_back(Loss::PacketIds, &[store], since);
             }
             world
                 .cluster

@@ -183,7 +183,7 @@ impl FeedClient {
         for _ in 0..=world.rng.below(3) {
             let key = qos as u64 * KEYS + world.rng.below(KEYS);
             let is_poison = world.rng.one_in(12);
-            let number = world.feeds.publishing(key, qos, is_poison);
+            let number = world.feeds.publishing(self.client_id, key, qos, is_poison);
             client.publish(
                 process.now(),
                 &format!("$jobs/{key}"),

@@ -3,15 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use dunlin_meta::StoreId;
+
 use crate::checker::Checker;
 use crate::client::{Client, ClientEvent};
 use crate::cluster::{Cluster, Damage};
 use crate::counts::Trace;
 use crate::device_log::DeviceLog;
 use crate::feed_log::FeedLog;
-use crate::incidents::MachineIndex;
+use crate::incidents::{IncidentKind, MachineIndex};
 use crate::rng::Rng;
 use crate::run::full_disks::FullDisks;
+use crate::session_stores::{ClientIds, Loss, Rollback, SessionStores};
 use crate::time::SimTime;
 use crate::violation::{Violation, ViolationKind, Violations};
 
@@ -36,6 +39,12 @@ pub struct World {
     pub sessions_begun_at: BTreeMap<String, SimTime>,
     /// Persistent sessions that began too late to be in an outdated replica that is promoted.
     pub rolled_back_sessions: BTreeSet<String>,
+    /// When each client has received its CONNACKs.
+    pub accepted_at: BTreeMap<String, Vec<SimTime>>,
+    pub session_stores: SessionStores,
+    pub rollbacks: Vec<Rollback>,
+    /// Machine whose node an operator is removing.
+    pub leaving: Option<MachineIndex>,
 }
 
 impl World {
@@ -72,6 +81,13 @@ impl World {
         let description = format!("{client} at node {node}: {event:?}");
         self.trace.add(description.as_bytes());
         self.cluster.log(|| description.clone());
+        if *event == ClientEvent::Connected {
+            self.accepted_at
+                .entry(client_id.into())
+                .or_default()
+                .push(self.cluster.now);
+            self.locate_sessions();
+        }
         if is_persistent {
             self.check_holding(client_id, node, event);
             if *event == ClientEvent::SessionLost {
@@ -122,6 +138,8 @@ impl World {
         let damage = self.cluster.damage_without(machine);
         match damage {
             Damage::Fatal => return false,
+            // The loss was judged with the vote and the copies of the leaving node.
+            _ if self.leaving.is_some() => return false,
             // Nothing is acknowledged without a current replica, so the outdated one lacks nothing.
             Damage::ChangesSince(_)
                 if self.cluster.environment.settings.replication.min_copies > 1 => {}
@@ -131,17 +149,11 @@ impl World {
                 if self.watchers_subscribed_at.iter().any(|at| *at >= since) {
                     return false;
                 }
-                self.cluster
-                    .log(|| format!("changes since {since:.3?} may be lost"));
-                self.checker.roll_back(since);
-                self.devices.roll_back(since);
-                self.feeds.roll_back(since);
-                let recent = self
-                    .sessions_begun_at
-                    .iter()
-                    .filter(|(_, at)| **at >= since);
-                self.rolled_back_sessions
-                    .extend(recent.map(|(client_id, _)| client_id.clone()));
+                let stores = self
+                    .cluster
+                    .copies
+                    .only_on(self.cluster.nodes[machine].id());
+                self.roll_back(Loss::Changes, &stores, since);
             }
             Damage::None => {}
         }
@@ -150,9 +162,60 @@ impl World {
             _ => "machines lost without a current replica",
         });
         // Queues and streams only move when their node is removed, so their runs prefer that to a replacement.
-        let is_removed = self.rng.one_in(4) != self.cluster.environment.settings.has_feeds;
+        let is_removed = self.rng.one_in(4) != self.cluster.environment.settings.features.has_feeds;
         self.cluster.lose_machine(machine, is_removed);
         true
+    }
+
+    /// Tells the checks that stores continue from outdated replicas.
+    pub fn roll_back(&mut self, loss: Loss, stores: &[StoreId], since: SimTime) {
+        self.locate_sessions();
+        let clients = self.session_stores.clients(stores, since);
+        let rollback = Rollback {
+            loss,
+            since,
+            clients,
+        };
+        self.cluster.log(|| format!("{rollback:?}"));
+        self.checker.roll_back(&rollback);
+        self.devices
+            .roll_back(&rollback, WATCHERS, &self.cluster.incidents);
+        self.feeds.roll_back(&rollback);
+        for (client_id, begun_at) in &self.sessions_begun_at {
+            if loss == Loss::Changes
+                && *begun_at >= since
+                && rollback.clients.contains(client_id.as_str())
+            {
+                self.rolled_back_sessions.insert(client_id.clone());
+            }
+        }
+        self.rollbacks.push(rollback);
+    }
+
+    /// Records the stores that currently have each session.
+    pub fn locate_sessions(&mut self) {
+        let processes = self
+            .cluster
+            .nodes
+            .iter()
+            .filter_map(|node| node.process.as_ref());
+        let sessions = processes.flat_map(|process| {
+            let store = process.node.store_id();
+            let sessions = process.router.list_sessions(usize::MAX).into_iter();
+            sessions.filter_map(move |session| Some((store?, session.client_id.clone())))
+        });
+        self.session_stores.update(sessions, self.cluster.now);
+    }
+
+    /// Returns the clients whose messages are refused, because their session is on a full disk.
+    pub fn clients_with_full_disk(&self) -> ClientIds {
+        let now = self.cluster.now;
+        let incidents = self.cluster.incidents.during(now, now);
+        let full = incidents.filter(|incident| incident.kind == IncidentKind::FullDisk);
+        let stores: Vec<_> = full
+            .filter_map(|incident| self.cluster.store_of(incident.node))
+            .collect();
+        self.session_stores.clients(&stores, now)
     }
 
     /// Lets machines join the cluster through a node that is ready.

@@ -1,0 +1,79 @@
+//! Checks that each message of the shared subscription reaches one member.
+
+use dunlin_codec::Qos;
+
+use super::Checker;
+use super::records::{Published, Retain, SHARED, SHARED_TOPIC, Session};
+use crate::incidents::Incidents;
+use crate::violation::{Violation, ViolationKind};
+
+impl Checker {
+    /// Checks that a member of the shared subscription has received each acknowledged message, if one member has stayed
+    /// since. If the run had no faults, only one member may receive a QoS 2 message.
+    ///
+    /// # Errors
+    /// A message was lost or duplicated. The error names the first one.
+    pub fn check_shared(
+        &self,
+        incidents: &Incidents,
+        without_faults: bool,
+    ) -> Result<(), Violation> {
+        let messages = self.messages.iter().zip(0..);
+        let shared = messages.filter(|(message, _)| {
+            message.topic == SHARED_TOPIC
+                && message.acknowledged_at.is_some()
+                && message.retain != Retain::Clear
+                && !message.is_rolled_back
+        });
+        let sessions = || self.sessions.iter();
+        for (message, number) in shared {
+            let receivers = sessions().filter(|session| session.received.contains(&number));
+            let receivers = receivers.count();
+            let is_lost = receivers == 0
+                && sessions().any(|session| has_stayed(session, message))
+                && !sessions().any(|session| may_have_lost(session, number, message, incidents));
+            if is_lost || without_faults && receivers > 1 && message.qos == Qos::ExactlyOnce {
+                return Err(ViolationKind::SharedDelivery.because(format!(
+                    "message {number} with {:?} reached {receivers} members of the shared subscription",
+                    message.qos
+                )));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns whether a session has been a member from before a message until the end of the run.
+fn has_stayed(session: &Session, message: &Published) -> bool {
+    let subscription = session.subscriptions.get(SHARED);
+    let since = subscription.and_then(|subscription| subscription.acknowledged_at);
+    session.is_open && since.is_some_and(|since| since < message.published_at)
+}
+
+/// Returns whether a session may have taken an undelivered message, without a duty to pass it on.
+fn may_have_lost(
+    session: &Session,
+    number: u64,
+    message: &Published,
+    incidents: &Incidents,
+) -> bool {
+    let Some(granted_qos) = session.shared_qos else {
+        return false;
+    };
+    let Some(end) = session.end else {
+        return session.rolled_back.contains(&number);
+    };
+    let from = incidents.unsettled_since(message.active_at);
+    if end.noticed_at < from || end.at > incidents.settled_after(message.active_at) {
+        return false;
+    }
+    // A message that was sent with QoS 2 must not go to another member [MQTT-4.8.2-5].
+    if granted_qos.min(message.qos) == Qos::ExactlyOnce {
+        return true;
+    }
+    // The queue of a clean session is only in the memory of its node.
+    let until = incidents.settled_after(end.noticed_at.max(message.active_at));
+    incidents
+        .outages(from, until)
+        .any(|outage| outage.node == end.node)
+}

@@ -1,0 +1,98 @@
+//! Tests that the exceptions of the guarantees excuse nothing else.
+
+use dunlin_codec::Qos;
+
+use super::{Checker, Retain, SHARED, SHARED_TOPIC, SessionIndex};
+use crate::incidents::{IncidentKind, Incidents};
+use crate::session_stores::{Loss, Rollback};
+use crate::time::SimTime;
+
+const NOW: SimTime = SimTime::from_secs(10);
+const PUBLISHER: SessionIndex = 0;
+const SUBSCRIBER: SessionIndex = 1;
+
+fn subscribed_to(filter: &'static str) -> Checker {
+    let mut checker = Checker::default();
+    checker.connected("publisher", true);
+    checker.connected("subscriber", true);
+    checker.subscribing(SUBSCRIBER, filter, Qos::ExactlyOnce);
+    checker.subscribed(SUBSCRIBER, filter, SimTime::ZERO);
+    checker
+}
+
+fn publish(checker: &mut Checker) -> u64 {
+    checker.publishing(PUBLISHER, "a", Qos::ExactlyOnce, Retain::No)
+}
+
+fn may_receive(checker: &mut Checker, number: u64) -> bool {
+    let result = checker.received(SUBSCRIBER, number, Qos::ExactlyOnce, false, NOW);
+    result.is_ok()
+}
+
+#[test]
+fn an_outdated_replica_excuses_only_its_own_clients() {
+    for (loss, client, may_lose, may_repeat) in [
+        (Loss::Changes, "publisher", true, true),
+        (Loss::Changes, "subscriber", true, true),
+        (Loss::Changes, "other", false, false),
+        (Loss::PacketIds, "subscriber", false, true),
+        (Loss::PacketIds, "other", false, false),
+    ] {
+        let mut checker = subscribed_to("a");
+        let number = publish(&mut checker);
+        checker.acknowledged(number, NOW);
+        checker.roll_back(&Rollback {
+            loss,
+            since: NOW,
+            clients: [client.into()].into(),
+        });
+        assert_eq!(checker.check(false).is_ok(), may_lose, "{loss:?} {client}");
+        assert!(may_receive(&mut checker, number));
+        assert_eq!(
+            may_receive(&mut checker, number),
+            may_repeat,
+            "{loss:?} {client}"
+        );
+    }
+}
+
+#[test]
+fn a_full_disk_excuses_only_the_order_of_messages_that_are_sent_again() {
+    for (client, is_interrupted, is_excused) in [
+        ("publisher", true, true),
+        ("publisher", false, false),
+        ("subscriber", true, false),
+    ] {
+        let mut checker = subscribed_to("a");
+        let older = publish(&mut checker);
+        checker.disk_full(&[client.into()].into());
+        let newer = publish(&mut checker);
+        if is_interrupted {
+            checker.interrupted(PUBLISHER);
+        }
+        assert!(may_receive(&mut checker, newer));
+        assert_eq!(may_receive(&mut checker, older), is_excused);
+    }
+}
+
+#[test]
+fn a_leaving_member_excuses_only_qos_2_and_the_failure_of_its_node() {
+    for (qos, left_at, failed_node, is_excused) in [
+        (Qos::AtLeastOnce, NOW, 0, true),
+        (Qos::AtLeastOnce, NOW, 1, false),
+        (Qos::ExactlyOnce, NOW, 1, true),
+        (Qos::ExactlyOnce, SimTime::ZERO, 1, false),
+        (Qos::ExactlyOnce, 2 * NOW, 1, false),
+    ] {
+        let mut checker = subscribed_to(SHARED);
+        let member = checker.connected("member", false);
+        checker.subscribing(member, SHARED, qos);
+        let number = checker.publishing(PUBLISHER, SHARED_TOPIC, qos, Retain::No);
+        checker.acknowledged(number, NOW);
+        checker.closed(member, 0, left_at);
+        let mut incidents = Incidents::default();
+        incidents.begin(failed_node, IncidentKind::Outage, NOW);
+        incidents.end_all(failed_node, NOW);
+        assert_eq!(checker.check_shared(&incidents, false).is_ok(), is_excused);
+    }
+}

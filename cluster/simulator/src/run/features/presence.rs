@@ -1,0 +1,172 @@
+//! Checks the events and the retained states of all clients outside the tenants.
+
+use std::collections::BTreeMap;
+
+use dunlin_topic::{TopicName, tenant};
+
+use super::roaming::RoamingClient;
+use super::workload::Workload;
+use crate::client::{ClientEvent, PresenceEvent};
+use crate::cluster::SimulatedNode;
+use crate::process::Process;
+use crate::rng::Rng;
+use crate::run::world::World;
+use crate::session_stores::Loss;
+use crate::time::SimTime;
+use crate::violation::{Violation, ViolationKind};
+
+pub struct Presence {
+    observer: RoamingClient,
+    subscribed_at: Option<SimTime>,
+    /// The first delivery of each event with its time, by client ID.
+    events: BTreeMap<String, Vec<(SimTime, PresenceEvent)>>,
+}
+
+impl Presence {
+    pub fn new() -> Self {
+        Presence {
+            observer: RoamingClient::new("observer".into(), Some("$SYS/brokers/+/clients/+/+")),
+            subscribed_at: None,
+            events: BTreeMap::new(),
+        }
+    }
+
+    /// Records an event. Unless a node has failed, it must be the successor of the client's previous event.
+    fn received(&mut self, world: &World, event: PresenceEvent) -> Result<(), Violation> {
+        if event.tenant.is_some() {
+            return Err(ViolationKind::TenantsMixed.because(format!("the observer got {event:?}")));
+        }
+        let events = self.events.entry(event.client_id.clone()).or_default();
+        // Events have QoS 1.
+        if events.iter().any(|(_, known)| *known == event) {
+            return Ok(());
+        }
+        let now = world.cluster.now;
+        let incidents = &world.cluster.incidents;
+        if let Some((at, previous)) = events.iter().max_by_key(|(_, known)| known.seq)
+            && (event.seq <= previous.seq || event.is_connected == previous.is_connected)
+            && incidents
+                .absences(incidents.unsettled_since(*at), now)
+                .next()
+                .is_none()
+        {
+            return Err(
+                ViolationKind::PresenceWrong.because(format!("{event:?} follows {previous:?}"))
+            );
+        }
+        events.push((now, event));
+        Ok(())
+    }
+
+    /// Checks that each CONNACK from `since` on has its connect, and that each ended connection has its disconnect.
+    fn check_events(&self, world: &World, client_id: &str, since: SimTime) -> Result<(), String> {
+        let events = self.events.get(client_id).into_iter().flatten();
+        let connects = events
+            .clone()
+            .filter(|(at, event)| *at >= since && event.is_connected);
+        let settled = world.cluster.incidents.settled_after(since);
+        let accepted = world.accepted_at[client_id]
+            .iter()
+            .filter(|at| **at > settled)
+            .count();
+        let reported = connects.clone().count();
+        if reported < accepted {
+            return Err(format!(
+                "{client_id} got {accepted} CONNACKs, but has {reported} connects"
+            ));
+        }
+        let has_ended = |connect: &PresenceEvent| {
+            events
+                .clone()
+                .any(|(_, event)| !event.is_connected && event.seq == connect.seq + 1)
+        };
+        let open: Vec<_> = connects
+            .filter(|(at, connect)| *at > settled && !has_ended(connect))
+            .collect();
+        if open.len() > usize::from(is_connected(world, client_id)) {
+            return Err(format!("connects without a disconnect: {open:.3?}"));
+        }
+        Ok(())
+    }
+}
+
+impl Workload for Presence {
+    fn random_action(&mut self, world: &mut World, rng: &mut Rng) {
+        self.reconnect(world, rng);
+    }
+
+    fn reconnect(&mut self, world: &World, rng: &mut Rng) {
+        self.observer.reconnect(world, rng);
+    }
+
+    fn poll(&mut self, world: &mut World, _: &mut Rng) -> Result<bool, Violation> {
+        let (has_progress, events) = self.observer.poll(world)?;
+        for event in events {
+            match event {
+                ClientEvent::Subscribed { granted: true, .. } => {
+                    self.subscribed_at.get_or_insert(world.cluster.now);
+                }
+                ClientEvent::Presence(event) => {
+                    world.checker.counts.add("client events delivered");
+                    self.received(world, event)?;
+                }
+                _ => {}
+            }
+        }
+        Ok(has_progress)
+    }
+
+    fn recovery_problem(&self, world: &World) -> Option<String> {
+        // If all nodes that knew a connection have failed, only a slow scan corrects its state.
+        let problem = self.observer.recovery_problem();
+        problem.or_else(|| client_ids(world).find_map(|client_id| wrong_state(world, client_id)))
+    }
+
+    fn check(&mut self, world: &World) -> Result<(), Violation> {
+        // Any node can adopt a disconnect, so any store can lose one.
+        let losses = world
+            .rollbacks
+            .iter()
+            .filter(|rollback| rollback.loss == Loss::Changes);
+        let recovered =
+            losses.map(|rollback| world.cluster.incidents.settled_after(rollback.since));
+        let since = recovered
+            .chain(self.subscribed_at)
+            .max()
+            .unwrap_or_default();
+        let since = since.min(world.cluster.now);
+        let result =
+            client_ids(world).try_for_each(|client_id| self.check_events(world, client_id, since));
+        result.map_err(|description| ViolationKind::PresenceWrong.because(description))
+    }
+}
+
+fn client_ids(world: &World) -> impl Iterator<Item = &str> {
+    let all = world.accepted_at.keys().map(String::as_str);
+    all.filter(|client_id| tenant::of(client_id).is_none())
+}
+
+fn is_connected(world: &World, client_id: &str) -> bool {
+    world.cluster.node_with_session(client_id, false).is_some()
+}
+
+/// Describes the first node whose retained state of a client is wrong.
+fn wrong_state(world: &World, client_id: &str) -> Option<String> {
+    let topic = format!("$SYS/clients/{client_id}/state");
+    let topic = TopicName::new(&topic).expect("the topic is valid");
+    let is_connected = is_connected(world, client_id);
+    let is_wrong = |process: &Process| {
+        let state = process.router.retained_message(topic);
+        let state = state.and_then(|message| PresenceEvent::decode(message.payload()));
+        state.is_some_and(|state| state.is_connected) != is_connected
+    };
+    let mut processes = world
+        .cluster
+        .regular_nodes()
+        .iter()
+        .map(SimulatedNode::running);
+    let node = processes.position(|process| process.is_some_and(is_wrong))?;
+    Some(format!(
+        "node {node} has the wrong state for {client_id}, which is connected: {is_connected}"
+    ))
+}

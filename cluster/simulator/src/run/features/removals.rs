@@ -1,0 +1,121 @@
+//! Removes running nodes as an operator does, destroys their disks, and lets their machines join again.
+
+use std::pin::pin;
+use std::task::{Context, Waker};
+
+use dunlin_meta::Command;
+
+use super::workload::Workload;
+use crate::bug::Bug;
+use crate::cluster::Damage;
+use crate::incidents::MachineIndex;
+use crate::rng::Rng;
+use crate::run::world::World;
+use crate::violation::{Violation, ViolationKind};
+
+/// Progress of the removal of [`World::leaving`].
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub enum Removals {
+    /// The node is still a member, or no node leaves.
+    #[default]
+    Copying,
+    Removed,
+    Stopping,
+}
+
+impl Workload for Removals {
+    fn random_action(&mut self, world: &mut World, rng: &mut Rng) {
+        if world.leaving.is_none()
+            && world.max_members >= 3
+            && world.all_ready()
+            && world.cluster.damaged_logs().is_empty()
+            && rng.one_in(40)
+        {
+            let machine = rng.below(world.max_members as u64) as usize;
+            world
+                .cluster
+                .log(|| format!("operator removes node {machine}"));
+            world.leaving = Some(machine);
+        }
+        self.reconnect(world, rng);
+    }
+
+    /// Repeats the operator's command until the cluster has accepted it.
+    fn reconnect(&mut self, world: &World, rng: &mut Rng) {
+        let cluster = &world.cluster;
+        let via = rng.below(world.max_members as u64) as usize;
+        if *self == Removals::Copying
+            && let Some(node) = world.leaving.map(|machine| cluster.nodes[machine].id())
+            && cluster.state().is_some_and(|state| !state.is_leaving(node))
+            && let Some(process) = cluster.nodes[via].running()
+        {
+            let command = match cluster.environment.bug {
+                Some(Bug::RemovalNotPrepared) => Command::Remove { node },
+                _ => Command::SetLeaving {
+                    node,
+                    is_leaving: true,
+                },
+            };
+            // The first poll sends the command. The leader completes the removal.
+            let _ =
+                pin!(process.node.propose(command)).poll(&mut Context::from_waker(Waker::noop()));
+        }
+    }
+
+    fn poll(&mut self, world: &mut World, _: &mut Rng) -> Result<bool, Violation> {
+        let Some(machine) = world.leaving else {
+            return Ok(false);
+        };
+        let id = world.cluster.nodes[machine].id();
+        match *self {
+            Removals::Copying
+                if world
+                    .cluster
+                    .state()
+                    .is_some_and(|state| state.member(id).is_err()) =>
+            {
+                if world.cluster.copies.damage_without(id) != Damage::None {
+                    return Err(ViolationKind::RemovedTooEarly.because(format!(
+                        "node {machine} was removed with the only current copy of a store"
+                    )));
+                }
+                *self = Removals::Removed;
+            }
+            Removals::Removed if may_exit(world, machine) => {
+                world.cluster.stop(machine);
+                // The checks of a planned stop assume that the node returns.
+                world.cluster.planned_stop = None;
+                *self = Removals::Stopping;
+            }
+            Removals::Stopping if world.cluster.nodes[machine].process.is_none() => {
+                world.checker.counts.add("running nodes removed");
+                world.cluster.lose_machine(machine, true);
+                world.cluster.provide_machine(machine);
+                world.leaving = None;
+                *self = Removals::Copying;
+            }
+            _ => {}
+        }
+        Ok(false)
+    }
+
+    fn recovery_problem(&self, world: &World) -> Option<String> {
+        let machine = world.leaving?;
+        Some(format!("the removal of node {machine} is not complete"))
+    }
+}
+
+/// Returns whether a removed node knows of its removal, or no other node needs its vote any more.
+fn may_exit(world: &World, machine: MachineIndex) -> bool {
+    let nodes = &world.cluster.nodes[..world.max_members];
+    let removed = &nodes[machine];
+    let mut others = nodes.iter().filter(|node| node.id() != removed.id());
+    removed
+        .running()
+        .is_some_and(|process| process.node.is_removed())
+        || others.all(|node| {
+            node.running().is_some_and(|process| {
+                process.is_ready() && !process.voters().contains(&removed.id())
+            })
+        })
+}

@@ -1,0 +1,97 @@
+//! A client with a persistent session that connects to a random node each time.
+
+use dunlin_codec::Qos;
+use dunlin_time::Now;
+use dunlin_topic::tenant;
+
+use crate::client::{Client, ClientEvent, SavedSession};
+use crate::incidents::MachineIndex;
+use crate::rng::Rng;
+use crate::run::world::World;
+use crate::violation::Violation;
+
+pub struct RoamingClient {
+    /// The broker's name for the client, which includes the tenant.
+    pub client_id: String,
+    /// Filter to which the client subscribes on each connection.
+    filter: Option<&'static str>,
+    connection: Option<(MachineIndex, Client)>,
+    saved_session: SavedSession,
+}
+
+impl RoamingClient {
+    pub fn new(client_id: String, filter: Option<&'static str>) -> Self {
+        RoamingClient {
+            client_id,
+            filter,
+            connection: None,
+            saved_session: SavedSession::default(),
+        }
+    }
+
+    /// Tries to connect if the client is offline.
+    pub fn reconnect(&mut self, world: &World, rng: &mut Rng) {
+        let cluster = &world.cluster;
+        let node = rng.below(world.max_members as u64) as usize;
+        if self.connection.is_none()
+            && world.is_ready(node)
+            && let Some(process) = &cluster.nodes[node].process
+        {
+            cluster.log(|| format!("{} connects to node {node}", self.client_id));
+            let stream = process.accept_for(tenant::of(&self.client_id));
+            let client_id = tenant::local(&self.client_id).into();
+            let saved = Some(std::mem::take(&mut self.saved_session));
+            let client = Client::connect(client_id, saved, None, process.now(), stream);
+            self.connection = Some((node, client));
+        }
+    }
+
+    /// Ends the connection without DISCONNECT.
+    pub fn close(&mut self, world: &World) {
+        if let Some((_, client)) = self.connection.take() {
+            world
+                .cluster
+                .log(|| format!("{} is offline", self.client_id));
+            (self.saved_session, _) = client.disconnect();
+        }
+    }
+
+    /// Returns the connection and the time of its node, if the client has received CONNACK.
+    pub fn connected(&mut self, world: &World) -> Option<(&mut Client, Now)> {
+        let (node, client) = self.connection.as_mut()?;
+        let now = world.cluster.nodes[*node].process.as_ref()?.now();
+        client.is_connected().then_some((client, now))
+    }
+
+    /// Sends and receives packets. Returns whether there were any, and their events.
+    pub fn poll(&mut self, world: &mut World) -> Result<(bool, Vec<ClientEvent>), Violation> {
+        let mut events = Vec::new();
+        let Some((node, client)) = &mut self.connection else {
+            return Ok((false, events));
+        };
+        let has_progress = world.poll_client(*node, client, &mut events);
+        let client_id = &self.client_id;
+        for event in &events {
+            world.observe(format_args!("{client_id}"), client_id, true, *node, event)?;
+        }
+        if events.contains(&ClientEvent::Closed) {
+            self.close(world);
+        } else if events.contains(&ClientEvent::Connected)
+            && let Some(filter) = self.filter
+            && let Some((client, now)) = self.connected(world)
+        {
+            client.subscribe(now, filter, Qos::ExactlyOnce);
+        }
+        Ok((has_progress, events))
+    }
+
+    pub fn recovery_problem(&self) -> Option<String> {
+        match &self.connection {
+            Some((_, client)) if client.is_connected() && client.is_idle() => None,
+            _ => Some(format!(
+                "{} waits for CONNACK or an acknowledgement",
+                self.client_id
+            )),
+        }
+    }
+}

@@ -1,0 +1,25 @@
+//! Interface between a run and the users of one feature.
+
+use crate::rng::Rng;
+use crate::run::world::World;
+use crate::violation::Violation;
+
+/// Clients or operators that use one feature, with the checks for its guarantees.
+pub trait Workload {
+    /// Sometimes starts new work. Not called once the cluster has to recover.
+    fn random_action(&mut self, world: &mut World, rng: &mut Rng);
+
+    /// Connects the clients that are offline.
+    fn reconnect(&mut self, _world: &World, _rng: &mut Rng) {}
+
+    /// Continues the started work. Returns whether any packets were sent or received.
+    fn poll(&mut self, world: &mut World, rng: &mut Rng) -> Result<bool, Violation>;
+
+    /// Returns what is still missing after all faults were repaired.
+    fn recovery_problem(&self, world: &World) -> Option<String>;
+
+    /// Checks the result after the cluster has recovered.
+    fn check(&mut self, _world: &World) -> Result<(), Violation> {
+        Ok(())
+    }
+}
