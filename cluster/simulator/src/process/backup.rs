@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use dunlin_backup::Source;
 use dunlin_log::{LogOffset, MemoryDisk, segment_name};
 use dunlin_meta::StoreId;
-use dunlin_store::{DiskStore, SegmentPin};
+use dunlin_store::{DiskStore, SegmentPin, scrub_file};
 
 pub struct PinnedStore {
     store: Weak<DiskStore>,
@@ -24,7 +24,7 @@ impl PinnedStore {
         }
     }
 
-    /// Copies the files of `store`. Returns `None` if its process has restarted, or a file is gone or unreadable.
+    /// Copies the files of `store`. Returns `None` if its process has restarted, or a file is gone or damaged.
     pub fn copy(&self, id: StoreId, store: &Arc<DiskStore>) -> Option<Source> {
         let log = store.log();
         if self.store.as_ptr() != Arc::as_ptr(store) || log.segment_range().0 != self.oldest_segment
@@ -34,6 +34,10 @@ impl PinnedStore {
         let at_end = MemoryDisk::default();
         let at_begin = MemoryDisk::default();
         for (segment, length) in log.extents() {
+            scrub_file(store, segment).ok()??;
+            if store.damage().state(segment).is_some() {
+                return None;
+            }
             let name = segment_name(segment);
             let file = log.open_segment(segment).ok()?;
             let mut bytes = vec![0; length as usize];
