@@ -32,7 +32,10 @@ pub struct FaultyDisk {
 impl FaultyDisk {
     /// Creates an empty disk without faults.
     pub fn new(seed: u64) -> Self {
-        FaultyDisk::with_content(&MemoryDisk::default(), seed)
+        FaultyDisk::with_state(DiskState {
+            boot: 1,
+            ..DiskState::with_content(&MemoryDisk::default(), seed)
+        })
     }
 
     /// Creates a disk with a synced copy of `content`.
@@ -74,7 +77,10 @@ impl FaultyDisk {
     pub fn rebooted(&self, seed: u64) -> Self {
         let mut state = self.state.lock();
         let content = state.after_power_loss();
-        FaultyDisk::with_state(state.successor(&content, seed))
+        FaultyDisk::with_state(DiskState {
+            boot: state.boot + 1,
+            ..state.successor(&content, seed)
+        })
     }
 
     /// Returns an independent disk that reads like this one, and has no scheduled faults.
@@ -83,9 +89,14 @@ impl FaultyDisk {
         FaultyDisk::with_state(state.successor(&state.content(), 0))
     }
 
-    /// Copies all files to a new disk.
+    /// Copies all files to a new disk, on which they have another [identity](DiskFile::identity).
     pub fn copy(&self, seed: u64) -> Self {
-        FaultyDisk::with_content(&self.state.lock().content(), seed)
+        let state = self.state.lock();
+        FaultyDisk::with_state(DiskState {
+            boot: state.boot,
+            identity: state.identity + 1,
+            ..DiskState::with_content(&state.content(), seed)
+        })
     }
 
     /// Returns the content of a file, including unreadable parts. This doesn't count as a disk operation.
@@ -185,6 +196,10 @@ impl Disk for FaultyDisk {
         Ok(())
     }
 
+    fn boot_id(&self) -> u64 {
+        self.state.lock().boot
+    }
+
     fn free_bytes(&self) -> io::Result<u64> {
         let mut state = self.state.lock();
         state.step()?;
@@ -209,6 +224,10 @@ impl DiskFile for Handle {
         let mut state = self.disk.state.lock();
         state.step()?;
         Ok(state.files[self.file].len())
+    }
+
+    fn identity(&self) -> u64 {
+        self.disk.state.lock().identity
     }
 
     fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<usize> {

@@ -14,6 +14,10 @@ const SECTOR_BYTES: u64 = 512;
 
 pub(super) struct DiskState {
     pub rng: Rng,
+    /// Number of the boot, or 0 if it is unknown.
+    pub boot: u64,
+    /// Identity of all files, which only differs in a copy of the disk.
+    pub identity: u64,
     pub operations: u64,
     pub crash_at: Option<u64>,
     pub syncs: u64,
@@ -60,6 +64,8 @@ impl DiskState {
         }
         DiskState {
             rng: Rng(seed),
+            boot: 0,
+            identity: 0,
             operations: 0,
             crash_at: None,
             syncs: 0,
@@ -76,6 +82,8 @@ impl DiskState {
     /// Creates a disk with `content`, whose files keep their other properties from this disk.
     pub fn successor(&self, content: &MemoryDisk, seed: u64) -> Self {
         let mut next = DiskState::with_content(content, seed);
+        next.boot = self.boot;
+        next.identity = self.identity;
         for (name, &file) in &next.names {
             if let Some(&before) = self.names.get(name).or(self.synced_names.get(name)) {
                 next.files[file].unreadable = self.files[before].unreadable.clone();

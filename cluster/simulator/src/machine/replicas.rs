@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-use dunlin_log::{Disk, DiskFile, FaultyDisk, SyncPoint};
+use dunlin_log::{Disk, DiskFile, FaultyDisk, SyncPoint, is_segment};
 use parking_lot::Mutex;
 
 use crate::bug::Bug;
@@ -32,6 +32,10 @@ pub struct ReplicaDisk {
 
 impl ReplicaDisk {
     fn file(&self, name: &str, file: Box<dyn DiskFile>) -> Box<dyn DiskFile> {
+        // The end mark is not part of the stream.
+        if !is_segment(name) {
+            return file;
+        }
         let (replica, name) = (self.clone(), name.to_owned());
         Box::new(ReplicaFile {
             replica,
@@ -73,6 +77,10 @@ impl Disk for ReplicaDisk {
         self.disk.sync_names(point)
     }
 
+    fn boot_id(&self) -> u64 {
+        self.disk.boot_id()
+    }
+
     fn free_bytes(&self) -> io::Result<u64> {
         self.space.free_bytes()
     }
@@ -109,6 +117,10 @@ impl ReplicaFile {
 impl DiskFile for ReplicaFile {
     fn len(&self) -> io::Result<u64> {
         self.file.len()
+    }
+
+    fn identity(&self) -> u64 {
+        self.file.identity()
     }
 
     fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<usize> {
