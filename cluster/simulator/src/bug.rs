@@ -117,6 +117,14 @@ pub enum Bug {
     PoisonRetriedForever,
     /// The stream drops messages after half a second, so a reader that is offline misses them.
     StreamDropsMessages,
+    /// A node serves any log that it can open, so one that has lost its end shortens the intact replicas.
+    ShorterLogTrusted,
+    /// A follower takes over without checking its replica, so the failover instance cannot load it.
+    DamagedReplicaTakesOver,
+    /// No process reads its files in the background, so a damaged replica stays current.
+    NoScrub,
+    /// A process takes the time of its store from the system clock, so a wrong clock makes messages exceed `max_age`.
+    SystemClockTrusted,
 }
 
 /// Result of applying a bug to a frame that a node sends.
@@ -150,7 +158,7 @@ const INSIST: u8 = 33;
 const KEPT: u8 = 34;
 
 impl Bug {
-    pub const ALL: [Bug; 54] = [
+    pub const ALL: [Bug; 58] = [
         Bug::VotesNotSynced,
         Bug::MessagesNotSynced,
         Bug::DirectoryNotSynced,
@@ -205,6 +213,10 @@ impl Bug {
         Bug::QueueDropsMessages,
         Bug::PoisonRetriedForever,
         Bug::StreamDropsMessages,
+        Bug::ShorterLogTrusted,
+        Bug::DamagedReplicaTakesOver,
+        Bug::NoScrub,
+        Bug::SystemClockTrusted,
     ];
 
     /// Applies the bug to a frame that one node sends to another.

@@ -29,8 +29,8 @@ pub struct Settings {
     /// Number of bytes that clients add to each message, so that stores grow.
     pub padding_bytes: usize,
     pub features: Features,
-    /// Age at which messages expire. No run is that long, so only a wrong clock could make them expire.
-    pub max_age: Option<Duration>,
+    /// Whether files may be damaged, and clocks may be wrong.
+    pub has_bad_hardware: bool,
 }
 
 impl Settings {
@@ -63,8 +63,13 @@ impl Settings {
             load_time_per_mib: Duration::from_millis(load_millis),
             padding_bytes,
             features,
-            max_age: None,
+            has_bad_hardware: false,
         }
+    }
+
+    /// Returns the age at which messages expire. No run is that long, so only a wrong clock could make them expire.
+    pub fn max_age(&self) -> Option<Duration> {
+        self.has_bad_hardware.then_some(Duration::from_secs(3600))
     }
 
     /// Returns the time that a process needs to load the session store on a disk.

@@ -23,6 +23,7 @@
 //! Start reading at `run.rs`. [`ViolationKind`] lists the checks. `checker.rs` checks clients that subscribe and
 //! publish at random, and `device_log.rs` checks devices that have wills and change nodes. `run/stores.rs` checks
 //! failovers and replicas. `run/full_disks.rs` and `cluster/planned_stop.rs` check how nodes behave during these two faults.
+//! `run/mix.rs` lists the faults. `run/damage.rs` damages files, and `run/integrity.rs` checks that they are repaired.
 //! `feed_log.rs` checks a declared queue and a stream, and `run/features.rs` the other features that a seed can choose.
 #![forbid(unsafe_code)]
 

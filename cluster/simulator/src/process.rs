@@ -9,6 +9,7 @@ mod feeds;
 mod moves;
 mod repair;
 mod replicator;
+mod scrub;
 mod server;
 mod serving;
 mod shutdown;
@@ -366,12 +367,6 @@ impl Process {
                     .router
                     .run_due_timers(broker.router.now(), &mut dispatch);
                 dispatch.flush();
-                if let Some(store) = &broker.store
-                    && broker.has_started.get()
-                    && broker.machine.environment.settings.max_age.is_some()
-                {
-                    broker.clocks.save(store);
-                }
                 // Compaction fails while the followers lack its last step, which it repeats later.
                 while store.is_some_and(|store| store.compact().unwrap_or(false)) {}
             }

@@ -85,6 +85,19 @@ impl Plan {
         }
     }
 
+    /// Returns whether the seed chooses the faults and features without which the injected bug has no effect.
+    pub fn may_reveal_bug(self) -> bool {
+        let run = Run::new(self);
+        let settings = &run.world.cluster.environment.settings;
+        let faults = if run.has_faults {
+            &run.faults.mix[..]
+        } else {
+            &[]
+        };
+        self.bug
+            .is_some_and(|bug| mix::may_reveal(bug, faults, settings))
+    }
+
     /// Runs the simulation.
     pub fn run(self) -> Outcome {
         let mut run = Run::new(self);
@@ -118,7 +131,8 @@ impl Run {
     fn new(plan: Plan) -> Self {
         let mut rng = Rng::new(plan.seed);
         let machines = rng.pick(&[3, 3, 3, 4, 5, 7]);
-        let has_faults = !rng.one_in(4);
+        let is_mixed = plan.seed >= Plan::FIRST_MIXED_SEED;
+        let has_faults = !rng.one_in(if is_mixed { 10 } else { 4 });
         let conditions = NetworkConditions {
             delay: Duration::from_micros(rng.pick(&[50, 300, 3_000, 20_000])),
             max_frames_in_flight: rng.pick(if has_faults {
@@ -130,9 +144,9 @@ impl Run {
         };
         let mut settings = Settings::random(&mut rng, Features::of_seed(plan.seed));
         let mut mix = mix::BASIC_FAULTS.to_vec();
-        if plan.seed >= Plan::FIRST_MIXED_SEED {
+        if is_mixed {
             mix = mix::random_mix(&mut rng);
-            settings.max_age = Some(Duration::from_secs(3600));
+            settings.has_bad_hardware = true;
         }
         let mut cluster = Cluster::new(
             machines,

@@ -28,6 +28,10 @@ fn first_seed(bug: Bug) -> u64 {
         | Bug::QueueDropsMessages
         | Bug::PoisonRetriedForever
         | Bug::StreamDropsMessages => Plan::FIRST_SEED_WITH_FEEDS,
+        Bug::ShorterLogTrusted
+        | Bug::DamagedReplicaTakesOver
+        | Bug::NoScrub
+        | Bug::SystemClockTrusted => Plan::FIRST_MIXED_SEED,
         _ => 0,
     }
 }
@@ -40,6 +44,9 @@ fn find_failing_seed(bug: Bug) -> Option<(u64, Violation)> {
             bug: Some(bug),
             ..plan
         };
+        if !with_bug.may_reveal_bug() {
+            return None;
+        }
         let mut violations = with_bug.run().violations.into_iter();
         let violation = violations.find(|it| is_symptom(bug, it.kind))?;
         let mut without_bug = plan.run().violations.into_iter();
@@ -81,6 +88,12 @@ fn is_symptom(bug: Bug, kind: ViolationKind) -> bool {
         Bug::QueueDropsMessages => kind == JobLost,
         Bug::PoisonRetriedForever => kind == DeadLettersWrong,
         Bug::StreamDropsMessages => kind == StreamGap,
+        Bug::ShorterLogTrusted => {
+            matches!(kind, MessageLost | JobLost | ProtocolError | MessageTwice)
+        }
+        Bug::DamagedReplicaTakesOver => kind == NodeFailed,
+        Bug::NoScrub => kind == NotRepaired,
+        Bug::SystemClockTrusted => matches!(kind, JobLost | StreamGap | DeadLettersWrong),
         _ => matches!(
             kind,
             Panic
@@ -160,6 +173,16 @@ fn failover_bugs_are_detected() {
         Bug::MovedSubscriptionLost,
         Bug::FailbackKeepsOldLog,
         Bug::WholeStoreCopiedBack,
+    ]);
+}
+
+#[test]
+fn bugs_with_bad_hardware_are_detected() {
+    assert_detected(&[
+        Bug::ShorterLogTrusted,
+        Bug::DamagedReplicaTakesOver,
+        Bug::NoScrub,
+        Bug::SystemClockTrusted,
     ]);
 }
 

@@ -1,13 +1,14 @@
 //! Runs the simulator with many seeds, on all cores. The simulation must succeed with every seed.
 //!
 //! ```text
-//! cargo test -p dunlin-simulator --test seeds                                            120 seeds
-//! DUNLIN_TEST_SCALE=100 cargo test -p dunlin-simulator --test seeds                      12,000 seeds
+//! cargo test -p dunlin-simulator --test seeds                                            130 seeds
+//! DUNLIN_TEST_SCALE=100 cargo test -p dunlin-simulator --test seeds                      13,000 seeds
 //! DUNLIN_SIMULATOR_SEEDS=500..900 cargo test -p dunlin-simulator delivery -- --nocapture    a range, with statistics
 //! DUNLIN_SIMULATOR_SEED=42 cargo test -p dunlin-simulator delivery -- --nocapture           one seed, with all events
 //! ```
 //!
-//! Seeds from 1000000 on add a declared queue and a stream. `DUNLIN_SIMULATOR_BUG=NoBarrier` injects a [`Bug`] into these runs.
+//! Seeds from 1000000 on add a declared queue and a stream. Those from 2000000 on choose their own features and faults.
+//! `DUNLIN_SIMULATOR_BUG=NoBarrier` injects a [`Bug`] into these runs.
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 use std::collections::BTreeMap;
@@ -18,10 +19,13 @@ use std::sync::Mutex;
 use dunlin_simulator::{Bug, Plan};
 
 /// Number of seeds that are run by default, or with `DUNLIN_TEST_SCALE=1`.
-const SEEDS: u64 = 100;
+const SEEDS: u64 = 80;
 
 /// Number of further seeds whose runs have a declared queue and a stream.
 const SEEDS_WITH_FEEDS: u64 = 20;
+
+/// Number of further seeds that choose their own features and faults.
+const MIXED_SEEDS: u64 = 30;
 
 /// Number of seeds that one child process runs. Each run leaks about 1 MB of memory, which the end of the process frees.
 const SEEDS_PER_PROCESS: usize = 10;
@@ -39,7 +43,9 @@ const MAX_LISTED_SEEDS: usize = 20;
 
 #[test]
 fn runs_are_reproducible() {
-    for seed in (0..20).chain((Plan::FIRST_SEED_WITH_FEEDS..).take(3)) {
+    let with_feeds = (Plan::FIRST_SEED_WITH_FEEDS..).take(3);
+    let mixed = (Plan::FIRST_MIXED_SEED..).take(6);
+    for seed in (0..14).chain(with_feeds).chain(mixed) {
         let traces = [(); 2].map(|()| Plan::new(seed).run().trace);
         assert_eq!(traces[0], traces[1], "seed {seed}");
     }
@@ -53,13 +59,15 @@ fn delivery_guarantees_hold() {
     if let Some(seed) = number("DUNLIN_SIMULATOR_SEED") {
         return trace(seed);
     }
-    let (scale, first) = (
-        number("DUNLIN_TEST_SCALE").unwrap_or(1),
-        Plan::FIRST_SEED_WITH_FEEDS,
-    );
+    let scale = number("DUNLIN_TEST_SCALE").unwrap_or(1);
+    let scaled = |first: u64, count: u64| first..first + count * scale;
     let seeds = match range("DUNLIN_SIMULATOR_SEEDS") {
         Some(seeds) => vec![seeds],
-        None => vec![0..SEEDS * scale, first..first + SEEDS_WITH_FEEDS * scale],
+        None => vec![
+            scaled(0, SEEDS),
+            scaled(Plan::FIRST_SEED_WITH_FEEDS, SEEDS_WITH_FEEDS),
+            scaled(Plan::FIRST_MIXED_SEED, MIXED_SEEDS),
+        ],
     };
     let summary = run_in_child_processes(&seeds);
     println!("seeds {seeds:?}");

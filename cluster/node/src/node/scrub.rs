@@ -4,7 +4,7 @@ use std::fs;
 use std::io;
 use std::sync::{Arc, mpsc};
 
-use dunlin_log::Scrub;
+use dunlin_log::{Disk, Scrub};
 
 use super::Node;
 use crate::joining::authority::NodeCredentials;
@@ -26,6 +26,9 @@ pub struct MetadataScrub {
     pub repaired: Vec<String>,
 }
 
+/// Answer of the metadata thread after its repairs, with the further files that it has written again.
+type RepairReply = mpsc::Receiver<io::Result<Vec<String>>>;
+
 impl Node {
     /// Verifies the metadata log and the other files in the node's directory, and writes damaged ones again. Blocks on
     /// the disk and on the metadata thread.
@@ -34,8 +37,33 @@ impl Node {
     /// Returns an error if a file cannot be written, or the node is stopping.
     pub fn scrub_metadata(&self) -> io::Result<MetadataScrub> {
         let directory = self.credentials.directory();
+        let log = open_directory(&directory.join("log"))?;
+        let (mut scrub, result) = self.scrub_metadata_log(Arc::new(log))?;
+        let stopping = |_| io::Error::new(io::ErrorKind::Interrupted, "the node is stopping");
+        scrub.repaired.extend(result.recv().map_err(stopping)??);
+        scrub.repaired.extend(repair_files(&self.credentials)?);
+        for entry in fs::read_dir(directory)? {
+            // A file can be replaced meanwhile.
+            if let Ok(file) = entry?.metadata()
+                && file.is_file()
+            {
+                scrub.files += 1;
+                scrub.bytes += file.len();
+            }
+        }
+        Ok(scrub)
+    }
+
+    /// Verifies the metadata log on a disk, and has it written again if it is damaged. Doesn't wait for the metadata thread.
+    ///
+    /// # Errors
+    /// The disk failed.
+    pub fn scrub_metadata_log(
+        &self,
+        disk: Arc<dyn Disk>,
+    ) -> io::Result<(MetadataScrub, RepairReply)> {
         let mut scrub = MetadataScrub::default();
-        for segment in Scrub::new(Arc::new(open_directory(&directory.join("log"))?))? {
+        for segment in Scrub::new(disk)? {
             let segment = segment?;
             scrub.files += 1;
             scrub.bytes += segment.bytes;
@@ -52,19 +80,7 @@ impl Node {
             is_log_damaged: !scrub.repaired.is_empty(),
             reply,
         });
-        let stopping = |_| io::Error::new(io::ErrorKind::Interrupted, "the node is stopping");
-        scrub.repaired.extend(result.recv().map_err(stopping)??);
-        scrub.repaired.extend(repair_files(&self.credentials)?);
-        for entry in fs::read_dir(directory)? {
-            // A file can be replaced meanwhile.
-            if let Ok(file) = entry?.metadata()
-                && file.is_file()
-            {
-                scrub.files += 1;
-                scrub.bytes += file.len();
-            }
-        }
-        Ok(scrub)
+        Ok((scrub, result))
     }
 }
 

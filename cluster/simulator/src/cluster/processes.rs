@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use dunlin_failover::needs_repair;
-use dunlin_log::FaultyDisk;
+use dunlin_log::{FaultyDisk, LogEnd, inspect};
 use dunlin_meta::NodeId;
 use dunlin_peer::exit_notice::ExitSecret;
 
@@ -115,7 +115,7 @@ impl Cluster {
         outcome
     }
 
-    fn spawn(&mut self, index: NodeIndex, loader: Loader) -> io::Result<Process> {
+    fn spawn(&mut self, index: NodeIndex, mut loader: Loader) -> io::Result<Process> {
         let (node, environment) = (&self.nodes[index], &self.environment);
         let mut secret = ExitSecret::default();
         secret[..8].copy_from_slice(&environment.random().to_le_bytes());
@@ -132,6 +132,12 @@ impl Cluster {
         let state = &mut self.machines[node.machine];
         state.apply_capacity();
         state.update_health(self.now);
+        if environment.has_bug(Bug::ShorterLogTrusted)
+            && inspect(&loader.disk, &mut |_, _| Ok(()), &mut |_| ()).is_ok()
+        {
+            LogEnd::accept(&loader.disk)?;
+            loader.is_checked = true;
+        }
         let role = match (node.instance, state.machine.data.borrow().failover) {
             (Some(_), _) => Role::Instance(loader.min_service),
             (None, Some(record)) => Role::Copier(Some(record)),

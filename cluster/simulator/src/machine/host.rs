@@ -89,6 +89,13 @@ impl FailoverHost for SimulatedHost {
             .borrow()
             .copy_of(store)
             .ok_or(io::ErrorKind::NotFound)?;
+        if self
+            .machine
+            .environment
+            .has_bug(Bug::DamagedReplicaTakesOver)
+        {
+            return Ok(());
+        }
         check_before_serving(node, store, &disk, depth).await
     }
 

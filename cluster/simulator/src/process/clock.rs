@@ -1,21 +1,25 @@
 //! The clocks of a simulated process.
 
 use std::cell::Cell;
+use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_store::DiskStore;
-use dunlin_time::{Clock, ClockReading, ManualClock, WallTime};
+use dunlin_time::{Clock, ManualClock, WallTime};
+use tokio::time::sleep;
 
+use crate::bug::Bug;
 use crate::machine::Machine;
 
 /// True time at the start of the simulation.
 pub const START_TIME: WallTime = WallTime(1_000_000_000_000);
+/// Interval at which the time is saved, as in the server.
+const SAVE_INTERVAL: Duration = Duration::from_secs(10);
 
 pub struct ProcessClock {
     pub manual: &'static ManualClock,
     /// Error of the machine's system clock that `manual` already has.
     error_ms: Cell<i64>,
-    saved: Cell<Option<ClockReading>>,
 }
 
 impl ProcessClock {
@@ -25,14 +29,15 @@ impl ProcessClock {
         let error_ms = machine.hardware.clock_error.get().ms_at(now);
         let system_ms = (START_TIME + now).0.saturating_add_signed(error_ms);
         let manual = match store.and_then(DiskStore::clock) {
-            Some(last) => ManualClock::resume(last, system_ms),
-            None => ManualClock::at(WallTime(system_ms)),
+            Some(last) if !machine.environment.has_bug(Bug::SystemClockTrusted) => {
+                ManualClock::resume(last, system_ms)
+            }
+            _ => ManualClock::at(WallTime(system_ms)),
         };
         ProcessClock {
             // Leaks a few bytes per process, because clocks need a static lifetime.
             manual: Box::leak(Box::new(manual)),
             error_ms: Cell::new(error_ms),
-            saved: Cell::new(None),
         }
     }
 
@@ -53,17 +58,12 @@ impl ProcessClock {
         self.manual
             .set_system_clock(before.saturating_add_signed(step_ms));
     }
+}
 
-    /// Saves a reading for the next process, at the start and after each change of the system clock.
-    pub fn save(&self, store: &DiskStore) {
-        let reading = self.get().read();
-        if self
-            .saved
-            .get()
-            .is_none_or(|saved| reading.clock_change_since(saved).abs() > 1_000)
-        {
-            store.record_clock(reading);
-            self.saved.set(Some(reading));
-        }
+/// Saves readings from which the next process continues. Never returns.
+pub async fn save(clock: Clock, store: Arc<DiskStore>) {
+    loop {
+        store.record_clock(clock.read());
+        sleep(SAVE_INTERVAL).await;
     }
 }

@@ -27,7 +27,7 @@ pub async fn start(broker: &Broker) {
     if !environment.settings.features.has_feeds {
         return;
     }
-    feeds.declare(catalog(environment.settings.max_age, environment.bug));
+    feeds.declare(catalog(environment.settings.max_age(), environment.bug));
     let placement = ClusterPlacement(broker.node.clone());
     spawn_local(supervise(feeds.clone(), broker.router.clone(), placement));
     if broker.role == Role::Node {

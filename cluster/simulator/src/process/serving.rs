@@ -18,12 +18,12 @@ use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep};
 
 use super::broker::{Broker, Exit, Role};
-use super::feeds;
 use super::moves::take_sessions;
 use super::repair::check_store;
 use super::replicator::PolledReplicator;
 use super::server::PIPE_BYTES;
 use super::shutdown::shut_down;
+use super::{clock, feeds, scrub};
 use crate::bug::Bug;
 use crate::machine::receiving::receive_replica;
 
@@ -106,6 +106,9 @@ async fn serve_until_stopped(broker: &Rc<Broker>) {
     }
     broker.has_started.set(true);
     serve_other_nodes(broker);
+    if broker.machine.environment.settings.has_bad_hardware {
+        guard_against_hardware(broker);
+    }
     let failback = async {
         let Role::Instance(min_service) = broker.role else {
             return pending().await;
@@ -150,6 +153,16 @@ async fn wait_for_failover(broker: &Broker) {
         sleep(FAILOVER_CHECK_INTERVAL).await;
     }
     pending().await
+}
+
+/// Starts the tasks that only matter with wrong clocks and damaged files.
+fn guard_against_hardware(broker: &Rc<Broker>) {
+    if let Some(store) = &broker.store {
+        spawn_local(clock::save(broker.clocks.get(), store.clone()));
+    }
+    if !broker.has_bug(Bug::NoScrub) {
+        spawn_local(scrub::run(broker.clone()));
+    }
 }
 
 /// Starts the tasks that serve requests of other nodes, and that exchange queued MQTT messages with them.

@@ -334,7 +334,7 @@ impl Clients {
             process.accept(),
         );
         client.padding_bytes = world.cluster.environment.settings.padding_bytes;
-        client.message_expiry = world.cluster.environment.settings.max_age;
+        client.message_expiry = world.cluster.environment.settings.max_age();
         self.connected.push(ConnectedClient {
             node,
             session,

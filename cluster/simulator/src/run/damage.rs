@@ -55,6 +55,10 @@ impl DiskDamage {
         machine: MachineIndex,
         kind: DamageKind,
     ) -> Option<LogId> {
+        // The disk of a leaving node is destroyed, and may have the only intact copy.
+        if world.leaving.is_some() {
+            return None;
+        }
         let World {
             cluster,
             rng,

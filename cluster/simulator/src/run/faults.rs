@@ -27,7 +27,7 @@ pub struct Faults {
     /// Whether a fault may begin before the cluster has recovered from the previous one.
     pub may_overlap: bool,
     /// The kinds of faults in this run.
-    mix: Vec<Fault>,
+    pub mix: Vec<Fault>,
     pub damage: DiskDamage,
     /// Active faults, with the time at which they are repaired.
     repairs: Vec<(SimTime, Repair)>,

@@ -1,6 +1,9 @@
 //! Finds the copies of each log, and checks that they are intact.
 
-use dunlin_log::{FaultyDisk, inspect, segment_name};
+use std::error::Error;
+use std::sync::Arc;
+
+use dunlin_log::{EndState, FaultyDisk, LogEnd, Scrub, inspect, segment_name};
 use dunlin_meta::StoreId;
 
 use crate::cluster::{Cluster, LogId};
@@ -30,10 +33,10 @@ pub fn copy_on(cluster: &Cluster, machine: MachineIndex, log: LogId) -> Option<F
     let LogId::Store(store) = log else {
         return Some(data.own.metadata.clone());
     };
-    match data.instances.values().find(|(id, _)| *id == store) {
-        Some((_, disks)) => Some(disks.store.clone()),
-        None if cluster.store_of(machine) == Some(store) => Some(data.own.store.clone()),
-        None => data.replicas.get(&store).cloned(),
+    if cluster.store_of(machine) == Some(store) {
+        Some(data.own.store.clone())
+    } else {
+        data.copy_of(store)
     }
 }
 
@@ -57,7 +60,7 @@ pub fn check(cluster: &Cluster, log: LogId) -> Result<(), String> {
         }
         let disk = copy_on(cluster, machine, log).ok_or("a copy is missing")?;
         // Reading the disk itself would count towards a scheduled crash.
-        verify(&disk.snapshot())
+        verify(disk.snapshot())
             .map_err(|error| format!("{log} is damaged on machine {machine}: {error}"))?;
     }
     Ok(())
@@ -93,6 +96,17 @@ fn compare_copies(cluster: &Cluster, store: StoreId) -> Result<(), String> {
     Ok(())
 }
 
-fn verify(disk: &FaultyDisk) -> Result<(), dunlin_log::OpenError> {
-    inspect(disk, &mut |_, _| Ok(()), &mut |_| ()).map(drop)
+fn verify(disk: FaultyDisk) -> Result<(), Box<dyn Error>> {
+    inspect(&disk, &mut |_, _| Ok(()), &mut |_| ())?;
+    let end = LogEnd::examine(&disk)?;
+    if end.state != EndState::Complete {
+        return Err(format!("{end:?}").into());
+    }
+    for checked in Scrub::new(Arc::new(disk))? {
+        let checked = checked?;
+        if !checked.is_intact {
+            return Err(format!("{checked:?}").into());
+        }
+    }
+    Ok(())
 }

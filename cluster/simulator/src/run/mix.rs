@@ -1,5 +1,7 @@
 //! The kinds of faults, and the mix of them in one run.
 
+use crate::bug::Bug;
+use crate::environment::Settings;
 use crate::rng::Rng;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,10 +96,26 @@ const HARDWARE_FAULTS: [Fault; 11] = [
 
 /// Chooses the faults of a run. With few kinds, a run repeats and combines them in ways that are rare among all kinds.
 pub fn random_mix(rng: &mut Rng) -> Vec<Fault> {
-    let mut mix = vec![rng.pick(&HARDWARE_FAULTS)];
+    let mut mix = vec![rng.pick(&HARDWARE_FAULTS); 3];
     for faults in [&HARDWARE_FAULTS[..], &BASIC_FAULTS] {
         let rarity = rng.pick(&[2, 4, 8]);
         mix.extend(faults.iter().filter(|_| rng.one_in(rarity)));
     }
     mix
+}
+
+/// Returns whether a bug can have an effect in a run with these faults.
+pub fn may_reveal(bug: Bug, mix: &[Fault], settings: &Settings) -> bool {
+    let has_replicas = settings.replication.copies > 1;
+    let has = |kind| has_replicas && mix.contains(&Fault::Damage(kind));
+    match bug {
+        Bug::ShorterLogTrusted => {
+            has(DamageKind::TruncatedFile) || has(DamageKind::RolledBackDirectory)
+        }
+        Bug::DamagedReplicaTakesOver | Bug::NoScrub => {
+            has(DamageKind::FlippedBit) || has(DamageKind::ZeroedBlock)
+        }
+        Bug::SystemClockTrusted => settings.features.has_feeds && mix.contains(&Fault::ClockStep),
+        _ => true,
+    }
 }
