@@ -70,7 +70,7 @@ async fn list(call: &Call) -> Answer<Bans> {
 }
 
 /// Returns a ban with dates instead of the broker's wall-clock times.
-fn describe(who: &BanTarget, ban: &Ban, clock: ClockReading) -> api::Ban {
+fn describe(who: &BanTarget, ban: &Ban, clock: ClockReading) -> dunlin_api::bans::Ban {
     let mut ban = ban.clone();
     ban.shift(clock.date_shift_ms());
     to_record(who, &ban)
