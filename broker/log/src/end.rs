@@ -5,8 +5,9 @@ use std::io;
 use crate::disk::{Disk, SyncPoint};
 use crate::end_mark::{self, EndMark};
 use crate::format::{HEADER_BYTES, file_name};
-use crate::image::{SegmentImage, segment_numbers};
+use crate::image::{SegmentImage, ValidPart, segment_numbers};
 use crate::replicator::LogOffset;
+use crate::segment::Segment;
 
 /// Whether the end of a log has all committed batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,18 +59,15 @@ impl LogEnd {
             is_exact: mark.is_some_and(|mark| mark.is_exact),
         };
         for segment in segment_numbers(disk)?.into_iter().rev() {
-            let image = SegmentImage::read(disk, segment)?;
-            let Some(valid) = image.valid_part() else {
-                end.is_torn |= image.len() > HEADER_BYTES;
-                continue;
-            };
+            let (valid, is_torn) = read_end(disk, segment)?;
+            end.is_torn |= is_torn;
+            let Some(valid) = valid else { continue };
             end.valid = LogOffset {
                 segment,
                 offset: valid.bytes,
             };
             end.position = valid.position;
             end.oldest = valid.oldest;
-            end.is_torn |= !image.is_blank_from(valid.bytes);
             break;
         }
         end.state = match end.marked {
@@ -101,4 +99,27 @@ impl LogEnd {
     pub fn expect(disk: &dyn Disk, end: LogOffset) -> io::Result<()> {
         end_mark::set(disk, end)
     }
+}
+
+/// Returns the valid part of a segment unless its header is invalid, and whether invalid data follows.
+fn read_end(disk: &dyn Disk, number: u64) -> io::Result<(Option<ValidPart>, bool)> {
+    // This way needs little memory, but fails for some kinds of damage.
+    if let Ok(file) = disk.open(&file_name(number))
+        && let Ok(Some(mut segment)) = Segment::open(number, &*file)
+        && let Ok(end) = segment.walk(&mut |_, _, _| Ok(()))
+    {
+        let valid = ValidPart {
+            bytes: end.offset,
+            position: end.position,
+            oldest: end.oldest,
+        };
+        return Ok((Some(valid), end.invalid.is_some()));
+    }
+    let image = SegmentImage::read(disk, number)?;
+    let valid = image.valid_part();
+    let is_torn = match &valid {
+        Some(valid) => !image.is_blank_from(valid.bytes),
+        None => image.len() > HEADER_BYTES,
+    };
+    Ok((valid, is_torn))
 }

@@ -178,7 +178,7 @@ impl Storage {
             if restored.damaged > 0 {
                 tracing::error!(
                     messages = restored.damaged,
-                    "queued messages in data_dir are damaged, dropping them: check the disk"
+                    "queued messages in data_dir are damaged, dropping them unless another node has them: check the disk"
                 );
             }
             let limits = router.settings().retained;
