@@ -104,7 +104,8 @@ mod tests {
             let (replica, fresh) = (own.copy(), MemoryDisk::default());
             append(16);
             log.drop_before(kept_from).expect("older segments");
-            let missing = own.files();
+            let mut missing = own.files();
+            missing.retain(|(name, _)| crate::is_segment(name));
             for (place, (name, bytes)) in missing.iter().enumerate() {
                 let is_caught_up = place + 1 == missing.len();
                 replica.put(name, bytes.clone());

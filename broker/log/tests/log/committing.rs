@@ -426,7 +426,7 @@ fn segments_can_be_dropped_during_commits() {
     let (log, found) = open(disk.clone(), options).unwrap();
     assert_eq!(found.last().unwrap().1[0], 199);
     assert_eq!(
-        disk.files().len() as u64,
+        crate::segments(&disk).len() as u64,
         log.segment_range().1 - log.segment_range().0 + 1
     );
 }

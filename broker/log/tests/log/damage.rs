@@ -11,7 +11,10 @@ const FIRST: &str = "0000000000000001.log";
 #[test]
 fn every_changed_byte_is_detected() {
     let (disk, expected) = written_log(8, 500);
-    let names: Vec<_> = disk.files().into_iter().map(|(name, _)| name).collect();
+    let names: Vec<_> = crate::segments(&disk)
+        .into_iter()
+        .map(|(name, _)| name)
+        .collect();
     assert!(names.len() >= 2, "{names:?}");
     let other_segments_end = written_log(7, 500).0;
     for name in &names {
@@ -102,7 +105,10 @@ fn a_gap_in_unsynced_data_ends_the_log() {
 #[test]
 fn missing_segments_are_reported() {
     let (disk, _) = written_log(20, 500);
-    let names: Vec<_> = disk.files().into_iter().map(|(name, _)| name).collect();
+    let names: Vec<_> = crate::segments(&disk)
+        .into_iter()
+        .map(|(name, _)| name)
+        .collect();
     for missing in &names[..names.len() - 1] {
         let disk = MemoryDisk::default();
         for (name, bytes) in written_log(20, 500).0.files() {
@@ -185,7 +191,7 @@ fn other_files_are_ignored() {
     let (log, found) = open(disk.clone(), options()).unwrap();
     assert_eq!(found, expected);
     assert_eq!(log.segment_range(), (1, 1));
-    assert_eq!(disk.files().len(), 7);
+    assert_eq!(disk.files().len(), 8);
 }
 
 proptest! {
@@ -199,7 +205,7 @@ proptest! {
         cut in any::<prop::sample::Index>(),
     ) {
         let (disk, _) = written_log(8, 500);
-        let names: Vec<_> = disk.files().into_iter().map(|(name, _)| name).collect();
+        let names: Vec<_> = crate::segments(&disk).into_iter().map(|(name, _)| name).collect();
         let name = cut.get(&names);
         let mut bytes = disk.read(name).unwrap();
         for (at, byte) in changes {

@@ -56,3 +56,10 @@ fn written_log(batches: u8, segment_bytes: u64) -> (MemoryDisk, Vec<Replayed>) {
     }
     (disk, records)
 }
+
+/// Returns the name and content of each segment.
+fn segments(disk: &MemoryDisk) -> Vec<(String, Vec<u8>)> {
+    let mut files = disk.files();
+    files.retain(|(name, _)| dunlin_log::is_segment(name));
+    files
+}

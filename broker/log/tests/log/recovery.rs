@@ -30,7 +30,10 @@ fn records_are_replayed_in_order() {
     assert_eq!(log.committed(), Position(20));
     assert_eq!(log.appended(), Position(20));
     assert!(log.segment_range().1 > 3, "{:?}", log.segment_range());
-    let on_disk: usize = disk.files().iter().map(|(_, bytes)| bytes.len()).sum();
+    let on_disk: usize = crate::segments(&disk)
+        .iter()
+        .map(|(_, bytes)| bytes.len())
+        .sum();
     assert_eq!(log.bytes(), on_disk as u64);
 }
 
@@ -96,7 +99,7 @@ fn torn_writes_are_removed() {
 #[test]
 fn preallocated_space_is_not_damage() {
     let (disk, expected) = written_log(20, 500);
-    for (name, mut bytes) in disk.files() {
+    for (name, mut bytes) in crate::segments(&disk) {
         bytes.resize(bytes.len() + 3000, 0);
         disk.put(&name, bytes);
     }
@@ -161,7 +164,7 @@ fn progress_ends_with_the_total() {
 #[test]
 fn inspecting_changes_nothing() {
     let (disk, expected) = written_log(20, 500);
-    let newest = disk.files().last().unwrap().0.clone();
+    let newest = crate::segments(&disk).last().unwrap().0.clone();
     let mut bytes = disk.read(&newest).unwrap();
     bytes.pop();
     disk.put(&newest, bytes);
@@ -192,7 +195,7 @@ fn incomplete_new_segments_are_removed() {
         assert_eq!(found, expected);
         assert_eq!(log.recovery_report().leftovers, ["0000000000000002.log"]);
         assert_eq!(log.segment_range(), (1, 1));
-        assert_eq!(disk.files().len(), 1);
+        assert_eq!(crate::segments(&disk).len(), 1);
     }
     let first = MemoryDisk::default();
     first.put(FIRST, vec![0; 30]);

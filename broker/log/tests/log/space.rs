@@ -122,6 +122,9 @@ fn nothing_is_committed_after_a_failed_sync() {
     for failing in 0..4 {
         let disk = FaultyDisk::new(failing);
         let (log, _) = open(disk.clone(), options()).unwrap();
+        // The first commit also syncs the end mark.
+        log.append(b"first", Urgency::Now);
+        log.commit().unwrap();
         disk.fail_sync(disk.syncs() + failing);
         let mut positions = Vec::new();
         let error = loop {
@@ -137,7 +140,7 @@ fn nothing_is_committed_after_a_failed_sync() {
             "{error}"
         );
         let committed = log.committed();
-        assert_eq!(committed, Position(failing));
+        assert_eq!(committed, Position(1 + failing));
         let later = log.append(b"record", Urgency::Now).position;
         assert!(log.commit().is_err());
         assert!(log.drop_before(1).is_ok(), "there is nothing to drop");
