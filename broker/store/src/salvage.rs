@@ -81,9 +81,7 @@ impl<'a> Salvage<'a> {
     /// # Errors
     /// The disk has failed or is full.
     pub fn apply(self, precedence: Precedence, segment_bytes: u64) -> io::Result<SalvageReport> {
-        // A format without gaps can't keep the offsets around a lost message. The mark gives its streams new ones.
-        let needs_offsets = !self.replayed.state.format.has_gaps() && self.report.has_losses();
-        if self.report.has_lost_records || needs_offsets {
+        if self.report.has_lost_records {
             OutdatedMark(self.disk).set()?;
         }
         let mut successor = self.log.successor(precedence, segment_bytes);

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use std::io;
 
 use dunlin_journal::{
-    Change, DeliveryState, MessageSource, Page, PageEntry, QueueEntry, SessionRecord, StoreState,
+    Change, DeliveryState, FormatVersion, MessageSource, Page, PageEntry, QueueEntry,
+    SessionRecord, StoreState,
 };
 use dunlin_log::{Disk, LogSalvage};
 use dunlin_router::QUEUE_CLIENT_ID_PREFIX;
@@ -63,7 +64,7 @@ pub(super) fn rebuild(
     report.sessions = sessions.len();
     let sessions = sessions
         .into_iter()
-        .map(|(id, new)| (id, new.finish(&output.pages)));
+        .map(|(id, new)| (id, new.finish(&output.pages, replayed.state.format)));
     let sessions = Vec::from_iter(sessions);
     write_records(&replayed.state, sessions, output)?;
     report.new_bytes = output.bytes;
@@ -254,7 +255,7 @@ impl NewSession {
         })
     }
 
-    fn finish(self, written: &[Page]) -> SessionRecord {
+    fn finish(self, written: &[Page], format: FormatVersion) -> SessionRecord {
         let mut record = self.record;
         for page in self.pages {
             record
@@ -274,7 +275,7 @@ impl NewSession {
                 .push_back(content.entry);
         }
         if let Some(numbering) = self.numbering {
-            numbering.finish(record.progress.get_or_insert_default(), self.now_ms);
+            numbering.finish(record.progress.get_or_insert_default(), format, self.now_ms);
         }
         let ids = BTreeSet::from_iter(record.entries().filter_map(|entry| entry.message));
         if let Some(progress) = &mut record.progress {

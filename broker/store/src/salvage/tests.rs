@@ -37,12 +37,15 @@ struct Stored {
 
 impl Stored {
     /// Returns a store in which the messages of "b" have offsets, and "a" has received some of its messages.
-    fn new(received: usize) -> Self {
+    fn new(received: usize, has_gaps: bool) -> Self {
         let disk = MemoryDisk::default();
         let broker = Broker::with_sessions(disk.clone(), OPTIONS, &[("a", "a"), ("b", "b")]);
         let session = broker.session("b").id;
-        let numbered = ProgressChange::Numbered { epoch: 1, first: 0 };
-        for change in [numbered, ProgressChange::GapsSet(Gaps::default())] {
+        let mut changes = vec![ProgressChange::Numbered { epoch: 1, first: 0 }];
+        if has_gaps {
+            changes.push(ProgressChange::GapsSet(Gaps::default()));
+        }
+        for change in changes {
             broker
                 .store
                 .record(&[Change::Progressed { session, change }], Urgency::Now);
@@ -107,7 +110,7 @@ fn deliveries(disk: MemoryDisk) -> [Vec<u32>; 2] {
             let offset = progress.gaps.offset_of(number);
             let original = u64::from(payload - NUMBERS.start) / 2;
             assert!(
-                offset == original || offset > 1 << 40,
+                offset == original || offset >= NUMBERS.len() as u64 / 2,
                 "{payload} has offset {offset}"
             );
         }
@@ -123,8 +126,8 @@ fn deliveries(disk: MemoryDisk) -> [Vec<u32>; 2] {
 
 #[test]
 fn only_messages_of_the_damaged_file_are_lost() {
-    for received in [0, 30] {
-        let stored = Stored::new(received);
+    for (received, has_gaps) in [(0, true), (30, true), (0, false)] {
+        let stored = Stored::new(received, has_gaps);
         let expected = deliveries(stored.disk.copy()).concat();
         assert!(!stored.plan(&stored.disk).unwrap().report().is_damaged());
         for (name, bytes) in stored.segments() {
@@ -160,7 +163,7 @@ fn only_messages_of_the_damaged_file_are_lost() {
 
 #[test]
 fn intact_backlog_files_stay_and_no_segment_changes() {
-    let stored = Stored::new(0);
+    let stored = Stored::new(0, true);
     let before = BTreeMap::from_iter(stored.segments());
     let disk = stored.damaged(before.keys().next_back().unwrap(), DAMAGES[0]);
     stored.repair(&disk).unwrap();
@@ -172,7 +175,7 @@ fn intact_backlog_files_stay_and_no_segment_changes() {
 
 #[test]
 fn an_interrupted_repair_can_be_repeated() {
-    let stored = Stored::new(0);
+    let stored = Stored::new(0, true);
     for (name, _) in stored.segments().iter().rev().take(3) {
         let damaged = stored.damaged(name, DAMAGES[1]);
         let whole = damaged.copy();
@@ -214,7 +217,7 @@ fn messages_of_an_unknown_client_go_to_an_undeclared_queue() {
 
 #[test]
 fn a_repaired_replica_yields_to_other_copies() {
-    let stored = Stored::new(0);
+    let stored = Stored::new(0, true);
     let disk = stored.damaged(&stored.segments()[0].0, DAMAGES[2]);
     let plan = stored.plan(&disk).unwrap();
     plan.apply(Precedence::BelowOtherCopies, 4096).unwrap();
