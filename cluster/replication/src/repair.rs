@@ -9,7 +9,9 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use dunlin_log::{Disk, EndState, LogEnd, LogPatcher, LogReplica, SegmentImage, is_segment_intact};
+use dunlin_log::{
+    Disk, EndState, LogEnd, LogOffset, LogPatcher, LogReplica, SegmentImage, is_segment_intact,
+};
 use dunlin_meta::NodeId;
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -144,6 +146,11 @@ impl LocalCopy<'_> {
     ) -> io::Result<()> {
         let own = LogEnd::examine(self.disk)?;
         let is_ahead = source.is_ahead_of(&own);
+        // `store repair` continues a copy in later segments with lower positions, so that it yields to the others.
+        let yields = source.end.segment > own.valid.segment && source.position < own.position;
+        if yields && !source.knows_end() {
+            return Ok(());
+        }
         // A source that seems shorter can have valid batches behind damage of its own.
         let may_have_more =
             source.is_current && !source.knows_end() && own.state != EndState::Complete;
@@ -170,6 +177,14 @@ impl LocalCopy<'_> {
             let Some(image) = source.fetch(segment, u64::MAX).await else {
                 break;
             };
+            // No segment of the source contradicts those that `store repair` has written here.
+            if prevails && is_ahead && segment == source.end.segment && own.oldest > segment {
+                patcher.truncate(LogOffset {
+                    segment: segment + 1,
+                    offset: 0,
+                })?;
+                self.changed.insert(segment);
+            }
             if let Some(fork) = patcher.find_fork(&image)? {
                 if !prevails {
                     break;

@@ -93,7 +93,12 @@ impl<'a> Successor<'a> {
     pub fn append(&mut self, record: &[u8]) -> io::Result<()> {
         push_record(&mut self.body, record);
         self.records += 1;
-        if self.body.len() >= BATCH_BYTES {
+        let batch_bytes = match self.precedence {
+            Precedence::OverOtherCopies => BATCH_BYTES,
+            // Copies are ranked by their number of batches.
+            Precedence::BelowOtherCopies => self.segment_bytes as usize,
+        };
+        if self.body.len() >= batch_bytes {
             self.write_batch(SegmentKind::Records)?;
         }
         Ok(())
