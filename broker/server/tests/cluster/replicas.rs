@@ -159,7 +159,7 @@ fn an_operator_promotes_an_outdated_replica() {
 }
 
 #[test]
-fn an_empty_node_gets_its_sessions_from_an_outdated_replica() {
+fn a_node_without_log_files_gets_its_sessions_from_an_outdated_replica() {
     let mut nodes = bootstrapped(UNLIMITED);
     let ([owner, follower, _], mut publisher) = large_store(&mut nodes);
     lose_owner_while_degraded(owner, follower, &mut publisher);
@@ -175,13 +175,17 @@ fn an_empty_node_gets_its_sessions_from_an_outdated_replica() {
             fs::remove_file(entry.path()).expect("a file");
         }
     }
-    owner.launch_again();
-    let (code, words) = owner.last_words();
-    assert!(
-        code != Some(0) && words.contains("*.log files are missing"),
-        "{words}"
-    );
+    owner.start_again();
+    resume(owner, "patient")
+        .completing_releases()
+        .expect_message("t", b"replicated");
+}
 
+#[test]
+fn an_empty_node_gets_its_sessions_from_an_outdated_replica() {
+    let mut nodes = bootstrapped(UNLIMITED);
+    let ([owner, follower, _], mut publisher) = large_store(&mut nodes);
+    lose_owner_while_degraded(owner, follower, &mut publisher);
     fs::remove_dir_all(owner.file("dunlin-data")).expect("a directory");
     owner.start_again();
     follower.expect_log("the best remaining replica of these sessions was outdated");
