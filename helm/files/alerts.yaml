@@ -38,7 +38,9 @@ groups:
           description: >-
             Start all nodes that are down, and run `dunlin store scrub`. See "Scrubbing" in the manual (operate/scrub.md).
       - alert: DunlinDiskUnreliable
-        expr: increase(dunlin_scrub_repaired_files_total{$pods}[1h]) > 0
+        expr: >-
+          increase(dunlin_scrub_repaired_files_total{$pods}[1h]) > 0
+          or increase(dunlin_backlog_repaired_files_total{$pods}[1h]) > 0
         labels: { severity: warning }
         annotations:
           summary: "The disk of {{ $labels.pod }} has damaged files in the last hour"

@@ -115,20 +115,19 @@ impl DiskStore {
         repairs.any(|repair| repair == RepairState::Pending) || self.has_replaceable_damage()
     }
 
-    /// Returns whether a file is beyond repair, but all its live data is in memory, so that compaction replaces it.
+    /// Returns whether compaction helps with a file that is beyond repair. It removes one whose live data is in memory, and leaves
+    /// that of a backlog outside the part of the log that must be intact for a start or a restore.
     fn has_replaceable_damage(&self) -> bool {
         let mut failed = self.damage.files();
         failed.retain(|_, repair| *repair == RepairState::Failed);
         if failed.is_empty() {
             return false;
         }
-        let attachments = self.log.attachments();
-        let has_records = failed
-            .keys()
-            .any(|file| attachments.binary_search(file).is_err());
+        let (oldest, _) = self.log.segment_range();
+        let is_replayed = failed.keys().any(|file| *file >= oldest);
         let journal = self.journal.lock();
         let mut unused = journal.state.files.unused();
-        has_records || unused.any(|file| failed.contains_key(&file))
+        is_replayed || unused.any(|file| failed.contains_key(&file))
     }
 
     /// Has the whole log compacted if that frees more space in unused files of backlogs than it writes, or removes damage.

@@ -25,11 +25,6 @@ pub fn scrub_file(store: &DiskStore, segment: u64) -> io::Result<Option<CheckedS
         if log.segment_bytes(segment).is_none() {
             return Ok(None);
         }
-        if segment == log.end().segment {
-            // If the file was deleted, the writer would not use the one that the repair creates.
-            log.start_segment();
-            log.commit_now();
-        }
         store.damage.report(segment);
     }
     Ok(Some(CheckedSegment {

@@ -1,9 +1,11 @@
 //! A running broker without replicas finds damage, replaces what it has in memory, and reports the rest.
 
+use std::process::Command;
+
 use dunlin_codec::Qos;
 use dunlin_testkit::backlog::{drain, fill};
 use dunlin_testkit::damage::{FileKind, damage_message, scrub, scrub_with};
-use dunlin_testkit::{Client, Daemon, Wait};
+use dunlin_testkit::{Client, Daemon, Wait, binary};
 
 /// Starts a broker with this number of messages in a stream. About 130 of them stay in memory.
 fn with_stream(settings: &str, messages: u32) -> Daemon {
@@ -56,6 +58,36 @@ fn a_lost_message_of_a_stream_is_reported_once() {
     assert_eq!(daemon.metric("scrub_damaged_files"), 1);
     daemon.crash();
     expect_damage(scrub_with(&[&data.to_string_lossy()]));
+}
+
+#[test]
+fn a_backup_of_a_damaged_backlog_has_all_readable_messages() {
+    let mut daemon = with_stream("", 300);
+    let data = daemon.file("dunlin-data");
+    damage_message(&data, FileKind::Backlog, 200);
+    let directory = daemon.file("");
+    let run = |arguments: &[&str]| {
+        let mut command = Command::new(binary());
+        let output = command.args(arguments).current_dir(&directory).output();
+        let output = output.expect("a process");
+        output
+            .status
+            .success()
+            .then_some(())
+            .ok_or(format!("{output:?}"))
+    };
+    let admin = daemon.admin().to_string();
+    // The first attempt finds the damage.
+    Wait::seconds(30)
+        .every_ms(500)
+        .ok(|| run(&["backup", "saved", "--admin", &admin]));
+    daemon.crash();
+    std::fs::remove_dir_all(data).expect("a directory");
+    run(&["restore", "saved", "--data-dir", "dunlin-data"]).expect("a restore");
+    daemon.start_again();
+    let mut client = reader(&daemon);
+    drain(&mut client, 0..200);
+    drain(&mut client, 201..300);
 }
 
 #[test]

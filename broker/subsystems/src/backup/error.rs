@@ -36,7 +36,7 @@ pub(super) enum StoreError {
         "the disk is almost full, so old parts of the store were deleted during the backup; free some space"
     )]
     Compacted,
-    #[error("{0} was found damaged; try again when `dunlin store scrub` has repaired it")]
+    #[error("{0} was found damaged; run `dunlin store scrub`, and try again")]
     Damaged(String),
     #[error(transparent)]
     Io(#[from] io::Error),

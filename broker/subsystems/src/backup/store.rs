@@ -125,9 +125,10 @@ async fn repair(
     // A repair can make a file longer than the backup has announced.
     let is_cut_short =
         is_backlog && full_bytes.is_some() && log.segment_bytes(segment) > full_bytes;
+    let is_replayed = segment >= log.segment_range().0;
     match state {
         None if !is_cut_short => Ok(false),
-        Some(RepairState::Failed) if is_backlog && !is_cut_short => Ok(true),
+        Some(RepairState::Failed) if !is_replayed && !is_cut_short => Ok(true),
         _ => Err(StoreError::Damaged(segment_name(segment))),
     }
 }
