@@ -90,7 +90,11 @@ impl Directory {
             .mode(0o600);
         let path = self.path.join(name);
         let file = with_reserve(&path, || options.open(&path))?;
-        Ok(Box::new(OpenFile(file, path.into(), Mutex::default())))
+        Ok(Box::new(OpenFile {
+            file,
+            path: path.into(),
+            tail: Mutex::default(),
+        }))
     }
 }
 
@@ -153,38 +157,44 @@ impl Disk for Directory {
     }
 }
 
-struct OpenFile(File, Arc<Path>, Mutex<MappedTail>);
+struct OpenFile {
+    file: File,
+    path: Arc<Path>,
+    tail: Mutex<MappedTail>,
+}
 
 impl OpenFile {
     /// Runs an operation that may need disk space, and measures its duration.
     fn change(&self, operation: impl FnMut() -> io::Result<()>) -> io::Result<()> {
-        timed(&self.1, || with_reserve(&self.1, operation))
+        timed(&self.path, || with_reserve(&self.path, operation))
     }
 }
 
 impl DiskFile for OpenFile {
     fn len(&self) -> io::Result<u64> {
-        Ok(self.0.metadata()?.len())
+        Ok(self.file.metadata()?.len())
     }
 
     fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<usize> {
-        self.0.read_at(into, offset)
+        self.file.read_at(into, offset)
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.change(|| self.0.write_all_at(bytes, offset))
+        self.change(|| self.file.write_all_at(bytes, offset))
     }
 
     fn write_deferred(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        if timed(&self.1, || self.2.lock().write(&self.0, offset, bytes)) {
+        if timed(&self.path, || {
+            self.tail.lock().write(&self.file, offset, bytes)
+        }) {
             return Ok(());
         }
         self.write_at(offset, bytes)
     }
 
     fn set_len(&self, bytes: u64) -> io::Result<()> {
-        self.2.lock().reset(&self.0);
-        self.change(|| self.0.set_len(bytes))
+        self.tail.lock().reset(&self.file);
+        self.change(|| self.file.set_len(bytes))
     }
 
     fn reserve(&self, bytes: u64) -> io::Result<()> {
@@ -197,8 +207,12 @@ impl DiskFile for OpenFile {
             loop {
                 // Allocating space also extends the file. Most writes then don't change its length, which makes syncing
                 // them cheaper.
-                match rustix::fs::fallocate(&self.0, FallocateFlags::empty(), start, bytes - start)
-                {
+                match rustix::fs::fallocate(
+                    &self.file,
+                    FallocateFlags::empty(),
+                    start,
+                    bytes - start,
+                ) {
                     Err(Errno::INTR) => {}
                     // Some file systems cannot allocate space in advance. They may report a full disk later, when data is
                     // written.
@@ -211,13 +225,13 @@ impl DiskFile for OpenFile {
 
     fn sync(&self, _: SyncPoint) -> io::Result<()> {
         assert_may_wait();
-        timed(&self.1, || self.0.sync_data())?;
-        self.2.lock().reset(&self.0);
+        timed(&self.path, || self.file.sync_data())?;
+        self.tail.lock().reset(&self.file);
         Ok(())
     }
 
     fn identity(&self) -> u64 {
-        let Ok(metadata) = self.0.metadata() else {
+        let Ok(metadata) = self.file.metadata() else {
             return 0;
         };
         // A copy can get the inode number of a deleted original, but not its time of creation.
@@ -228,7 +242,7 @@ impl DiskFile for OpenFile {
 
     fn evict(&self) {
         // If the file system doesn't support this, the cached content is read.
-        let _ = rustix::fs::fadvise(&self.0, 0, None, Advice::DontNeed);
+        let _ = rustix::fs::fadvise(&self.file, 0, None, Advice::DontNeed);
     }
 }
 

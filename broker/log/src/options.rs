@@ -36,7 +36,8 @@ pub struct Options {
     /// Time for which a record with [`Urgency::Soon`](crate::Urgency) waits in a busy log, so that others share its commit.
     /// Default: 3.25 ms.
     pub commit_delay: Duration,
-    /// Time after which [`Log::run`](crate::Log::run) syncs written records for which no task waits. Default: 60 s.
+    /// Time after which [`Log::run`](crate::Log::run) syncs written records for which no task waits. Linux usually writes them
+    /// back after 30 seconds by itself. Default: 5 minutes.
     pub sync_delay: Duration,
     /// Size at which a new segment is started. A record that is larger gets a segment of its own. Default: 64 MiB,
     /// maximum: [`MAX_SEGMENT_BYTES`]. Space is reclaimed in whole segments, and small segments need more syncs.
@@ -57,7 +58,7 @@ impl Default for Options {
         Options {
             durability: Durability::Fsync,
             commit_delay: Duration::from_micros(3_250),
-            sync_delay: Duration::from_secs(60),
+            sync_delay: Duration::from_secs(300),
             segment_bytes: 64 << 20,
             buffer_bytes: 64 << 20,
             low_space_bytes: 256 << 20,
