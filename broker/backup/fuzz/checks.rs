@@ -53,7 +53,16 @@ pub fn backup(input: &[u8]) {
 /// Checks that the readable messages of a page stay the same when they are written to another file. `input` consists of
 /// blocks that start with one byte for their length. The last one is the page's list.
 pub fn page_file(mut input: &[u8]) {
-    let mut page = write_page(&[]).1;
+    let mut page = Page {
+        file: 1,
+        offset: 0,
+        length: 0,
+        messages: 0,
+        memory_bytes: 0,
+        file_bytes: 0,
+        accepted_ms: 0,
+        expires: Page::NEVER,
+    };
     let mut file = Vec::new();
     while let Some((&length, rest)) = input.split_first() {
         let (block, rest) = rest.split_at(rest.len().min(length.into()));
@@ -65,6 +74,9 @@ pub fn page_file(mut input: &[u8]) {
         page.messages += 1;
     }
     let intact = read_page(&file, &page);
+    if intact.is_empty() {
+        return;
+    }
     let (copy, page) = write_page(&intact);
     let again = read_page(&copy, &page);
     assert_eq!(again.len(), intact.len());

@@ -221,6 +221,9 @@ pub fn restore_part(
     let (mut entries, mut contents) = (Vec::new(), Vec::new());
     for store in stores {
         for (name, bytes) in store.files.files() {
+            if !dunlin_log::is_segment(&name) {
+                continue;
+            }
             entries.push(store.saved.file(&name, bytes.len() as u64));
             contents.push(bytes);
         }
