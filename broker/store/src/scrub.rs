@@ -2,7 +2,7 @@
 
 use std::io::{self, ErrorKind};
 
-use dunlin_log::{CheckedSegment, Log, is_segment_intact};
+use dunlin_log::{CheckedSegment, Log, LogEnd, is_segment_intact};
 
 use crate::DiskStore;
 
@@ -19,6 +19,9 @@ pub fn scrub_file(store: &DiskStore, segment: u64) -> io::Result<Option<CheckedS
     let is_intact = verify(log, segment, bytes)?;
     if is_intact {
         store.damage.report_intact(segment);
+        if segment == log.end().segment {
+            restore_end_mark(log)?;
+        }
     } else {
         // Compaction holds this lock from the removal of a file until the log has forgotten it.
         drop(store.pins.lock());
@@ -32,6 +35,16 @@ pub fn scrub_file(store: &DiskStore, segment: u64) -> io::Result<Option<CheckedS
         bytes,
         is_intact,
     }))
+}
+
+/// Has the end mark written again if it is missing or unreadable. The writer does that for each new segment.
+fn restore_end_mark(log: &Log) -> io::Result<()> {
+    // A new log, or one of release 0.3.0, gets its mark with the first commit.
+    if log.stats().batches > 0 && LogEnd::examine(&**log.disk())?.marked.is_none() {
+        log.start_segment();
+        log.commit_now();
+    }
+    Ok(())
 }
 
 fn verify(log: &Log, segment: u64, bytes: u64) -> io::Result<bool> {

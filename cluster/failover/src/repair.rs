@@ -185,7 +185,8 @@ pub async fn repair_replica(
     }
     check.add_damaged(damaged);
     let wanted = check.damaged().to_vec();
-    if !wanted.is_empty() {
+    // Without its end mark, an intact replica could not take over.
+    if !check.is_usable() {
         // Without its stream, a replica that can't be written stops being current.
         let close = |_: &io::Error| node.replica_streams().close(store);
         check.compare().await.inspect_err(close)?;

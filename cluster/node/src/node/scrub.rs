@@ -4,7 +4,7 @@ use std::fs;
 use std::io;
 use std::sync::{Arc, mpsc};
 
-use dunlin_log::{Disk, Scrub};
+use dunlin_log::{Disk, END_MARK, LogEnd, Scrub};
 
 use super::Node;
 use crate::joining::authority::NodeCredentials;
@@ -63,7 +63,7 @@ impl Node {
         disk: Arc<dyn Disk>,
     ) -> io::Result<(MetadataScrub, RepairReply)> {
         let mut scrub = MetadataScrub::default();
-        for segment in Scrub::new(disk)? {
+        for segment in Scrub::new(disk.clone())? {
             let segment = segment?;
             scrub.files += 1;
             scrub.bytes += segment.bytes;
@@ -74,6 +74,8 @@ impl Node {
         }
         if scrub.files == 0 {
             scrub.repaired.push("log".into());
+        } else if LogEnd::examine(&*disk)?.marked.is_none() {
+            scrub.repaired.push(format!("log/{END_MARK}"));
         }
         let (reply, result) = mpsc::channel();
         self.metadata.send(MetadataEvent::Repair {

@@ -4,7 +4,8 @@ use std::io;
 use std::sync::Arc;
 
 use dunlin_log::{
-    Disk, DiskFile, LogOffset, MemoryDisk, RepairState, Replicator, SyncPoint, segment_name,
+    Disk, DiskFile, END_MARK, LogEnd, LogOffset, MemoryDisk, RepairState, Replicator, SyncPoint,
+    segment_name,
 };
 use dunlin_metrics::Counter;
 use parking_lot::Mutex;
@@ -172,4 +173,16 @@ fn files_beyond_repair_are_replaced_if_no_message_is_lost() {
     assert!(broker.store.damage().files().is_empty());
     let broker = Broker::start(disk, OPTIONS).unwrap();
     assert_eq!(broker.receive("a", usize::MAX), Vec::from_iter(0..1000));
+}
+
+#[test]
+fn a_scrub_restores_a_deleted_end_mark() {
+    let disk = MemoryDisk::default();
+    let broker = Broker::with_sessions(disk.clone(), OPTIONS, &[("a", "a")]);
+    let log = &broker.store.log;
+    log.commit_all().unwrap();
+    disk.remove(END_MARK).unwrap();
+    scrub_file(&broker.store, log.end().segment).unwrap();
+    log.commit_all().unwrap();
+    assert_eq!(LogEnd::examine(&disk).unwrap().marked, Some(log.end()));
 }
