@@ -1,8 +1,8 @@
 //! Runs the simulator with many seeds, on all cores. The simulation must succeed with every seed.
 //!
 //! ```text
-//! cargo test -p dunlin-simulator --test seeds                                            130 seeds
-//! DUNLIN_TEST_SCALE=100 cargo test -p dunlin-simulator --test seeds                      13,000 seeds
+//! cargo test -p dunlin-simulator --test seeds                                            135 seeds
+//! DUNLIN_TEST_SCALE=100 cargo test -p dunlin-simulator --test seeds                      13,500 seeds
 //! DUNLIN_SIMULATOR_SEEDS=500..900 cargo test -p dunlin-simulator delivery -- --nocapture    a range, with statistics
 //! DUNLIN_SIMULATOR_SEED=42 cargo test -p dunlin-simulator delivery -- --nocapture           one seed, with all events
 //! ```
@@ -19,13 +19,13 @@ use std::sync::Mutex;
 use dunlin_simulator::{Bug, Plan};
 
 /// Number of seeds that are run by default, or with `DUNLIN_TEST_SCALE=1`.
-const SEEDS: u64 = 80;
+const SEEDS: u64 = 100;
 
 /// Number of further seeds whose runs have a declared queue and a stream.
 const SEEDS_WITH_FEEDS: u64 = 20;
 
 /// Number of further seeds that choose their own features and faults.
-const MIXED_SEEDS: u64 = 30;
+const MIXED_SEEDS: u64 = 15;
 
 /// Number of seeds that one child process runs. Each run leaks about 1 MB of memory, which the end of the process frees.
 const SEEDS_PER_PROCESS: usize = 10;

@@ -78,15 +78,13 @@ fn compare_copies(cluster: &Cluster, store: StoreId) -> Result<(), String> {
         let mut previous = None;
         for machine in cluster.machines_with(store) {
             let disk = copy_on(cluster, machine, LogId::Store(store));
-            let mut content = disk
-                .and_then(|disk| disk.content(&name))
-                .unwrap_or_default();
-            content.truncate(bytes as usize);
-            if (content.len() as u64) < bytes {
+            let Some(mut content) = disk.and_then(|disk| disk.content(&name)) else {
                 return Err(format!(
-                    "{name} of store {store} is incomplete on machine {machine}"
+                    "{name} of store {store} is missing on machine {machine}"
                 ));
-            }
+            };
+            // Only some copies end with preallocated space.
+            content.resize(bytes as usize, 0);
             if previous.is_some_and(|previous| previous != content) {
                 return Err(format!("the copies of {name} of store {store} differ"));
             }
