@@ -450,7 +450,7 @@ async fn a_scrub_writes_damaged_files_again() {
         flip_bit(&one.directory, name, 30);
     }
     assert_eq!(one.node.scrub_metadata().unwrap().repaired, damaged);
-    std::fs::remove_file(one.directory.join("log/end")).unwrap();
+    std::fs::remove_file(one.directory.path().join("log/end")).unwrap();
     assert_eq!(one.node.scrub_metadata().unwrap().repaired, ["log/end"]);
     assert!(one.node.scrub_metadata().unwrap().repaired.is_empty());
     one.node.stop().await;
