@@ -134,5 +134,8 @@ fn a_copied_data_directory_stops_the_earlier_node() {
     let words = "was its data directory copied? Stop one";
     nodes[0].expect_log(words);
     nodes[2].expect_log(words);
-    nodes[2].expect_log("disconnecting all clients");
+    // The lease may already have ended during the pause.
+    if !nodes[2].has_logged("disconnecting all clients") {
+        nodes[2].expect_log("disconnecting all clients");
+    }
 }
