@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-use dunlin_log::{Disk, DiskFile, FaultyDisk, SyncPoint, is_segment};
+use dunlin_log::{
+    Disk, DiskFile, FaultyDisk, SyncPoint, is_segment, is_segment_intact, segment_name,
+    segment_numbers,
+};
 use parking_lot::Mutex;
 
 use crate::bug::Bug;
@@ -44,9 +47,20 @@ impl ReplicaDisk {
         })
     }
 
+    fn is_intact(&self, name: &str) -> bool {
+        let mut segments = segment_numbers(&self.disk).into_iter().flatten();
+        let segment = segments.find(|segment| segment_name(*segment) == name);
+        segment.is_some_and(|segment| is_segment_intact(&self.disk, segment).unwrap_or(false))
+    }
+
     /// Remembers the content of a file that is about to shrink.
     fn discard(&self, name: &str) {
-        let content = self.disk.content(name).unwrap_or_default();
+        // A repair may transfer a damaged file as a whole.
+        let content = self
+            .disk
+            .content(name)
+            .filter(|_| self.is_intact(name))
+            .unwrap_or_default();
         self.transfer
             .lock()
             .discarded

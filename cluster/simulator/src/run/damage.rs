@@ -145,9 +145,7 @@ impl DiskDamage {
         self.next_check = cluster.now + CHECK_INTERVAL;
         for log in cluster.damaged_logs() {
             let is_deleted = !all_logs(cluster).contains(&log);
-            // Without a follower, the damaged copy may be the outdated replica on which the store would fall back.
-            let has_copies = holders(cluster, log).len() > 1;
-            if is_deleted || has_copies && integrity::check(cluster, log).is_ok() {
+            if is_deleted || integrity::is_repaired(cluster, log) {
                 cluster.record_repair(log);
                 world.checker.counts.add("damaged logs repaired");
             }

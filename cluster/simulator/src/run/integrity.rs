@@ -66,6 +66,19 @@ pub fn check(cluster: &Cluster, log: LogId) -> Result<(), String> {
     Ok(())
 }
 
+/// Returns whether a log is intact, also in damaged copies that are outdated now and may become current again.
+pub fn is_repaired(cluster: &Cluster, log: LogId) -> bool {
+    let damaged = cluster
+        .machines
+        .iter()
+        .filter(|state| state.damaged.contains(&log));
+    let mut copies = damaged.filter_map(|state| copy_on(cluster, state.machine.index, log));
+    // Only a comparison shows that a copy was rolled back.
+    holders(cluster, log).len() > 1
+        && check(cluster, log).is_ok()
+        && copies.all(|disk| verify(disk.snapshot()).is_ok())
+}
+
 /// Checks that all current copies of a store have the same bytes in each file that its owner uses.
 fn compare_copies(cluster: &Cluster, store: StoreId) -> Result<(), String> {
     let owner = cluster.owner_of(store).filter(|_| cluster.is_served(store));
