@@ -34,8 +34,8 @@ const SEEDS_PER_PROCESS: usize = 10;
 const CHILD_SEEDS: &str = "DUNLIN_SIMULATOR_CHILD_SEEDS";
 
 /// Seeds that have had a violation. Changes to the broker alter the run of a seed, so each cause also needs its own test.
-const REGRESSIONS: [u64; 9] = [
-    237, 1063, 1099, 1101, 3713, 4224, 1_000_244, 1_000_350, 1_001_261,
+const REGRESSIONS: [u64; 11] = [
+    237, 1063, 1099, 1101, 3713, 4224, 1_000_244, 1_000_350, 1_001_261, 2_000_055, 2_000_113,
 ];
 
 /// Maximum number of seeds that are listed for each kind of violation.

@@ -233,6 +233,7 @@ impl Metadata {
     fn tick(&mut self, now: Instant) {
         self.consensus.tick();
         self.check_disks(now);
+        self.member.check_removal();
         let LocalMember {
             state_machine,
             proposals,
@@ -282,6 +283,7 @@ impl Metadata {
             }
             MetadataEvent::Disconnected(node) => {
                 self.reachability.disconnected(node);
+                self.member.check_removal();
                 self.slow_disks.record(node, DiskState::default(), now);
                 self.member.effects.wills.peer_disconnected(node);
                 self.peer_info.disconnected(node);

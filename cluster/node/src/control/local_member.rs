@@ -13,7 +13,7 @@ use dunlin_meta::{
     AccessDocument, Change, ClusterState, Command, DecodeError, MemberStatus, NodeId, Proposal,
     StoreId, UnixTime,
 };
-use dunlin_peer::Transport;
+use dunlin_peer::{REMOVED_MESSAGE, Transport};
 use dunlin_router::{NODE_ISOLATED, Router};
 use dunlin_time::{ClockSample, Monotonic};
 use tokio::sync::watch;
@@ -258,12 +258,34 @@ impl LocalMember {
         self.router.serve_until(Monotonic::default());
     }
 
+    /// Stops serving if another node refuses this one as removed. The links of a removed node often end before it gets the
+    /// entry with its removal, and other nodes serve its sessions without waiting for its lease.
+    pub fn check_removal(&self) {
+        // A failover instance hands over its clients before it is removed.
+        let is_instance = self
+            .state_machine
+            .state()
+            .failover_parent(self.node_id())
+            .is_some();
+        if is_instance || self.service.is_removed() {
+            return;
+        }
+        let mut peers = self.transport.status().into_iter();
+        if peers.any(|peer| peer.last_error.as_deref() == Some(REMOVED_MESSAGE)) {
+            self.service.remove();
+            self.stop_serving();
+            self.router
+                .close_connections(ReasonCode::UseAnotherServer, REMOVED_MESSAGE);
+        }
+    }
+
     /// Allows this node to serve clients until its lease ends, if the metadata log has marked it
     /// as ready. `lease` is the duration of this node's leases.
     pub fn serve_until(&mut self, end: LeaseEnd, lease: Duration) {
         // A node without a link to another live node must not serve clients, because it may not
         // know that other nodes have taken over its client IDs.
         let may_serve = self.effects.is_ready
+            && !self.service.is_removed()
             && !self.proposals.is_partitioned
             && self.effects.sessions.are_current();
         debug_assert!(

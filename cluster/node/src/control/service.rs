@@ -70,6 +70,10 @@ impl Service {
         self.0.send_replace(NodeState::Removed);
     }
 
+    pub fn is_removed(&self) -> bool {
+        *self.0.borrow() == NodeState::Removed
+    }
+
     /// Updates the state after a check whether this node may serve clients.
     pub fn update(&self, serves: bool) -> Option<ServiceChange> {
         let before = *self.0.borrow();
