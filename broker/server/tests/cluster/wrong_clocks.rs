@@ -74,7 +74,7 @@ fn expect_data(daemon: &Daemon, count: u64) {
 }
 
 fn expect_alarm(daemon: &Daemon, is_raised: bool) {
-    let problems = || get(daemon, "overview")["problems"].to_string();
+    let problems = || get(daemon, "overview")["attention"].to_string();
     WAIT.matching(problems, |problems| {
         problems.contains("clock_unconfirmed") == is_raised
     });
