@@ -45,7 +45,9 @@ fn a_single_broker_reports_a_stall() {
 fn a_stalled_node_gives_up_its_sessions_and_returns() {
     let (directory, token) = init_cluster();
     let port = free_port();
-    let slow = start_faulty(directory, &node(port, "cluster.name = \"slow\"\n"));
+    // With `min_copies`, a busy machine can't leave the replica outdated.
+    let settings = "cluster.name = \"slow\"\ncluster.min_copies = 2\n";
+    let slow = start_faulty(directory, &node(port, settings));
     let join = format!("cluster.join = [\"127.0.0.1:{port}\"]\ncluster.token = \"{token}\"\n");
     let start = |name| Daemon::start(&node(0, &format!("{join}cluster.name = \"{name}\"\n")));
     let mut nodes = [slow, start("one"), start("two")];
