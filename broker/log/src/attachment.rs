@@ -80,7 +80,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::{FaultyDisk, Log, LogCursor, MemoryDisk, Options, Urgency};
+    use crate::{FaultyDisk, FileDamage, Log, LogCursor, MemoryDisk, Options, Urgency};
 
     fn open(disk: Arc<dyn Disk>) -> (Log, Vec<Vec<u8>>) {
         let options = Options {
@@ -129,6 +129,19 @@ mod tests {
         assert_eq!((log.attachments(), log.segment_range()), (vec![2], (4, 4)));
         assert_eq!(&content(&*disk, first).unwrap(), b"1111");
         assert!(content(&*disk, second).is_err());
+    }
+
+    #[test]
+    fn a_log_opens_despite_a_bad_sector_in_an_attachment() {
+        let disk = Arc::new(FaultyDisk::new(0));
+        let (log, _) = open(disk.clone());
+        log.append(b"before", Urgency::Now);
+        let attachment = log.attach(&[1; 10_000]);
+        log.append(b"after", Urgency::Now);
+        log.commit_all().unwrap();
+        drop(log);
+        disk.damage(&file_name(attachment), &FileDamage::Unreadable(4096..8192));
+        assert_eq!(open(disk).1, [&b"before"[..], b"after"]);
     }
 
     #[test]

@@ -14,7 +14,7 @@ use crate::attachment::kind_of;
 use crate::disk::{Disk, DiskFile};
 use crate::error::OpenError;
 use crate::format::{SegmentHeader, SegmentKind, file_name, split_records};
-use crate::image::segment_numbers;
+use crate::image::{header_of, segment_numbers};
 use crate::segment::{Segment, SegmentEnd, damaged, reading};
 use crate::segments::SegmentFile;
 
@@ -260,21 +260,20 @@ fn replay_all(
     let mut position = None;
     let first = replayed.map_or(tail.oldest, |part| part.segment);
     for (&number, &SegmentFile { kind, bytes }) in segments.range(first..) {
+        if kind == SegmentKind::Attachment {
+            // A `Segment` reads ahead, and would fail at a bad sector in the content.
+            let header = header_of(disk, number).map_err(|error| reading(number, error))?;
+            let header =
+                header.ok_or_else(|| damaged(number, 0, "the segment header is invalid"))?;
+            check_continuation(&header, position)?;
+            position = None;
+            continue;
+        }
         let file = open(disk, number)?;
         let Some(mut segment) = Segment::open(number, &*file)? else {
             return Err(damaged(number, 0, "the segment header is invalid"));
         };
-        if position.is_some_and(|last: u64| segment.header.first != last + 1) {
-            return Err(damaged(
-                number,
-                0,
-                "batches are missing at the end of the previous segment",
-            ));
-        }
-        if kind == SegmentKind::Attachment {
-            position = None;
-            continue;
-        }
+        check_continuation(&segment.header, position)?;
         let start = replayed.filter(|part| part.segment == number);
         let start = start.map_or(segment.start(), |part| part.end);
         let end = segment.walk_from(start, &mut |offset, body, records| {
@@ -298,6 +297,18 @@ fn replay_all(
     now.bytes = now.total_bytes;
     progress(now);
     Ok(now.records)
+}
+
+/// Checks that a segment follows the `last` batch of the previous one, if its position is known.
+fn check_continuation(header: &SegmentHeader, last: Option<u64>) -> Result<(), OpenError> {
+    if last.is_some_and(|last| header.first != last + 1) {
+        return Err(damaged(
+            header.segment,
+            0,
+            "batches are missing at the end of the previous segment",
+        ));
+    }
+    Ok(())
 }
 
 pub(crate) fn replay_batch(
