@@ -9,7 +9,7 @@ mod open_log;
 use std::io;
 use std::time::Duration;
 
-use dunlin_log::{Disk, EndState, LogEnd, damaged_segments, segment_numbers};
+use dunlin_log::{Disk, EndState, LogEnd, OutdatedMark, damaged_segments, segment_numbers};
 use dunlin_meta::StoreId;
 use dunlin_node::{FailoverRecord, Node};
 use tokio::time::{Instant, sleep};
@@ -51,7 +51,12 @@ pub struct ReplicaRepair {
 /// The disk failed.
 pub fn needs_repair(disk: &dyn Disk) -> io::Result<bool> {
     let end = LogEnd::examine(disk)?;
-    let is_doubtful = end.state == EndState::Lost || end.state == EndState::Unknown && end.is_torn;
+    let is_doubtful = match end.state {
+        EndState::Complete => false,
+        // Opening an outdated store commits changes, and the new end mark would declare it complete.
+        EndState::Unknown => end.is_torn || OutdatedMark(disk).exists()?,
+        EndState::Lost => true,
+    };
     Ok(is_doubtful || !damaged_segments(disk, &end)?.is_empty())
 }
 
