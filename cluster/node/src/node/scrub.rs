@@ -62,6 +62,8 @@ impl Node {
         &self,
         disk: Arc<dyn Disk>,
     ) -> io::Result<(MetadataScrub, RepairReply)> {
+        // A new log, or one of release 0.3.0, gets its end mark with the first commit, which a ready node has made.
+        let needs_end_mark = self.not_ready_reason().is_none();
         let mut scrub = MetadataScrub::default();
         for segment in Scrub::new(disk.clone())? {
             let segment = segment?;
@@ -74,7 +76,7 @@ impl Node {
         }
         if scrub.files == 0 {
             scrub.repaired.push("log".into());
-        } else if LogEnd::examine(&*disk)?.marked.is_none() {
+        } else if needs_end_mark && LogEnd::examine(&*disk)?.marked.is_none() {
             scrub.repaired.push(format!("log/{END_MARK}"));
         }
         let (reply, result) = mpsc::channel();
