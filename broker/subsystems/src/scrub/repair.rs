@@ -65,12 +65,17 @@ impl Repairer {
             Some(segment) => vec![segment],
             None => Vec::from_iter(damaged.iter().copied()),
         };
+        let repair = self.cluster.repair_replica(replica, &wanted).await;
+        // A replica that catches up lacks segments which its store no longer needs.
+        let is_unneeded = repair
+            .as_ref()
+            .is_ok_and(|(repaired, remaining)| repaired.is_empty() && remaining.is_empty());
         if let Some(segment) = segment
+            && !is_unneeded
             && damaged.insert(segment)
         {
             self.note_new_damage(&file_in(replica, segment));
         }
-        let repair = self.cluster.repair_replica(replica, &wanted).await;
         let exists = replica.path.exists();
         let mut progress = self.progress.lock();
         match &repair {

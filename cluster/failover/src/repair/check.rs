@@ -129,7 +129,13 @@ impl<'a> CopyCheck<'a> {
         let is_behind = !streams.is_open(holders.store) && holders.current.iter().any(is_ahead);
         let is_newest_damaged = self.damaged.last() >= Some(&self.end.valid.segment);
         if !holders.is_own_current {
-            let _claim = streams.claim(holders.store).await;
+            // During a catch-up, old files refer to segments that all copies have dropped. That must not end the stream.
+            let can_fetch = self.damaged.iter().any(|segment| self.is_listed(*segment));
+            let _claim = if can_fetch {
+                Some(streams.claim(holders.store).await)
+            } else {
+                None
+            };
             self.repair_segments().await?;
         } else if is_behind || is_newest_damaged || self.is_end_doubtful() {
             let _claim = streams.claim(holders.store).await;
