@@ -112,6 +112,7 @@ impl SegmentHeader {
             0 => return Err(HeaderError::Invalid),
             1 => SegmentKind::Records,
             2 => SegmentKind::Attachment,
+            _ if has_damaged_version(bytes) => return Err(HeaderError::Invalid),
             version => return Err(HeaderError::Newer(version)),
         };
         if u32_at(bytes, 12) != header_checksum(bytes) {
@@ -125,6 +126,16 @@ impl SegmentHeader {
             tag: u64_at(bytes, 40),
         })
     }
+}
+
+/// Returns whether a segment header with an unknown version has the checksum of a known one.
+fn has_damaged_version(bytes: &[u8; HEADER_BYTES as usize]) -> bool {
+    let fits = |kind: SegmentKind| {
+        let mut restored = *bytes;
+        restored[8..12].copy_from_slice(&(kind as u32).to_le_bytes());
+        u32_at(bytes, 12) == header_checksum(&restored)
+    };
+    fits(SegmentKind::Records) || fits(SegmentKind::Attachment)
 }
 
 /// Returns the checksum of all fields of a segment header except the checksum itself.

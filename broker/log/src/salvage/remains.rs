@@ -101,16 +101,8 @@ fn read_header(number: u64, bytes: &[u8]) -> io::Result<Option<SegmentHeader>> {
     let Some(header) = bytes.first_chunk::<HEADER>() else {
         return Ok(None);
     };
-    let is_valid_as = |kind: SegmentKind| {
-        let mut header = *header;
-        header[VERSION_AT] = kind as u8;
-        SegmentHeader::decode(&header).is_ok()
-    };
     match SegmentHeader::decode(header) {
-        // If the checksum fits a known version, only the version is damaged.
-        Err(HeaderError::Newer(version @ ..=MAX_VERSION))
-            if !is_valid_as(SegmentKind::Records) && !is_valid_as(SegmentKind::Attachment) =>
-        {
+        Err(HeaderError::Newer(version @ ..=MAX_VERSION)) => {
             let file = file_name(number);
             Err(io::Error::other(OpenError::Newer { file, version }))
         }

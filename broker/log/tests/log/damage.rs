@@ -37,7 +37,6 @@ fn every_changed_byte_is_detected() {
                         assert_eq!(&file, name);
                         assert!(offset <= at as u64);
                     }
-                    Err(OpenError::Newer { file, .. }) => assert_eq!(&file, name),
                     Err(error) => panic!("{error}"),
                 }
             }
@@ -134,6 +133,8 @@ fn newer_formats_are_reported() {
     let (disk, _) = written_log(3, 1 << 20);
     let mut bytes = disk.read(FIRST).unwrap();
     bytes[8] = 3;
+    // With the old checksum, the version would count as damaged.
+    bytes[12] ^= 1;
     disk.put(FIRST, bytes);
     let error = open(disk, options()).err().unwrap();
     assert!(

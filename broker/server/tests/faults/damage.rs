@@ -280,6 +280,8 @@ fn users_and_bans_are_healed_or_prevent_the_start() {
 fn a_newer_format_is_rejected_without_changes() {
     let mut daemon = small_store();
     change(&daemon, FIRST, |bytes| bytes[8] = 3);
+    // With the old checksum, the version would count as damaged.
+    change(&daemon, FIRST, |bytes| bytes[12] ^= 1);
     let expected = format!(
         "{FIRST} has format version 3, and this program knows versions up to 2: start the newer \
          program that wrote it"
@@ -288,6 +290,7 @@ fn a_newer_format_is_rejected_without_changes() {
     // The broker has not changed the log file: after the test restores its format version, the broker can read it
     // again.
     change(&daemon, FIRST, |bytes| bytes[8] = 1);
+    change(&daemon, FIRST, |bytes| bytes[12] ^= 1);
     daemon.start_again();
     assert_eq!(daemon.metric("retained_messages"), 10);
 }
