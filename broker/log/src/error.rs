@@ -1,4 +1,4 @@
-//! Errors of the log, whose messages contain advice for operators.
+//! Errors of the log, whose messages contain advice for operators. The remedy for damage depends on the owner of the log.
 
 use std::fmt;
 use std::io;
@@ -82,14 +82,9 @@ impl fmt::Display for OpenError {
                 reason,
             } => write!(
                 f,
-                "{file} is damaged at byte {offset}: {reason}; what was stored there and later may be lost. \
-                 Restore the directory from a backup, or move it away to start with an empty one"
+                "{file} is damaged at byte {offset}: {reason}; what was stored there and later may be lost"
             ),
-            OpenError::Missing { file } => write!(
-                f,
-                "{file} is missing: put it back, restore the directory from a backup, or move the \
-                 directory away to start with an empty one"
-            ),
+            OpenError::Missing { file } => write!(f, "{file} is missing"),
             OpenError::Newer { file, version } => write!(
                 f,
                 "{file} has format version {version}, and this program knows versions up to 2: \

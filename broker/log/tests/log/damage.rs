@@ -54,7 +54,7 @@ fn damage_is_reported_with_file_and_offset() {
     let error = open(disk, options()).err().unwrap().to_string();
     let place = format!("{FIRST} is damaged at byte {second}: the batch's checksum is wrong; ");
     assert!(
-        error.starts_with(&place) && error.contains("from a backup"),
+        error.starts_with(&place) && error.ends_with("may be lost"),
         "{error}"
     );
 }
@@ -123,7 +123,7 @@ fn missing_segments_are_reported() {
         assert!(
             error
                 .to_string()
-                .starts_with(&format!("{missing} is missing: put it back"))
+                .starts_with(&format!("{missing} is missing"))
         );
     }
 }
