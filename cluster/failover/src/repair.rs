@@ -122,7 +122,8 @@ pub async fn own_store(node: &Node) -> io::Result<StoreId> {
     }
 }
 
-/// Checks and repairs a copy that a failover instance is about to serve.
+/// Checks and repairs a copy that a failover instance is about to serve. Returns `false` if it lacks data that no node has,
+/// which the instance then handles like a single broker.
 ///
 /// # Errors
 /// The copy must not be served yet. The error names the nodes that it waits for.
@@ -131,15 +132,17 @@ pub async fn check_before_serving(
     store: StoreId,
     disk: &dyn Disk,
     depth: CheckDepth,
-) -> io::Result<()> {
+) -> io::Result<bool> {
     let holders = Holders::find(node, store).await?;
     let mut check = CopyCheck::examine(&holders, disk, depth)?;
     if !check.is_certain() {
         check.compare().await?;
     }
-    // If no copy has the data, the instance reports that like a single broker.
-    if check.is_usable() || check.absent().is_empty() {
-        return Ok(());
+    // A log that can't be opened stays with its owner, where the operator is told to repair it.
+    let is_last_resort =
+        check.damaged().is_empty() || holders.is_owner_here || !holders.is_own_current;
+    if check.is_usable() || check.absent().is_empty() && is_last_resort {
+        return Ok(check.is_usable());
     }
     Err(io::Error::other(format!(
         "the replica on this node {}",

@@ -12,6 +12,7 @@ use super::error::ClusterError;
 use super::identity::directory;
 use super::returning::{repair_store, take_store_back};
 use super::view::{ClusterWait, PreparedStore};
+use crate::storage::repair::mark_unrepairable;
 use crate::storage::version;
 
 /// Repairs a damaged store from other nodes. If another node has taken over its sessions, waits until they are back. Tells
@@ -53,6 +54,7 @@ pub async fn prepare_data_dir(
     if is_log_deleted(loaded).map_err(failed)? {
         return Err(ClusterError::LogDeleted(data.clone()));
     }
+    mark_unrepairable(data, is_damaged(loaded).await?).map_err(failed)?;
     Ok(PreparedStore::default())
 }
 

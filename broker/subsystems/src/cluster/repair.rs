@@ -13,6 +13,7 @@ use tokio::sync::{oneshot, watch};
 use super::replication::spawn_thread;
 use super::view::ClusterWait;
 use super::waiting;
+use crate::storage::repair::mark_unrepairable;
 
 /// Lets other nodes read the copies below a data directory from now on, also while this node is not ready.
 pub fn serve_copies(node: &Arc<Node>, data: PathBuf) {
@@ -84,7 +85,12 @@ pub async fn check_copy(
     path: PathBuf,
     depth: CheckDepth,
 ) -> io::Result<()> {
-    on_thread(async move || check_before_serving(&node, store, &open(path)?, depth).await).await
+    on_thread(async move || {
+        let copy = open(path)?;
+        let is_intact = check_before_serving(&node, store, &copy, depth).await?;
+        mark_unrepairable(copy.path(), !is_intact)
+    })
+    .await
 }
 
 /// Opens a directory below the data directory, whose lock keeps other brokers out.

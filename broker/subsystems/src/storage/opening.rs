@@ -19,19 +19,14 @@ pub(super) fn open(
     let refused =
         |error: OpenError| StorageError::Open(path.into(), repair::explain(&error, directory));
     let mut opened = read_with_end(directory, read);
-    // The owner of a damaged replica may still have intact files.
-    if opened.as_ref().is_err_and(OpenError::is_damage) && CopyRole::of(path) != CopyRole::Replica {
-        repair::record_start(path, true)
-            .map_err(failed("marking the store as damaged"))
-            .map_err(refused)?;
-        if auto_repair {
-            repair_unattended(directory)
-                .map_err(|error| StorageError::Repair(path.into(), error))?;
-            opened = read_with_end(directory, read);
-        }
+    let is_damaged = opened.as_ref().is_err_and(OpenError::is_damage);
+    // Otherwise, another node may still have intact files.
+    if is_damaged && auto_repair && CopyRole::of(path) == CopyRole::Only {
+        repair_unattended(directory).map_err(|error| StorageError::Repair(path.into(), error))?;
+        opened = read_with_end(directory, read);
     }
     let store = opened.map_err(refused)?;
-    let removed = repair::record_start(path, false).and_then(|()| session_file::remove(path));
+    let removed = repair::mark_unrepairable(path, false).and_then(|()| session_file::remove(path));
     removed
         .map_err(failed("removing files of the last run"))
         .map_err(refused)?;

@@ -19,13 +19,13 @@ use crate::protected_file::unless_missing;
 
 /// Size in bytes of the files (segments) that make up the store's log. Disk space is reclaimed in whole segments.
 pub(super) const SEGMENT_BYTES: u64 = 16 * 1024 * 1024;
-/// Empty file of a node whose last start has found no other copy with the damaged data.
+/// Empty file in a copy of a store whose damaged data no other node had when all were asked.
 const NO_COPY_MARK: &str = "no-intact-copy";
 
 /// Relation of a directory to the other copies of its store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CopyRole {
-    /// The store of a single broker, or of a node that has asked the other copies in vain.
+    /// The store of a single broker, or a copy whose node has asked the other copies in vain.
     Only,
     /// The store of a node that can still repair it from replicas.
     Member,
@@ -40,9 +40,11 @@ impl CopyRole {
             .unwrap_or_else(|_| directory.to_owned());
         let parent = path.parent().unwrap_or(&path);
         let has_copies = parent.ends_with("copies") || parent.ends_with("stand-ins");
-        if has_copies && parent.parent().is_some_and(is_node) {
+        if path.join(NO_COPY_MARK).exists() {
+            CopyRole::Only
+        } else if has_copies && parent.parent().is_some_and(is_node) {
             CopyRole::Replica
-        } else if is_node(&path) && !path.join(NO_COPY_MARK).exists() {
+        } else if is_node(&path) {
             CopyRole::Member
         } else {
             CopyRole::Only
@@ -145,7 +147,7 @@ pub fn explain(error: &OpenError, directory: &Directory) -> String {
 /// Tells the operator what to do about a damaged store.
 pub fn advice(directory: &Path) -> String {
     if CopyRole::of(directory) != CopyRole::Only {
-        return "Start the node, which repairs its files from the other copies".into();
+        return "Start the node, which repairs its files from the other copies. If that fails, see `dunlin store repair --help`".into();
     }
     let path = absolute(directory).unwrap_or_else(|_| directory.to_owned());
     let mut path = path.display().to_string();
@@ -175,10 +177,13 @@ pub fn describe_lost_end(end: &LogEnd) -> Option<String> {
     })
 }
 
-/// Records whether a start has failed because of damage. A node has asked the other copies before it opens its store.
-pub(super) fn record_start(data_dir: &Path, is_damaged: bool) -> io::Result<()> {
-    let mark = data_dir.join(NO_COPY_MARK);
-    if is_damaged && is_node(data_dir) {
+/// Records whether the copy in a directory is still damaged after all other copies were asked.
+///
+/// # Errors
+/// The disk has failed.
+pub fn mark_unrepairable(directory: &Path, is_unrepairable: bool) -> io::Result<()> {
+    let mark = directory.join(NO_COPY_MARK);
+    if is_unrepairable {
         replace_file(&mark, &[])
     } else {
         unless_missing(fs::remove_file(mark))

@@ -27,6 +27,8 @@ pub(super) struct Holders<'a> {
     view: ClusterView,
     /// Whether the copy on this machine has all acknowledged changes, unless it is damaged.
     pub is_own_current: bool,
+    /// Whether the store is assigned to this node or to one of its failover instances.
+    pub is_owner_here: bool,
     /// Other machines with a current copy, starting with that of the owner.
     pub current: Vec<NodeId>,
     pub outdated: Vec<NodeId>,
@@ -47,6 +49,10 @@ impl<'a> Holders<'a> {
             current.extend(&record.followers);
         }
         let own = machine_of(view.me);
+        let is_owner_here = view
+            .state
+            .store(store)
+            .is_some_and(|record| machine_of(record.owner) == own);
         let is_own_current = current.contains(&own);
         current.retain(|node| *node != own);
         outdated.retain(|node| *node != own && !current.contains(node));
@@ -55,6 +61,7 @@ impl<'a> Holders<'a> {
             store,
             view,
             is_own_current,
+            is_owner_here,
             current,
             outdated,
         })

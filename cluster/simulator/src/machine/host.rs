@@ -96,7 +96,9 @@ impl FailoverHost for SimulatedHost {
         {
             return Ok(());
         }
-        check_before_serving(node, store, &disk, depth).await
+        check_before_serving(node, store, &disk, depth)
+            .await
+            .map(drop)
     }
 
     fn start_standby(&self, store: StoreId, options: &InstanceOptions) -> io::Result<()> {
