@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dunlin_connection::PreAuthenticated;
 use dunlin_log::segment_name;
-use dunlin_meta::{NodeId, StoreId};
+use dunlin_meta::{MemberStatus, NodeId, StoreId};
 use dunlin_node::{ClusterView, FailoverRecord, Node, send_description};
 use dunlin_peer::LinkStream;
 use dunlin_replication::{REPAIR_LISTENER, RemoteCopy, Repair};
@@ -115,7 +115,10 @@ impl<'a> Holders<'a> {
     }
 
     fn can_ask(&self, node: NodeId) -> bool {
-        self.is_updated(node) && self.node.is_connected(node)
+        // A node declares its release only when it comes up.
+        let member = self.view.state.member(node);
+        let is_down = member.is_ok_and(|member| member.status == MemberStatus::Down);
+        (is_down || self.is_updated(node)) && self.node.is_connected(node)
     }
 
     /// Returns whether the release of a node lets others read its copies.
