@@ -83,7 +83,7 @@ fn a_damaged_backlog_is_repaired_from_the_replica() {
         files.flatten().find_map(|it| damage(it.path()))
     });
     drain(&mut resume(&nodes[0], "away"), 0..2000);
-    nodes[0].expect_metric_at_least("backlog_repaired_files_total", 1);
+    nodes[0].expect_metric("backlog_repaired_files_total", 1);
 }
 
 #[test]
