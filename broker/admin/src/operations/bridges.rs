@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use dunlin_api::bridges::{self as api, Bridge, Bridges, Skipped, Traffic};
 use dunlin_bridge::{BlockingMessage, SkipOutcome, TrafficSnapshot};
+use dunlin_time::ClockReading;
 use tokio::time::timeout;
 
 use crate::bridge_state::{self, BridgeState};
@@ -82,7 +83,10 @@ async fn reconnect(call: &Call) -> Answer<NoContent> {
 
 async fn list(call: &Call) -> Answer<Bridges> {
     let states = bridge_state::all(&call.admin).into_iter();
-    let bridges = states.map(|it| describe(&call.admin.name, it)).collect();
+    let clock = call.admin.router.read_clock();
+    let bridges = states
+        .map(|state| describe(&call.admin.name, state, clock))
+        .collect();
     let missing = Vec::new();
     Ok(Bridges { bridges, missing })
 }
@@ -92,7 +96,7 @@ fn merge(answers: NodeReplies) -> Answer<Bridges> {
     Ok(Bridges { bridges, missing })
 }
 
-fn describe(node: &str, state: BridgeState) -> Bridge {
+fn describe(node: &str, state: BridgeState, clock: ClockReading) -> Bridge {
     let status = &state.stats.status;
     let (sent, received) = (&status.outgoing, &status.incoming);
     let last_success = sent.last_delivered.max(received.last_delivered);
@@ -112,7 +116,7 @@ fn describe(node: &str, state: BridgeState) -> Bridge {
         queue_full_in_seconds: Some(state.forecast.full_in),
         queue_drained_in_seconds: Some(state.forecast.drained_in),
         dropped: Some(state.dropped()),
-        last_success_at: Some(last_success.map(|at| at.0)),
+        last_success_at: Some(last_success.map(|at| clock.date_ms(at))),
         connected: status.connected,
         last_error: state.error_text(),
         blocking_message: Some(status.blocking.clone().map(message)),
