@@ -17,13 +17,15 @@ use dunlin_journal::{
 };
 use dunlin_session::{Message, MessageId, Will};
 use dunlin_store::StoreContents;
+use dunlin_time::ClockReading;
 use serde_json::{Value, json};
 
 /// Writes the contents of a store. Payloads are optional, because they may be long or secret.
 pub fn write(out: &mut impl Write, contents: &StoreContents, payloads: bool) -> io::Result<()> {
     let state = &contents.state;
+    let clock = state.clock().unwrap_or_default();
     for record in state.sessions.values() {
-        writeln!(out, "{}", session(state, record, payloads))?;
+        writeln!(out, "{}", session(state, record, clock, payloads))?;
     }
     let mut retained: Vec<_> = state.retained.iter().collect();
     retained.sort_unstable();
@@ -33,13 +35,18 @@ pub fn write(out: &mut impl Write, contents: &StoreContents, payloads: bool) -> 
     }
     for (id, stored) in &state.messages {
         if let Some(one) = &stored.message {
-            writeln!(out, "{}", message(*id, one, payloads))?;
+            writeln!(out, "{}", message(*id, one, clock, payloads))?;
         }
     }
     Ok(())
 }
 
-fn session(state: &StoreState, session: &SessionRecord, payloads: bool) -> Value {
+fn session(
+    state: &StoreState,
+    session: &SessionRecord,
+    clock: ClockReading,
+    payloads: bool,
+) -> Value {
     let expiry = Some(session.expiry).filter(|seconds| *seconds != u32::MAX);
     let subscriptions = session.subscriptions.iter();
     let queue = session.queue.iter();
@@ -48,7 +55,7 @@ fn session(state: &StoreState, session: &SessionRecord, payloads: bool) -> Value
         "kind": "session",
         "client_id": session.client_id,
         "expiry_seconds": expiry,
-        "left_ms": session.disconnected_at.map(|at| at.0),
+        "left_ms": session.disconnected_at.map(|at| clock.date_ms(at)),
         "will": session.will.as_deref().map(|one| will(one, payloads)),
         "subscriptions": subscriptions.map(subscription).collect::<Vec<_>>(),
         "received": session.received.iter().map(|id| id.get()).collect::<Vec<_>>(),
@@ -103,14 +110,14 @@ fn entry(state: &StoreState, entry: &QueueEntry) -> Value {
     })
 }
 
-fn message(id: MessageId, message: &Message, payloads: bool) -> Value {
+fn message(id: MessageId, message: &Message, clock: ClockReading, payloads: bool) -> Value {
     json!({
         "kind": "message",
         "number": id.get(),
         "topic": message.topic(),
         "qos": message.qos() as u8,
         "retain": message.retain(),
-        "expires_ms": message.expires().map(|at| at.0),
+        "expires_ms": message.expires().map(|at| clock.date_ms(at)),
         "payload_bytes": message.payload().len(),
         "payload": payload(message.payload(), payloads),
     })
