@@ -451,7 +451,7 @@ fn log_ban(target: &BanTarget, ban: &Ban, from: Option<IpAddr>) {
         address = address.map(tracing::field::display),
         kind = target.kind(),
         value = target.to_string(),
-        expires_unix_seconds = ban.until.map(|until| until.0 / 1000),
+        seconds = ban.until.map(|until| (until - ban.updated_at).as_secs()),
         operator = ban.operator,
         reason = ban.reason,
         "banned"
