@@ -117,7 +117,9 @@ pub fn recover(config: &Config, start: &str, recovery: &Recovery) -> Result<Stri
 fn describe(copies: &[StoreCopy]) -> String {
     let mut text = String::from("Sessions that stay on this node, by the node that had them:\n");
     for copy in copies {
-        let state = if copy.is_current {
+        let state = if copy.has_lost_end {
+            "damaged, so it lacks the latest messages and sessions"
+        } else if copy.is_current {
             "up to date"
         } else {
             "outdated, so it lacks the latest messages and sessions"
@@ -151,7 +153,7 @@ fn merge(
             name: copy.name.clone(),
             log: Box::new(log),
             log_at_begin: None,
-            is_outdated: !copy.is_current,
+            is_outdated: !copy.is_current || copy.has_lost_end,
         });
     }
     let merge = Merge {

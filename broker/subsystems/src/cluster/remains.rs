@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use dunlin_log::{Directory, trim_replica};
+use dunlin_log::{Directory, EndState, LogEnd, trim_replica};
 use dunlin_node::{
     ClusterState, FailoverDirectories, FailoverRecord, NodeId, Refusal, StoreId, complete_failback,
     replica_directory,
@@ -18,6 +18,8 @@ pub struct StoreCopy {
     pub directory: PathBuf,
     /// Whether the copy had everything that its store has acknowledged, as far as this node knows.
     pub is_current: bool,
+    /// Whether the log ends before its end mark.
+    pub has_lost_end: bool,
     /// Whether the store was served from this copy, which may therefore be ahead of its current replicas.
     is_original: bool,
 }
@@ -46,7 +48,7 @@ pub fn find(nodes: &[(NodeId, &Path)], state: &ClusterState) -> io::Result<Vec<S
     let mut best = Vec::<StoreCopy>::new();
     for &(node, data) in nodes {
         for copy in find_on_node(data, node, state)? {
-            let rank = |it: &StoreCopy| (it.is_current, it.is_original);
+            let rank = |it: &StoreCopy| (it.is_current, !it.has_lost_end, it.is_original);
             let is_same = |it: &&mut StoreCopy| it.store.is_some() && it.store == copy.store;
             match best.iter_mut().find(is_same) {
                 Some(other) if rank(&copy) > rank(other) => *other = copy,
@@ -60,13 +62,14 @@ pub fn find(nodes: &[(NodeId, &Path)], state: &ClusterState) -> io::Result<Vec<S
 
 /// Returns one copy of each session store that the node `me` has, starting with its own store.
 fn find_on_node(data: &Path, me: NodeId, state: &ClusterState) -> io::Result<Vec<StoreCopy>> {
-    let copy = |store: Option<StoreId>, directory, is_current| {
+    let copy = |store: Option<StoreId>, directory: PathBuf, is_current| {
         let owner = store.and_then(|store| Some(state.store(store)?.owner));
         let member = store.and_then(|store| state.preferred_owner(store));
         let other = || store.map_or("unknown".into(), |store| format!("store-{store}"));
         StoreCopy {
             store,
             name: member.map_or_else(other, |it| it.node.name.clone()),
+            has_lost_end: has_lost_end(&directory),
             directory,
             is_current,
             is_original: owner.is_some_and(|it| it == me || state.failover_parent(it) == Some(me)),
@@ -111,4 +114,12 @@ fn find_on_node(data: &Path, me: NodeId, state: &ClusterState) -> io::Result<Vec
     };
     copies.insert(0, own_copy);
     Ok(copies)
+}
+
+/// Returns whether a log ends before its end mark. Ignores errors, which only matter for the copies that are used.
+fn has_lost_end(path: &Path) -> bool {
+    let Ok(directory) = Directory::open_unlocked(path) else {
+        return false;
+    };
+    LogEnd::examine(&directory).is_ok_and(|end| end.state == EndState::Lost)
 }
