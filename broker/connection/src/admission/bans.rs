@@ -446,12 +446,16 @@ fn log_ban(target: &BanTarget, ban: &Ban, from: Option<IpAddr>) {
         BanTarget::Address(address) => from.or(Some(*address)),
         _ => from,
     };
+    // The time of the store can lag behind the date.
+    let date = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
     // The address is the first field, so that tools like fail2ban find it.
     tracing::warn!(
         address = address.map(tracing::field::display),
         kind = target.kind(),
         value = target.to_string(),
-        seconds = ban.until.map(|until| (until - ban.updated_at).as_secs()),
+        expires_unix_seconds = ban
+            .until
+            .map(|until| (date + (until - ban.updated_at)).as_secs()),
         operator = ban.operator,
         reason = ban.reason,
         "banned"
