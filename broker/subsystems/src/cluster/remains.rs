@@ -2,8 +2,9 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use dunlin_log::{Directory, EndState, LogEnd, trim_replica};
+use dunlin_log::{Directory, EndState, LogEnd, Scrub, trim_replica};
 use dunlin_node::{
     ClusterState, FailoverDirectories, FailoverRecord, NodeId, Refusal, StoreId, complete_failback,
     replica_directory,
@@ -48,7 +49,14 @@ pub fn find(nodes: &[(NodeId, &Path)], state: &ClusterState) -> io::Result<Vec<S
     let mut best = Vec::<StoreCopy>::new();
     for &(node, data) in nodes {
         for copy in find_on_node(data, node, state)? {
-            let rank = |it: &StoreCopy| (it.is_current, !it.has_lost_end, it.is_original);
+            let rank = |copy: &StoreCopy| {
+                (
+                    copy.is_current,
+                    !copy.has_lost_end,
+                    is_intact(&copy.directory),
+                    copy.is_original,
+                )
+            };
             let is_same = |it: &&mut StoreCopy| it.store.is_some() && it.store == copy.store;
             match best.iter_mut().find(is_same) {
                 Some(other) if rank(&copy) > rank(other) => *other = copy,
@@ -122,4 +130,15 @@ fn has_lost_end(path: &Path) -> bool {
         return false;
     };
     LogEnd::examine(&directory).is_ok_and(|end| end.state == EndState::Lost)
+}
+
+/// Returns whether all files of a log can be read and have valid checksums.
+fn is_intact(path: &Path) -> bool {
+    let Ok(directory) = Directory::open_unlocked(path) else {
+        return false;
+    };
+    let Ok(mut files) = Scrub::new(Arc::new(directory)) else {
+        return false;
+    };
+    files.all(|file| file.is_ok_and(|file| file.is_intact))
 }
