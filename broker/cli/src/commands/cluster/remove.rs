@@ -157,9 +157,15 @@ fn wait_until_removable(
 fn check_removal(status: &Cluster, node: &Member, with_sessions: bool) -> Result<(), String> {
     let name = &node.name;
     let left = status.nodes.iter().filter(|other| other.id != node.id);
+    // A starting node with a damaged store already votes, but isn't up until the lost node with its replica is removed.
+    let is_lost = node.status == "down" && node.round_trip_us.is_none();
+    let can_vote = |other: &&Member| {
+        matches!(other.status.as_str(), "ready" | "unready")
+            || is_lost && other.round_trip_us.is_some()
+    };
     let (up, down): (Vec<_>, Vec<_>) = left
         .filter(|other| other.role == "voter")
-        .partition(|other| other.status == "ready" || other.status == "unready");
+        .partition(can_vote);
     if up.len() <= down.len() {
         let names = down.iter().map(|other| other.name.as_str());
         return Err(if down.is_empty() {
@@ -242,6 +248,20 @@ mod tests {
         let error = check(&[all[0], learner], true).expect_err("no other voter");
         assert!(error.contains("only voter"), "{error}");
         assert_eq!(check(&[learner, all[0]], false), Ok(()));
+    }
+
+    #[test]
+    fn a_starting_voter_counts_for_the_removal_of_a_lost_node() {
+        let mut status = json!({ "nodes": [
+            { "id": "a", "name": "a", "role": "voter", "status": "down" },
+            { "id": "b", "name": "b", "role": "voter", "status": "ready" },
+            { "id": "c", "name": "c", "role": "voter", "status": "down" },
+        ] });
+        check_first(&status, false).expect_err("c has no link");
+        status["nodes"][2]["round_trip_us"] = json!(900);
+        assert_eq!(check_first(&status, false), Ok(()));
+        status["nodes"][0]["status"] = json!("ready");
+        check_first(&status, false).expect_err("a is not lost");
     }
 
     #[test]
