@@ -9,8 +9,8 @@ use std::time::{Instant, SystemTime};
 use dunlin_backup::{
     CHUNK_BYTES, Encoder, Entry, FileError, Manifest, SavedStore, chunks, complete_staging, verify,
 };
-use dunlin_log::{Directory, Disk, LogEnd, is_segment};
-use dunlin_subsystems::storage::repair::describe_lost_end;
+use dunlin_log::{Directory, Disk, LogEnd, inspect, is_segment};
+use dunlin_subsystems::storage::repair::{describe_lost_end, explain};
 use dunlin_subsystems::{documents, version};
 use dunlin_text::display::format_bytes;
 use dunlin_text::timestamps::unix_millis;
@@ -81,6 +81,12 @@ fn save_directory(data: &Path, output: &mut dyn Write) -> Result<Manifest, Strin
     complete_staging(data).map_err(|error| error.to_string())?;
     let directory = Directory::open(data)
         .map_err(|error| format!("{error}. To save a running broker, leave out --data-dir"))?;
+    // A restore could not read such a log.
+    if let Err(error) = inspect(&directory, &mut |_, _| Ok(()), &mut |_| ())
+        && error.is_damage()
+    {
+        return Err(at(data)(explain(&error, &directory)));
+    }
     let end = LogEnd::examine(&directory).map_err(at(data))?;
     if let Some(damage) = describe_lost_end(&end) {
         eprintln!("warning: {damage}. The backup lacks acknowledged changes");
