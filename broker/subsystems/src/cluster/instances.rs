@@ -22,6 +22,7 @@ use super::instance::Instance;
 use super::repair;
 use crate::process::instance_channel::{InstanceStart, ToInstance};
 use crate::process::usage;
+use crate::storage::damaged;
 use crate::storage::restore::wait_until_unlocked;
 
 /// Interval at which the memory use of the failover instances is measured.
@@ -126,6 +127,7 @@ impl FailoverHost for Instances {
         self.by_directory
             .borrow_mut()
             .remove(&self.directories.instance(instance));
+        damaged::adopt(&self.directories.0, &self.directories.instance(instance))?;
         self.directories.retire(instance)
     }
 

@@ -18,6 +18,8 @@ const DIRECTORY: &str = "damaged";
 const LOSS_FILE: &str = "lost.txt";
 /// Interval at which a broker checks whether the operator has deleted that file.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval at which a broker checks whether a failover instance has left that file.
+const IDLE_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Tells whether the broker has started without data that it had acknowledged, until an operator deletes the description.
 pub struct LossNotice {
@@ -30,7 +32,7 @@ impl LossNotice {
     pub fn watch(data_dir: &Path) -> Self {
         let path = data_dir.join(DIRECTORY).join(LOSS_FILE);
         let exists = Rc::new(Cell::new(path.exists()));
-        spawn_local(wait_until_deleted(path.clone(), exists.clone()));
+        spawn_local(follow(path.clone(), exists.clone()));
         LossNotice { path, exists }
     }
 
@@ -40,9 +42,14 @@ impl LossNotice {
     }
 }
 
-async fn wait_until_deleted(path: PathBuf, exists: Rc<Cell<bool>>) {
-    while exists.get() {
-        sleep(CHECK_INTERVAL).await;
+async fn follow(path: PathBuf, exists: Rc<Cell<bool>>) {
+    while Rc::strong_count(&exists) > 1 {
+        sleep(if exists.get() {
+            CHECK_INTERVAL
+        } else {
+            IDLE_INTERVAL
+        })
+        .await;
         let path = path.clone();
         exists.set(spawn_blocking(move || path.exists()).await.unwrap_or(true));
     }
@@ -58,6 +65,25 @@ pub(super) fn record_loss(data_dir: &Path, description: &str) -> io::Result<()> 
         .open(directory.join(LOSS_FILE))?;
     writeln!(file, "{description}")?;
     file.sync_all()?;
+    File::open(directory)?.sync_all()
+}
+
+/// Moves what a failover instance has set aside to its node, because the directory of the instance is about to go.
+///
+/// # Errors
+/// The disk has failed. The call can be repeated.
+pub fn adopt(data_dir: &Path, instance: &Path) -> io::Result<()> {
+    let kept = instance.join(DIRECTORY);
+    let Some(name) = instance.file_name().filter(|_| kept.exists()) else {
+        return Ok(());
+    };
+    match fs::read(kept.join(LOSS_FILE)) {
+        Err(error) if error.kind() == ErrorKind::NotFound => {}
+        losses => record_loss(data_dir, &String::from_utf8_lossy(&losses?))?,
+    }
+    let directory = data_dir.join(DIRECTORY);
+    create_private_directory(&directory)?;
+    fs::rename(kept, directory.join(name))?;
     File::open(directory)?.sync_all()
 }
 
@@ -99,4 +125,23 @@ pub(super) fn keep_files(
     // This also syncs the links.
     replace_file(&directory.join("report.txt"), report.as_bytes())?;
     Ok(directory)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_losses_of_a_failover_instance_outlast_it() {
+        let data = tempfile::tempdir().unwrap();
+        let instance = data.path().join("stand-ins/7");
+        record_loss(&instance, "ten messages").unwrap();
+        for _ in 0..2 {
+            adopt(data.path(), &instance).unwrap();
+        }
+        for file in ["damaged/lost.txt", "damaged/7/lost.txt"] {
+            let text = fs::read_to_string(data.path().join(file)).unwrap();
+            assert_eq!(text.trim(), "ten messages");
+        }
+    }
 }
