@@ -152,7 +152,10 @@ fn spawn_housekeeping(broker: &Broker) {
         router.clone(),
         dispatch.clone(),
     ));
-    spawn_local(exchange_conditions(broker.admin.clone()));
+    spawn_local(exchange_conditions(
+        broker.admin.clone(),
+        broker.failover.clone(),
+    ));
     spawn_local(housekeeping::expire_retained(router.clone()));
     spawn_local(housekeeping::end_orphans(router.clone(), dispatch.clone()));
     let for_groups = dispatch.clone();

@@ -6,7 +6,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use dunlin_meta::StoreId;
+use dunlin_meta::{MemberStatus, StoreId};
 use dunlin_node::{ClusterView, Node};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, sleep, timeout};
@@ -31,6 +31,8 @@ pub struct FailoverCoordinator<H> {
     /// Stores that their owners are handing over to this node.
     handovers: RefCell<BTreeSet<StoreId>>,
     is_stopping: Cell<bool>,
+    /// Reasons why copies on this machine cannot be served, although their stores need that.
+    obstacles: RefCell<BTreeMap<StoreId, String>>,
 }
 
 impl<H: FailoverHost> FailoverCoordinator<H> {
@@ -40,6 +42,7 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
             host,
             handovers: RefCell::default(),
             is_stopping: Cell::new(false),
+            obstacles: RefCell::default(),
         }
     }
 
@@ -50,6 +53,11 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
     /// Returns whether [`FailoverCoordinator::stop`] was called.
     pub fn is_stopping(&self) -> bool {
         self.is_stopping.get()
+    }
+
+    /// Describes damage that keeps this node from serving the sessions of another one.
+    pub fn obstacle(&self) -> Option<String> {
+        self.obstacles.borrow().values().next().cloned()
     }
 
     /// Tells all failover instances to stop, starts no more, and waits until they have exited or `limit` has passed.
@@ -99,6 +107,9 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
         takeover: &mut Takeover,
         upkeep: &mut Upkeep,
     ) -> io::Result<()> {
+        self.obstacles
+            .borrow_mut()
+            .retain(|store, _| is_owner_down(view, *store));
         let instances = self.host.instances()?;
         let own = self.node.store_id();
         let mut replicas = self.host.replicas()?;
@@ -232,7 +243,12 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
     async fn check_copy(&self, store: StoreId, depth: CheckDepth) -> io::Result<()> {
         let truncations = self.node.replica_streams().truncations();
         let is_loaded = self.host.standby(store) != StandbyState::NotRunning;
-        self.host.check_copy(&self.node, store, depth).await?;
+        if let Err(error) = self.host.check_copy(&self.node, store, depth).await {
+            let obstacle =
+                format!("the sessions of store {store} are unavailable, because {error}");
+            self.obstacles.borrow_mut().insert(store, obstacle);
+            return Err(error);
+        }
         if is_loaded && truncations != self.node.replica_streams().truncations() {
             // The standby may have read batches that the repair has replaced. The instance then starts without it.
             self.host.kill_standby(store);
@@ -316,6 +332,14 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
         };
         Err(io::Error::other(obstacle))
     }
+}
+
+fn is_owner_down(view: &ClusterView, store: StoreId) -> bool {
+    let owner = view
+        .state
+        .store(store)
+        .and_then(|store| view.state.member(store.owner).ok());
+    owner.is_some_and(|owner| owner.status == MemberStatus::Down)
 }
 
 /// Returns the name of the node that a store belongs to, or else the ID of the store.

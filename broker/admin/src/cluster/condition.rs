@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use dunlin_subsystems::cluster::OwnCondition;
+use dunlin_subsystems::cluster::{Failover, OwnCondition};
 use dunlin_subsystems::process::machine;
 use tokio::time::sleep;
 
@@ -16,13 +16,16 @@ const PROBLEMS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Reports each change of this broker's condition and its memory use, and updates [`Admin::cluster_problems`] and
 /// [`Admin::alternatives`]. Never returns in a cluster, and returns at once on a single broker.
-pub async fn exchange_conditions(admin: Rc<Admin>) {
+pub async fn exchange_conditions(admin: Rc<Admin>, failover: Option<Rc<Failover>>) {
     if admin.cluster.sessions().is_none() {
         return;
     }
     let collect = async {
         loop {
-            admin.cluster.report_damage(crate::damage::describe(&admin));
+            let obstacle = failover.as_ref().and_then(|failover| failover.obstacle());
+            admin
+                .cluster
+                .report_damage(obstacle.or_else(|| crate::damage::describe(&admin)));
             let titles = admin.cluster.problem_titles().await;
             admin.cluster_problems.replace(titles);
             admin.alternatives.set(admin.cluster.alternatives().await);

@@ -108,6 +108,11 @@ fn a_damaged_replica_does_not_block_its_owner() {
     let [mut owner, mut holder, third] = filled_cluster("");
     damage_message(&replica(&holder), FileKind::Records, 20);
     owner.crash();
+    WAIT.ok(|| {
+        let status = cluster_command(&third, &["status"]);
+        let waits = status.contains("has damaged files") && status.contains("waiting for n0");
+        waits.then_some(()).ok_or(status)
+    });
     holder.expect_log("damaged");
     owner.start_again();
     drain(&mut resume(&third, "away"), 0..MESSAGES);

@@ -273,6 +273,10 @@ impl Failover {
         || ()
     }
 
+    pub fn obstacle(&self) -> Option<String> {
+        None
+    }
+
     pub fn reopen_logs(&self) {}
 
     pub fn is_handover(&self, _: &PreAuthenticated) -> bool {

@@ -70,6 +70,11 @@ impl Failover {
         move || coordinator.host().configure(snapshot)
     }
 
+    /// Describes damage that keeps this node from serving the sessions of another one.
+    pub fn obstacle(&self) -> Option<String> {
+        self.coordinator.obstacle()
+    }
+
     /// Makes the failover instances reopen the log file.
     pub fn reopen_logs(&self) {
         self.coordinator.host().reopen_logs();
