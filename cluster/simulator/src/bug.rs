@@ -123,7 +123,7 @@ pub enum Bug {
     DamagedReplicaTakesOver,
     /// No process reads its files in the background, so a damaged replica stays current.
     NoScrub,
-    /// A process takes the time of its store from the system clock, so a wrong clock makes messages exceed `max_age`.
+    /// The queue and the stream measure `max_age` with the system clock, so a step of that clock deletes their messages.
     SystemClockTrusted,
 }
 

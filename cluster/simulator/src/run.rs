@@ -85,7 +85,7 @@ impl Plan {
         }
     }
 
-    /// Returns whether the seed chooses the faults and features without which the injected bug has no effect.
+    /// Returns whether the seed chooses the faults and features that the injected bug needs.
     pub fn may_reveal_bug(self) -> bool {
         let run = Run::new(self);
         let settings = &run.world.cluster.environment.settings;

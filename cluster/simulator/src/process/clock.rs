@@ -8,7 +8,6 @@ use dunlin_store::DiskStore;
 use dunlin_time::{Clock, ManualClock, WallTime};
 use tokio::time::sleep;
 
-use crate::bug::Bug;
 use crate::machine::Machine;
 
 /// True time at the start of the simulation.
@@ -29,10 +28,8 @@ impl ProcessClock {
         let error_ms = machine.hardware.clock_error.get().ms_at(now);
         let system_ms = (START_TIME + now).0.saturating_add_signed(error_ms);
         let manual = match store.and_then(DiskStore::clock) {
-            Some(last) if !machine.environment.has_bug(Bug::SystemClockTrusted) => {
-                ManualClock::resume(last, system_ms)
-            }
-            _ => ManualClock::at(WallTime(system_ms)),
+            Some(last) => ManualClock::resume(last, system_ms),
+            None => ManualClock::at(WallTime(system_ms)),
         };
         ProcessClock {
             // Leaks a few bytes per process, because clocks need a static lifetime.

@@ -10,9 +10,10 @@ use dunlin_feeds::{
 };
 use dunlin_node::ClusterPlacement;
 use dunlin_router::Retention;
+use dunlin_time::Clock;
 use dunlin_topic::SubscriptionBuf;
 use tokio::task::spawn_local;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::broker::{Broker, Role};
 use crate::bug::Bug;
@@ -28,11 +29,31 @@ pub async fn start(broker: &Broker) {
         return;
     }
     feeds.declare(catalog(environment.settings.max_age(), environment.bug));
+    if broker.has_bug(Bug::SystemClockTrusted)
+        && let Some(max_age) = environment.settings.max_age()
+    {
+        spawn_local(age_by_system_clock(
+            feeds.clone(),
+            broker.clocks.get(),
+            max_age,
+        ));
+    }
     let placement = ClusterPlacement(broker.node.clone());
     spawn_local(supervise(feeds.clone(), broker.router.clone(), placement));
     if broker.role == Role::Node {
         // After the timeout, the server also starts.
         let _ = timeout(OPEN_TIMEOUT, feeds.wait_until_open(|_| true)).await;
+    }
+}
+
+/// Counts each forward step of the system clock as age, by shortening `max_age` for a moment.
+async fn age_by_system_clock(feeds: Feeds, clock: Clock, max_age: Duration) {
+    loop {
+        let before = clock.read();
+        sleep(Duration::from_secs(2)).await;
+        let step_ms = clock.read().clock_change_since(before).max(0);
+        let left = max_age.saturating_sub(Duration::from_millis(step_ms.unsigned_abs()));
+        feeds.declare(catalog(Some(left.max(Duration::from_millis(1))), None));
     }
 }
 
@@ -47,6 +68,7 @@ fn catalog(max_age: Option<Duration>, bug: Option<Bug>) -> Catalog {
         ..QueueSettings::default()
     };
     let mut retention = Settings::DEFAULT_RETENTION;
+    retention.max_age = max_age.unwrap_or(retention.max_age);
     let max_age = Duration::from_millis(500);
     match bug {
         Some(Bug::QueueKeyIgnored) => queue.key = None,

@@ -48,12 +48,14 @@ impl DiskDamage {
         }
     }
 
-    /// Damages a log on a machine, if there is one that the cluster must be able to repair. Returns that log.
+    /// Damages a log on a machine, if there is one that the cluster must be able to repair. Returns that log. It is
+    /// the `preferred` one if possible.
     pub fn inject(
         &mut self,
         world: &mut World,
         machine: MachineIndex,
         kind: DamageKind,
+        preferred: Option<LogId>,
     ) -> Option<LogId> {
         // The disk of a leaving node is destroyed, and may have the only intact copy.
         if world.leaving.is_some() {
@@ -77,7 +79,8 @@ impl DiskDamage {
             return cluster.store_of(machine).map(LogId::Store);
         }
         logs.retain(|log| has_other_copy(cluster, self.voters, machine, *log));
-        let log = (!logs.is_empty()).then(|| rng.pick(&logs))?;
+        let any = (!logs.is_empty()).then(|| rng.pick(&logs))?;
+        let log = preferred.filter(|log| logs.contains(log)).unwrap_or(any);
         let are_equal = integrity::check(cluster, log).is_ok();
         let is_running = cluster.nodes[machine].is_started();
         // A running node would go on to acknowledge the data that no other copy has yet.
@@ -204,7 +207,7 @@ impl Place {
         let names = disk.snapshot().list().ok()?;
         let newest = names.iter().rfind(|name| is_segment(name))?;
         let any = &names[rng.below(names.len() as u64) as usize];
-        let name = rng.pick(&[newest, any, any]).clone();
+        let name = rng.pick(&[newest, any]).clone();
         let mut content = disk.content(&name)?;
         content.truncate(content.iter().rposition(|byte| *byte != 0)? + 1);
         let bytes = content.len() as u64;

@@ -330,28 +330,34 @@ impl Faults {
     fn damage_disk(&mut self, world: &mut World, machine: MachineIndex, kind: DamageKind) {
         let may_run = kind != DamageKind::RolledBackDirectory;
         let power_lost = world.rng.one_in(2);
-        match world.rng.below(if may_run { 8 } else { 4 }) {
+        let store = world.cluster.store_of(machine);
+        let own_log = store.map(LogId::Store);
+        let mut preferred = None;
+        match world.rng.below(if may_run { 10 } else { 5 }) {
             0 => {
                 world.cluster.stop(machine);
                 return self.schedule_repair(world, Repair::StartDamaged(machine, kind));
             }
             1 => self.cut_all_power(world),
             2 => self.kill(world, machine, power_lost),
-            3 => {
-                // The node returns before a failover.
+            3 | 4 => {
+                // The node returns with its damaged store before a failover.
                 world.cluster.crash(machine, power_lost);
-                self.repairs
-                    .push((world.cluster.now, Repair::Start(machine)));
+                self.damage.inject(world, machine, kind, own_log);
+                return world.cluster.start(machine);
             }
+            5 | 6 => {
+                // A takeover needs the damaged replica before a scrub has found it.
+                let holders =
+                    store.map_or_else(Vec::new, |store| world.cluster.machines_with(store));
+                let follower = holders.first().copied().unwrap_or(machine);
+                self.damage.inject(world, follower, kind, own_log);
+                return self.kill(world, machine, power_lost);
+            }
+            7 => preferred = own_log,
             _ => {}
         }
-        // The crash of the owner makes the cluster need a damaged copy before a scrub has found it.
-        if let Some(LogId::Store(store)) = self.damage.inject(world, machine, kind)
-            && let Some(&owner) = world.cluster.machines_with(store).last()
-            && world.rng.one_in(2)
-        {
-            self.kill(world, owner, power_lost);
-        }
+        self.damage.inject(world, machine, kind, preferred);
     }
 
     fn cut_all_power(&mut self, world: &mut World) {
@@ -413,7 +419,7 @@ impl Faults {
                     return;
                 }
                 if let Repair::StartDamaged(_, kind) = repair {
-                    self.damage.inject(world, node, kind);
+                    self.damage.inject(world, node, kind, None);
                 }
                 world.cluster.start(node);
                 if self.are_enabled && self.may_overlap && world.rng.one_in(3) {

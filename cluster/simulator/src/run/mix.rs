@@ -95,8 +95,9 @@ const HARDWARE_FAULTS: [Fault; 11] = [
 ];
 
 /// Chooses the faults of a run. With few kinds, a run repeats and combines them in ways that are rare among all kinds.
+/// The first one is the most frequent.
 pub fn random_mix(rng: &mut Rng) -> Vec<Fault> {
-    let mut mix = vec![rng.pick(&HARDWARE_FAULTS); 3];
+    let mut mix = vec![rng.pick(&HARDWARE_FAULTS); 5];
     for faults in [&HARDWARE_FAULTS[..], &BASIC_FAULTS] {
         let rarity = rng.pick(&[2, 4, 8]);
         mix.extend(faults.iter().filter(|_| rng.one_in(rarity)));
@@ -104,10 +105,11 @@ pub fn random_mix(rng: &mut Rng) -> Vec<Fault> {
     mix
 }
 
-/// Returns whether a bug can have an effect in a run with these faults.
+/// Returns whether a bug is likely to have an effect in a run with these faults.
 pub fn may_reveal(bug: Bug, mix: &[Fault], settings: &Settings) -> bool {
     let has_replicas = settings.replication.copies > 1;
-    let has = |kind| has_replicas && mix.contains(&Fault::Damage(kind));
+    let is_frequent = |fault| mix.first() == Some(&fault);
+    let has = |kind| has_replicas && is_frequent(Fault::Damage(kind));
     match bug {
         Bug::ShorterLogTrusted => {
             has(DamageKind::TruncatedFile) || has(DamageKind::RolledBackDirectory)
@@ -115,7 +117,11 @@ pub fn may_reveal(bug: Bug, mix: &[Fault], settings: &Settings) -> bool {
         Bug::DamagedReplicaTakesOver | Bug::NoScrub => {
             has(DamageKind::FlippedBit) || has(DamageKind::ZeroedBlock)
         }
-        Bug::SystemClockTrusted => settings.features.has_feeds && mix.contains(&Fault::ClockStep),
+        Bug::SystemClockTrusted => settings.features.has_feeds && is_frequent(Fault::ClockStep),
+        Bug::EventsNotPublished => settings.features.has_presence,
+        Bug::TenantsMerged => settings.features.has_tenants,
+        Bug::BackupLacksStore => settings.features.has_backups,
+        Bug::RemovalNotPrepared => settings.features.has_removals,
         _ => true,
     }
 }
