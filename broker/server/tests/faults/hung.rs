@@ -171,7 +171,8 @@ fn exchange_messages(hung: &Hung, when: &str) -> Duration {
 
 #[test]
 fn clients_without_stored_data_continue_and_nothing_is_acknowledged_early() {
-    let hung = Hung::start("");
+    // The lease is also the time after which a hung disk makes the broker unready.
+    let hung = Hung::start("cluster.lease = \"60s\"\n");
     hung.create_session();
     exchange_messages(&hung, "before");
     hung.hold();
