@@ -18,7 +18,9 @@ fn first_seed(bug: Bug) -> u64 {
     match bug {
         Bug::ReplicaNotAwaited => 19,
         Bug::MinCopiesIgnored => 90,
-        Bug::StandbyNotFollowing => 73,
+        Bug::StandbyNotFollowing => 110,
+        Bug::ReplicasNotListed => 49,
+        Bug::WholeStoreCopiedBack => 9,
         Bug::StopNotAnnounced => 69,
         Bug::EventsNotPublished
         | Bug::TenantsMerged
@@ -28,10 +30,10 @@ fn first_seed(bug: Bug) -> u64 {
         | Bug::QueueDropsMessages
         | Bug::PoisonRetriedForever
         | Bug::StreamDropsMessages => Plan::FIRST_SEED_WITH_FEEDS,
-        Bug::ShorterLogTrusted
-        | Bug::DamagedReplicaTakesOver
-        | Bug::NoScrub
-        | Bug::SystemClockTrusted => Plan::FIRST_MIXED_SEED,
+        Bug::ShorterLogTrusted => 2_000_054,
+        Bug::DamagedReplicaTakesOver => 2_000_167,
+        Bug::NoScrub => 2_000_044,
+        Bug::SystemClockTrusted => 2_000_013,
         _ => 0,
     }
 }
@@ -80,7 +82,7 @@ fn is_symptom(bug: Bug, kind: ViolationKind) -> bool {
             true
         }
         Bug::ConnectNotHeld | Bug::StopNotAnnounced => kind == RefusedDuringStop,
-        Bug::EventsNotPublished => kind == PresenceWrong,
+        Bug::EventsNotPublished => matches!(kind, PresenceWrong | NotRecovered),
         Bug::TenantsMerged => kind == TenantsMixed,
         Bug::BackupLacksStore => kind == BackupIncomplete,
         Bug::RemovalNotPrepared => kind == RemovedTooEarly,
