@@ -34,8 +34,9 @@ const SEEDS_PER_PROCESS: usize = 10;
 const CHILD_SEEDS: &str = "DUNLIN_SIMULATOR_CHILD_SEEDS";
 
 /// Seeds that have had a violation. Changes to the broker alter the run of a seed, so each cause also needs its own test.
-const REGRESSIONS: [u64; 11] = [
-    237, 1063, 1099, 1101, 3713, 4224, 1_000_244, 1_000_350, 1_001_261, 2_000_055, 2_000_113,
+const REGRESSIONS: [u64; 15] = [
+    237, 1063, 1099, 1101, 3713, 4224, 5370, 5511, 1_000_244, 1_000_350, 1_001_261, 2_000_052,
+    2_000_113, 2_010_562, 2_010_788,
 ];
 
 /// Maximum number of seeds that are listed for each kind of violation.

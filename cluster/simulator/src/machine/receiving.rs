@@ -49,6 +49,9 @@ pub async fn receive_replica(
             transfer: Arc::default(),
             bug: machine.environment.bug,
         };
+        if machine.environment.settings.has_bad_hardware {
+            replica.forget_damaged()?;
+        }
         machine
             .transfers
             .borrow_mut()

@@ -47,20 +47,23 @@ impl ReplicaDisk {
         })
     }
 
-    fn is_intact(&self, name: &str) -> bool {
-        let mut segments = segment_numbers(&self.disk).into_iter().flatten();
-        let segment = segments.find(|segment| segment_name(*segment) == name);
-        segment.is_some_and(|segment| is_segment_intact(&self.disk, segment).unwrap_or(false))
+    /// Counts damaged and missing files as empty. The stream may send them as a whole, also while a scrub repairs them.
+    pub fn forget_damaged(&self) -> io::Result<()> {
+        let newest = segment_numbers(&self.disk)?.pop().unwrap_or(0);
+        for segment in 1..=newest {
+            if !is_segment_intact(&self.disk, segment)? {
+                self.transfer
+                    .lock()
+                    .discarded
+                    .insert(segment_name(segment), Vec::new());
+            }
+        }
+        Ok(())
     }
 
     /// Remembers the content of a file that is about to shrink.
     fn discard(&self, name: &str) {
-        // A repair may transfer a damaged file as a whole.
-        let content = self
-            .disk
-            .content(name)
-            .filter(|_| self.is_intact(name))
-            .unwrap_or_default();
+        let content = self.disk.content(name).unwrap_or_default();
         self.transfer
             .lock()
             .discarded
