@@ -52,7 +52,10 @@ pub(crate) fn choose_voters(
             },
         })
     };
-    let candidates = members.iter().filter_map(candidate).collect();
+    let mut candidates = members.iter().filter_map(candidate).collect();
+    if voters.iter().any(|voter| is_leaving(*voter)) {
+        keep_majority(&mut candidates);
+    }
     let chosen_voters = choose(candidates, usize::from(wanted_voters));
     let is_known = |node: &NodeId| voters.contains(node) || learners.contains(node);
     let mut demoted: Vec<_> = voters
@@ -92,6 +95,16 @@ enum Rank {
     Ready,
     /// Voter that the leader has had no contact with for a long time.
     Lost,
+}
+
+/// Leaves out the voters that are down if the others would be no majority. A voter can fail after a removal was decided, and
+/// the cluster would then stop as soon as the leaving node has lost its vote.
+fn keep_majority(candidates: &mut Vec<Candidate<'_>>) {
+    let is_down = |candidate: &Candidate<'_>| matches!(candidate.rank, Rank::Down | Rank::Lost);
+    let down = candidates.iter().filter(|candidate| is_down(candidate));
+    if 2 * down.count() >= candidates.len() {
+        candidates.retain(|candidate| !is_down(candidate));
+    }
 }
 
 /// Chooses at most the configured number of voters, preferably from different zones. An even number
@@ -166,6 +179,30 @@ mod tests {
         assert_eq!(chosen(&five, 3), [3, 4, 5]);
         let four = [five[1], five[2], five[3], (6, "", Rank::Ready)];
         assert_eq!(chosen(&four, 3), [3, 4, 2]);
+    }
+
+    #[test]
+    fn the_voters_after_a_removal_have_a_majority_that_is_up() {
+        use Rank::{Down, Leader, Lost, Ready, Votes};
+        for (ranks, expected) in [
+            (&[Leader, Down][..], &[1][..]),
+            (&[Leader, Votes], &[1, 2]),
+            (&[Leader, Down, Ready], &[1, 2, 3]),
+            (&[Leader, Down, Lost, Votes], &[1, 4]),
+        ] {
+            let numbered = ranks.iter().zip(1..);
+            let mut candidates = Vec::from_iter(numbered.map(|(&rank, number)| Candidate {
+                node: id(number),
+                zone: "",
+                rank,
+            }));
+            keep_majority(&mut candidates);
+            let voters = choose(candidates, 5);
+            assert_eq!(
+                Vec::from_iter(voters.iter().map(|node| node.0.get())),
+                expected
+            );
+        }
     }
 
     #[test]
