@@ -25,6 +25,8 @@ pub enum IncidentKind {
     Stopping,
     /// The disk of the node is full, so the node refuses messages. There is also a fault during this time.
     FullDisk,
+    /// The disk of the node is stuck or slow, so its commits wait. There is also a fault during this time.
+    SlowDisk,
 }
 
 pub struct Incident {

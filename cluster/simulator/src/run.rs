@@ -418,6 +418,7 @@ impl Run {
         let end = self.world.cluster.now + RECOVERY_TIMEOUT;
         loop {
             self.wait_for_recovery(end)?;
+            self.clients.close_abandoned();
             self.world.cluster.environment.moves_sessions.set(false);
             // Gives nodes time to deliver the messages that they have queued for each other.
             self.run_for(SETTLE_TIME)?;

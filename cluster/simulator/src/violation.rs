@@ -77,7 +77,7 @@ pub enum ViolationKind {
     TenantsMixed,
     /// A backup cannot be restored, or lacks an undelivered message that was acknowledged before it began.
     BackupIncomplete,
-    /// The planned removal of a node has left a store without a current copy.
+    /// The planned removal of a node has left a store with too few current copies.
     RemovedTooEarly,
     /// An acknowledged message of the queue was not finished by a worker, and is no dead letter.
     JobLost,

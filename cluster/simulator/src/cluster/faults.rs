@@ -82,6 +82,7 @@ impl Cluster {
         if is_slow {
             self.record_fault(index);
         }
+        self.record_disk_speed(index);
         self.log(|| format!("disk of machine {index} stuck: {is_slow}"));
     }
 
@@ -93,7 +94,20 @@ impl Cluster {
         if !time.is_zero() {
             self.record_fault(index);
         }
+        self.record_disk_speed(index);
         self.log(|| format!("syncs on machine {index} take {time:?}"));
+    }
+
+    fn record_disk_speed(&mut self, index: MachineIndex) {
+        let state = &self.machines[index];
+        let is_slow = state.is_slow || !state.machine.hardware.sync_time.get().is_zero();
+        for node in self.nodes_on(index) {
+            if is_slow {
+                self.incidents.begin(node, IncidentKind::SlowDisk, self.now);
+            } else {
+                self.incidents.end(node, IncidentKind::SlowDisk, self.now);
+            }
+        }
     }
 
     /// Sets the system clock of a machine. Its nodes may take a step for a suspension, and wait for a new lease.

@@ -60,6 +60,7 @@ pub fn check(
         if let [first, _, ..] = times[..]
             && !will.may_be_published_twice(first)
             && !will.may_be_adopted_after(end.at)
+            && !will.may_be_adopted_before_commit()
             && !will.may_be_adopted_after(will.published_by())
             && !records
                 .first_delivery(number)
@@ -229,6 +230,29 @@ impl EndedConnection<'_> {
             .incidents
             .outages(published_at, published_at + GRACE_TIME);
         outages.any(|it| it.start >= published_at && self.connection.may_be_owned_by(it.node))
+    }
+
+    /// A will may be published twice if its node is marked as down while the will still waits for the node's slow disk.
+    fn may_be_adopted_before_commit(&self) -> bool {
+        // A node only notices an abandoned connection when its client connects again.
+        let published_by = if self.connection.is_left_open {
+            SimTime::MAX
+        } else {
+            self.published_by()
+        };
+        let incidents = self.incidents.during(self.end.at, published_by);
+        let mut slow_disks = incidents.filter(|incident| {
+            incident.kind == IncidentKind::SlowDisk
+                && self.connection.may_be_owned_by(incident.node)
+        });
+        slow_disks.any(|slow| {
+            let mut outages = self
+                .incidents
+                .outages(slow.start, slow.end.saturating_add(GRACE_TIME));
+            outages.any(|outage| {
+                outage.node == slow.node && self.end.may_have_published_by(outage.start)
+            })
+        })
     }
 
     /// A will may arrive late if the node that has published it has an outage before it can deliver it.

@@ -37,6 +37,9 @@ impl Replicator for PolledReplicator {
 
     fn wait_replicated(&self, end: LogOffset) -> bool {
         let mut requested = self.requested.lock();
+        if requested[0].segment != end.segment {
+            tracing::debug!(end.segment, "a commit waits for the replicas of a new file");
+        }
         if requested[0] != end {
             *requested = [end, requested[0]];
             self.attempts.store(0, Ordering::Relaxed);

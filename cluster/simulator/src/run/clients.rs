@@ -381,6 +381,11 @@ impl Clients {
         Ok(())
     }
 
+    /// Closes the abandoned connections, as a keep alive timeout would. Their shared messages must go to other members.
+    pub fn close_abandoned(&mut self) {
+        self.abandoned.clear();
+    }
+
     /// Forgets the abandoned connections that the broker has closed.
     pub fn forget_closed(&mut self, world: &mut World) {
         self.abandoned.retain_mut(|connection| {

@@ -22,8 +22,10 @@ impl Stores {
     /// Checks that a follower takes over soon after a node is marked as down, if its crash is the only fault.
     pub fn check(&mut self, world: &mut World) {
         let cluster = &world.cluster;
+        // A removal can leave two voters, which survive no crash.
         let crashed = cluster
             .crashed_alone
+            .filter(|_| world.leaving.is_none())
             .filter(|node| cluster.nodes[*node].is_marked_down);
         let crashed = crashed.and_then(|node| Some((node, cluster.store_of(node)?)));
         let Some((node, store)) = crashed.filter(|(node, store)| {

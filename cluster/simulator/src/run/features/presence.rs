@@ -1,6 +1,7 @@
 //! Checks the events and the retained states of all clients outside the tenants.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use dunlin_topic::{TopicName, tenant};
 
@@ -8,6 +9,7 @@ use super::roaming::RoamingClient;
 use super::workload::Workload;
 use crate::client::{ClientEvent, PresenceEvent};
 use crate::cluster::SimulatedNode;
+use crate::incidents::GRACE_TIME;
 use crate::process::Process;
 use crate::rng::Rng;
 use crate::run::world::World;
@@ -18,6 +20,8 @@ use crate::violation::{Violation, ViolationKind};
 pub struct Presence {
     observer: RoamingClient,
     subscribed_at: Option<SimTime>,
+    /// When the observer has lost its connection, and when it has got the next one.
+    offline: Vec<Range<SimTime>>,
     /// The first delivery of each event with its time, by client ID.
     events: BTreeMap<String, Vec<(SimTime, PresenceEvent)>>,
 }
@@ -27,6 +31,7 @@ impl Presence {
         Presence {
             observer: RoamingClient::new("observer".into(), Some("$SYS/brokers/+/clients/+/+")),
             subscribed_at: None,
+            offline: Vec::new(),
             events: BTreeMap::new(),
         }
     }
@@ -46,7 +51,10 @@ impl Presence {
         if let Some((at, previous)) = events.iter().max_by_key(|(_, known)| known.seq)
             && (event.seq <= previous.seq || event.is_connected == previous.is_connected)
             && incidents
-                .absences(incidents.unsettled_since(*at), now)
+                .absences(
+                    incidents.unsettled_since(queued_since(&self.offline, *at)),
+                    now,
+                )
                 .next()
                 .is_none()
         {
@@ -106,6 +114,12 @@ impl Workload for Presence {
                 ClientEvent::Subscribed { granted: true, .. } => {
                     self.subscribed_at.get_or_insert(world.cluster.now);
                 }
+                ClientEvent::Closed => self.offline.push(world.cluster.now..SimTime::MAX),
+                ClientEvent::Connected => {
+                    for offline in &mut self.offline {
+                        offline.end = offline.end.min(world.cluster.now);
+                    }
+                }
                 ClientEvent::Presence(event) => {
                     world.checker.counts.add("client events delivered");
                     self.received(world, event)?;
@@ -139,6 +153,14 @@ impl Workload for Presence {
             client_ids(world).try_for_each(|client_id| self.check_events(world, client_id, since));
         result.map_err(|description| ViolationKind::PresenceWrong.because(description))
     }
+}
+
+/// Returns since when an event that has arrived `at` a time may have waited in the session of the observer.
+fn queued_since(offline: &[Range<SimTime>], at: SimTime) -> SimTime {
+    let recent = offline
+        .iter()
+        .find(|offline| offline.end.saturating_add(GRACE_TIME) >= at);
+    recent.map_or(at, |offline| offline.start.min(at))
 }
 
 fn client_ids(world: &World) -> impl Iterator<Item = &str> {

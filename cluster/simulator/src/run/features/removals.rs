@@ -3,12 +3,12 @@
 use std::pin::pin;
 use std::task::{Context, Waker};
 
-use dunlin_meta::Command;
+use dunlin_meta::{Command, StoreId};
 
 use super::workload::Workload;
 use crate::bug::Bug;
-use crate::cluster::Damage;
-use crate::incidents::MachineIndex;
+use crate::cluster::{Cluster, Damage};
+use crate::incidents::{GRACE_TIME, MachineIndex};
 use crate::rng::Rng;
 use crate::run::world::World;
 use crate::violation::{Violation, ViolationKind};
@@ -16,9 +16,10 @@ use crate::violation::{Violation, ViolationKind};
 /// Progress of the removal of [`World::leaving`].
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub enum Removals {
-    /// The node is still a member, or no node leaves.
     #[default]
-    Copying,
+    Idle,
+    /// The node is still a member, and has this store.
+    Copying(StoreId),
     Removed,
     Stopping,
 }
@@ -30,8 +31,10 @@ impl Workload for Removals {
             && world.all_ready()
             && world.cluster.damaged_logs().is_empty()
             && rng.one_in(40)
+            && let machine = rng.below(world.max_members as u64) as usize
+            && let Some(store) = world.cluster.store_of(machine)
         {
-            let machine = rng.below(world.max_members as u64) as usize;
+            *self = Removals::Copying(store);
             world
                 .cluster
                 .log(|| format!("operator removes node {machine}"));
@@ -44,7 +47,7 @@ impl Workload for Removals {
     fn reconnect(&mut self, world: &World, rng: &mut Rng) {
         let cluster = &world.cluster;
         let via = rng.below(world.max_members as u64) as usize;
-        if *self == Removals::Copying
+        if matches!(self, Removals::Copying(_))
             && let Some(node) = world.leaving.map(|machine| cluster.nodes[machine].id())
             && cluster.state().is_some_and(|state| !state.is_leaving(node))
             && let Some(process) = cluster.nodes[via].running()
@@ -68,17 +71,13 @@ impl Workload for Removals {
         };
         let id = world.cluster.nodes[machine].id();
         match *self {
-            Removals::Copying
+            Removals::Copying(store)
                 if world
                     .cluster
                     .state()
                     .is_some_and(|state| state.member(id).is_err()) =>
             {
-                if world.cluster.copies.damage_without(id) != Damage::None {
-                    return Err(ViolationKind::RemovedTooEarly.because(format!(
-                        "node {machine} was removed with the only current copy of a store"
-                    )));
-                }
+                check_copies(&world.cluster, machine, store)?;
                 *self = Removals::Removed;
             }
             Removals::Removed if may_exit(world, machine) => {
@@ -92,7 +91,7 @@ impl Workload for Removals {
                 world.cluster.lose_machine(machine, true);
                 world.cluster.provide_machine(machine);
                 world.leaving = None;
-                *self = Removals::Copying;
+                *self = Removals::Idle;
             }
             _ => {}
         }
@@ -103,6 +102,34 @@ impl Workload for Removals {
         let machine = world.leaving?;
         Some(format!("the removal of node {machine} is not complete"))
     }
+}
+
+/// Checks that each store has a current copy without a node that was just removed. Unless there was an incident,
+/// the `store` of that node must have all its copies.
+fn check_copies(cluster: &Cluster, machine: MachineIndex, store: StoreId) -> Result<(), Violation> {
+    let members = cluster
+        .machines
+        .iter()
+        .filter(|machine| machine.is_member());
+    let wanted = cluster.environment.settings.replication.copies;
+    let mut incidents = cluster
+        .incidents
+        .during(cluster.now.saturating_sub(GRACE_TIME), cluster.now);
+    let is_disturbed = incidents.any(|incident| incident.start < cluster.now);
+    let needed = if is_disturbed {
+        1
+    } else {
+        wanted.min(members.count() - 1)
+    };
+    let holders = cluster.machines_with(store);
+    if holders.len() < needed
+        || cluster.copies.damage_without(cluster.nodes[machine].id()) != Damage::None
+    {
+        return Err(ViolationKind::RemovedTooEarly.because(format!(
+"a store lacks copies after the removal of node {machine}; its own is on the machines {holders:?}"
+)));
+    }
+    Ok(())
 }
 
 /// Returns whether a removed node knows of its removal, or no other node needs its vote any more.
