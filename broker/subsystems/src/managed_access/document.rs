@@ -122,6 +122,10 @@ impl Document {
         }
         let rules = rules.iter().map(|(id, rule)| (*id, rule));
         let managed = ManagedAccess::new(revision).with_rules(rules)?;
+        let managed = managed.with_tenants(RecordedTenants {
+            names: self.tenants.names.clone(),
+            users: self.tenants.users.clone(),
+        });
         if !self.head.requires_logins && self.users.is_empty() {
             return Ok(managed);
         }
@@ -133,10 +137,6 @@ impl Document {
                 hash.as_str(),
                 UserGeneration::new(generation),
             )
-        });
-        let managed = managed.with_tenants(RecordedTenants {
-            names: self.tenants.names.clone(),
-            users: self.tenants.users.clone(),
         });
         Ok(managed.with_users(users, pool.clone())?)
     }
