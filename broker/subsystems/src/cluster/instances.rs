@@ -67,10 +67,8 @@ impl FailoverHost for Instances {
         store: StoreId,
         depth: CheckDepth,
     ) -> io::Result<()> {
-        let path = self
-            .directories
-            .copy_of(store)?
-            .ok_or(io::ErrorKind::NotFound)?;
+        let path = repair::find_copy(node, &self.directories.0, store).await?;
+        let path = path.ok_or(io::ErrorKind::NotFound)?;
         repair::check_copy(node.clone(), store, path, depth).await
     }
 

@@ -37,12 +37,30 @@ async fn open_copy(node: &Node, data: &Path, store: StoreId) -> io::Result<Optio
     let path = if own_store(node).await? == store {
         data.into()
     } else {
-        match FailoverDirectories(data.into()).copy_of(store)? {
+        match find_copy(node, data, store).await? {
             Some(path) => path,
             None => return Ok(None),
         }
     };
     Ok(Some(Arc::new(open(path)?)))
+}
+
+/// Returns the directory with this machine's copy of another node's store.
+///
+/// # Errors
+/// The disk failed, or the node has stopped.
+pub async fn find_copy(node: &Node, data: &Path, store: StoreId) -> io::Result<Option<PathBuf>> {
+    let directories = FailoverDirectories(data.into());
+    if let Some(path) = directories.copy_of(store)? {
+        return Ok(Some(path));
+    }
+    // The directory of an instance doesn't name its store if release 0.2.0 has made it, or if that file is damaged.
+    let view = node.view().await.ok_or(io::ErrorKind::NotConnected)?;
+    let instance = view
+        .state
+        .store(store)
+        .map(|store| directories.instance(store.owner));
+    Ok(instance.filter(|path| path.exists()))
 }
 
 /// Compares the store of a starting node with its other copies, and tells `report` what it waits for. This process or its
