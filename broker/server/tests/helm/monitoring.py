@@ -20,10 +20,10 @@ PROMETHEUS = Path(sys.executable).parents[2] / "prometheus/usr/bin"
 # means n more values after a, each increased by b.
 ALERTS = [
     ("DunlinNodesMissing", 'up{pod="dunlin-2"}', "1 0x60", None),
-    ("DunlinFilesDamaged", 'dunlin_scrub_damaged_files{pod="dunlin-1"}', "0 1x60", "dunlin-1"),
-    ("DunlinDiskUnreliable", 'dunlin_scrub_repaired_files_total{pod="dunlin-1"}', "0+1x60", "dunlin-1"),
     ("DunlinDiskFull", 'dunlin_short_of_storage{pod="dunlin-1"}', "0 1x60", "dunlin-1"),
     ("DunlinDiskStalled", 'dunlin_disk_stalled{pod="dunlin-1"}', "0 1x60", "dunlin-1"),
+    ("DunlinFilesDamaged", 'dunlin_scrub_damaged_files{pod="dunlin-1"}', "0 1x60", "dunlin-1"),
+    ("DunlinDiskUnreliable", 'dunlin_scrub_repaired_files_total{pod="dunlin-1"}', "0+1x60", "dunlin-1"),
     ("DunlinMemoryFull", 'dunlin_short_of_memory{pod="dunlin-1"}', "0 1x60", "dunlin-1"),
     ("DunlinMemoryShort", 'dunlin_memory_pressure{pod="dunlin-1"}', "2x60", "dunlin-1"),
     ("DunlinMessagesDropped", 'dunlin_messages_dropped_queue_full_total{pod="dunlin-1"}', "0+3x60", "dunlin-1"),
