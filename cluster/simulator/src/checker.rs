@@ -13,7 +13,7 @@ use crate::counts::EventCounts;
 use crate::incidents::NodeIndex;
 use crate::session_stores::{ClientIds, Loss, Rollback};
 use crate::time::SimTime;
-use records::{Published, Session, SessionEnd, Subscription};
+use records::{Membership, Published, Session, SessionEnd, Subscription};
 pub use records::{Retain, SHARED, SHARED_TOPIC, SessionIndex};
 
 /// Recorded events of all clients, and the state that results from them.
@@ -50,6 +50,7 @@ impl Checker {
             node,
             at: now,
             noticed_at: now,
+            removed_at: None,
         });
     }
 
@@ -85,7 +86,7 @@ impl Checker {
         };
         let session = &mut self.sessions[index];
         if filter == SHARED {
-            session.shared_qos = session.shared_qos.max(Some(qos));
+            session.memberships.push(Membership { qos, left_at: None });
         }
         session.subscriptions.insert(filter, subscription);
     }
@@ -147,8 +148,14 @@ impl Checker {
         }
     }
 
-    pub fn unsubscribing(&mut self, index: SessionIndex, filter: &'static str) {
-        self.sessions[index].subscriptions.remove(filter);
+    pub fn unsubscribing(&mut self, index: SessionIndex, filter: &'static str, now: SimTime) {
+        let session = &mut self.sessions[index];
+        session.subscriptions.remove(filter);
+        if filter == SHARED
+            && let Some(membership) = session.memberships.last_mut()
+        {
+            membership.left_at = Some(now);
+        }
     }
 
     /// Records a published message and returns its number.

@@ -61,9 +61,15 @@ pub struct Session {
     pub rolled_back: BTreeSet<u64>,
     /// Messages that may have been on their way to the session's store when it lost its packet IDs.
     pub repeatable: BTreeSet<u64>,
-    /// Highest QoS with which the session has joined the shared subscription.
-    pub shared_qos: Option<Qos>,
+    pub memberships: Vec<Membership>,
     pub end: Option<SessionEnd>,
+}
+
+/// A period in which a session was a member of the shared subscription.
+pub struct Membership {
+    pub qos: Qos,
+    /// When the client sent UNSUBSCRIBE. `None` if it hasn't.
+    pub left_at: Option<SimTime>,
 }
 
 /// The end of a clean session.
@@ -74,6 +80,8 @@ pub struct SessionEnd {
     pub at: SimTime,
     /// When the connection was closed.
     pub noticed_at: SimTime,
+    /// An event after which no node had the session. Only recorded for members of the shared subscription.
+    pub removed_at: Option<u64>,
 }
 
 pub struct Subscription {

@@ -4,10 +4,24 @@ use dunlin_codec::Qos;
 
 use super::Checker;
 use super::records::{Published, Retain, SHARED, SHARED_TOPIC, Session};
-use crate::incidents::Incidents;
+use crate::incidents::{GRACE_TIME, Incidents};
 use crate::violation::{Violation, ViolationKind};
 
 impl Checker {
+    /// Records the ended members that no node has any more, so that they excuse no later message. `is_removed` gets
+    /// their client IDs.
+    pub fn note_removed_members(&mut self, is_removed: impl Fn(&str) -> bool) {
+        for session in &mut self.sessions {
+            if let Some(end) = &mut session.end
+                && end.removed_at.is_none()
+                && !session.memberships.is_empty()
+                && is_removed(&session.client_id)
+            {
+                end.removed_at = Some(self.event_count);
+            }
+        }
+    }
+
     /// Checks that a member of the shared subscription has received each acknowledged message, if one member has stayed
     /// since. If the run had no faults, only one member may receive a QoS 2 message.
     ///
@@ -57,21 +71,32 @@ fn may_have_lost(
     message: &Published,
     incidents: &Incidents,
 ) -> bool {
-    let Some(granted_qos) = session.shared_qos else {
-        return false;
-    };
     let Some(end) = session.end else {
-        return session.rolled_back.contains(&number);
+        // An outdated replica can also undo an UNSUBSCRIBE, so former members count.
+        return !session.memberships.is_empty() && session.rolled_back.contains(&number);
     };
+    if end
+        .removed_at
+        .is_some_and(|removed_at| removed_at < message.published_at)
+    {
+        return false;
+    }
     let from = incidents.unsettled_since(message.active_at);
     if end.noticed_at < from || end.at > incidents.settled_after(message.active_at) {
         return false;
     }
+    let memberships = session.memberships.iter();
+    let current =
+        memberships.filter(|membership| membership.left_at.is_none_or(|left_at| left_at >= from));
+    let Some(granted_qos) = current.map(|membership| membership.qos).max() else {
+        return false;
+    };
     // A message that was sent with QoS 2 must not go to another member [MQTT-4.8.2-5].
     if granted_qos.min(message.qos) == Qos::ExactlyOnce {
         return true;
     }
-    // The queue of a clean session is only in the memory of its node.
+    // The queue of a clean session is only in the memory of its node. An outage that the session survived lost nothing.
+    let from = from.max(end.at.saturating_sub(GRACE_TIME));
     let until = incidents.settled_after(end.noticed_at.max(message.active_at));
     incidents
         .outages(from, until)

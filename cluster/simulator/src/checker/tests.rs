@@ -96,3 +96,69 @@ fn a_leaving_member_excuses_only_qos_2_and_the_failure_of_its_node() {
         assert_eq!(checker.check_shared(&incidents, false).is_ok(), is_excused);
     }
 }
+
+/// Returns a checker with a member that stays, and the index of a second member with a clean session.
+fn with_clean_member(qos: Qos) -> (Checker, SessionIndex) {
+    let mut checker = subscribed_to(SHARED);
+    let member = checker.connected("member", false);
+    checker.subscribing(member, SHARED, qos);
+    (checker, member)
+}
+
+fn publish_shared(checker: &mut Checker) {
+    let number = checker.publishing(PUBLISHER, SHARED_TOPIC, Qos::ExactlyOnce, Retain::No);
+    checker.acknowledged(number, NOW);
+}
+
+#[test]
+fn a_removed_member_excuses_no_later_message() {
+    for qos in [Qos::AtLeastOnce, Qos::ExactlyOnce] {
+        for is_removed_before in [false, true] {
+            let (mut checker, member) = with_clean_member(qos);
+            checker.closed(member, 0, NOW);
+            checker.note_removed_members(|_| is_removed_before);
+            publish_shared(&mut checker);
+            checker.note_removed_members(|_| true);
+            let mut incidents = Incidents::default();
+            incidents.begin(0, IncidentKind::Outage, NOW);
+            incidents.end_all(0, NOW);
+            let result = checker.check_shared(&incidents, false);
+            assert_eq!(result.is_err(), is_removed_before, "{qos:?}");
+        }
+    }
+}
+
+#[test]
+fn a_former_membership_excuses_nothing() {
+    for (left_at, rejoined_with, is_excused) in [
+        (NOW, None, true),
+        (SimTime::ZERO, None, false),
+        (SimTime::ZERO, Some(Qos::AtLeastOnce), false),
+        (SimTime::ZERO, Some(Qos::ExactlyOnce), true),
+    ] {
+        let (mut checker, member) = with_clean_member(Qos::ExactlyOnce);
+        checker.unsubscribing(member, SHARED, left_at);
+        if let Some(qos) = rejoined_with {
+            checker.subscribing(member, SHARED, qos);
+        }
+        publish_shared(&mut checker);
+        checker.closed(member, 0, NOW);
+        let result = checker.check_shared(&Incidents::default(), false);
+        assert_eq!(result.is_ok(), is_excused, "{left_at:?} {rejoined_with:?}");
+    }
+}
+
+#[test]
+fn an_outage_that_a_member_survived_excuses_nothing() {
+    for (outage_at, is_excused) in [(NOW / 2, false), (NOW, true)] {
+        let (mut checker, member) = with_clean_member(Qos::AtLeastOnce);
+        publish_shared(&mut checker);
+        checker.closed(member, 0, NOW);
+        let mut incidents = Incidents::default();
+        incidents.begin(1, IncidentKind::Fault, SimTime::ZERO);
+        incidents.end_all(1, NOW);
+        incidents.begin(0, IncidentKind::Outage, outage_at);
+        incidents.end_all(0, outage_at);
+        assert_eq!(checker.check_shared(&incidents, false).is_ok(), is_excused);
+    }
+}

@@ -218,6 +218,7 @@ impl Clients {
 
     /// Reconnects offline clients, then connects a new client or performs a random action of a connected one.
     pub fn random_action(&mut self, world: &mut World) {
+        self.note_removed_members(world);
         self.reconnect(world);
         let count = self.connected.len() + self.offline.len();
         let is_new = count < 3 || world.rng.one_in(10);
@@ -276,7 +277,9 @@ impl Clients {
             3 => {
                 let filter = world.rng.pick(&FILTERS);
                 if world.checker.subscribes_to(session, filter) && client.is_idle() {
-                    world.checker.unsubscribing(session, filter);
+                    world
+                        .checker
+                        .unsubscribing(session, filter, world.cluster.now);
                     client.unsubscribe(now, filter);
                     world.cluster.log(|| {
                         format!("session {session} at node {node}: unsubscribing from {filter}")
@@ -305,6 +308,21 @@ impl Clients {
                 }
             }
         }
+    }
+
+    /// Tells the checker which ended members of the shared subscription the nodes have removed.
+    fn note_removed_members(&self, world: &mut World) {
+        let nodes = &world.cluster.nodes;
+        world.checker.note_removed_members(|client_id| {
+            let mut clients = self.connected.iter();
+            let has_reconnected = clients.any(|connected| {
+                connected.client_id == client_id && connected.client.is_connected()
+            });
+            let processes = nodes.iter().filter_map(|node| node.process.as_ref());
+            let mut holders = processes.filter(|process| process.has_session(client_id));
+            // After a new CONNACK, the session that is served is the new one.
+            holders.all(|process| has_reconnected && process.serves(client_id))
+        });
     }
 
     /// Connects a client to a node, with its persistent session or with a new, non-persistent one.
