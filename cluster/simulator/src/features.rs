@@ -19,6 +19,8 @@ pub struct Features {
     pub has_backups: bool,
     /// Whether an operator removes running nodes.
     pub has_removals: bool,
+    /// Whether stores only sync when a task waits for it, as in the server. Otherwise, they sync each batch.
+    pub defers_syncs: bool,
 }
 
 impl Features {
@@ -37,6 +39,7 @@ impl Features {
             has_tenants: rng.one_in(3),
             has_backups: rng.one_in(3),
             has_removals: rng.one_in(3),
+            defers_syncs: true,
         }
     }
 }

@@ -13,6 +13,25 @@ use crate::writer::WriteError;
 const SPACE_CHECK_BYTES: u64 = 1 << 20;
 
 impl Log {
+    /// Like [`Log::commit`], but defers syncs as [`Log::run`] does, without a time limit. Also returns `true` if it has only
+    /// written a batch. For simulations, which have no threads.
+    ///
+    /// # Errors
+    /// The disk has failed, now or earlier. The process has to end.
+    pub fn commit_or_defer(&self) -> Result<bool, CommitError> {
+        let committer = self.committer.lock();
+        committer.check()?;
+        let is_unfinished = committer.awaits_replica || committer.pending_write.is_some();
+        drop(committer);
+        if !is_unfinished && self.queue.lock().urgency().is_none() {
+            return Ok(false);
+        }
+        Ok(match self.commit_next(true)? {
+            CommitOutcome::Written | CommitOutcome::Deferred => true,
+            CommitOutcome::Nothing | CommitOutcome::NoSpace => false,
+        })
+    }
+
     /// Commits the next batch and all deferred ones. With `may_defer`, only writes it unless a task waits for any of them.
     pub(crate) fn commit_next(&self, may_defer: bool) -> Result<CommitOutcome, CommitError> {
         let mut committer = self.committer.lock();

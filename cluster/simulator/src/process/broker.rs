@@ -249,7 +249,14 @@ impl Broker {
             return Ok(());
         };
         let mut pager = pager.borrow_mut();
-        while (pager.step()? == NextStep::Now) | store.commit().map_err(io::Error::other)? {}
+        let commit = || {
+            if self.machine.environment.settings.features.defers_syncs {
+                store.log().commit_or_defer()
+            } else {
+                store.commit()
+            }
+        };
+        while (pager.step()? == NextStep::Now) | commit().map_err(io::Error::other)? {}
         Ok(())
     }
 
