@@ -220,7 +220,7 @@ impl Span {
     }
 }
 
-/// Returns the acceptance time of a message, or 0 if it has none.
+/// Returns the acceptance time of a message, or 0 for a message without provenance.
 pub(crate) fn accepted_ms(message: &Message) -> u64 {
     Provenance::decode(message.provenance()).map_or(0, |provenance| provenance.accepted_ms)
 }

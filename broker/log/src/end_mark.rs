@@ -22,7 +22,7 @@ const CHECKED_BYTES: usize = 42;
 const SLOT_BYTES: usize = CHECKED_BYTES + 4;
 const LATEST_SLOT: usize = 512;
 
-/// What the end mark says about its log.
+/// Decoded content of a log's end mark.
 #[derive(Clone, Copy)]
 pub(crate) struct EndMark {
     /// The log has reached at least this offset.

@@ -130,7 +130,7 @@ impl DiskStore {
         is_replayed || unused.any(|file| failed.contains_key(&file))
     }
 
-    /// Has the whole log compacted if that frees more space in unused files of backlogs than it writes, or removes damage.
+    /// Requests a full compaction if that frees more space in unused files of backlogs than it writes, or removes damage.
     pub(crate) fn reclaim_files(&self) {
         let removes_damage = self.has_replaceable_damage();
         let mut journal = self.journal.lock();

@@ -37,7 +37,7 @@ pub fn scrub_file(store: &DiskStore, segment: u64) -> io::Result<Option<CheckedS
     }))
 }
 
-/// Has the end mark written again if it is missing or unreadable. The writer does that for each new segment.
+/// Starts a new segment if the end mark is missing or unreadable, because each new segment rewrites the mark.
 fn restore_end_mark(log: &Log) -> io::Result<()> {
     // A new log, or one of release 0.3.0, gets its mark with the first commit.
     if log.stats().batches > 0 && LogEnd::examine(&**log.disk())?.marked.is_none() {

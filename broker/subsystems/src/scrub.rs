@@ -81,7 +81,7 @@ impl Scrubber {
             .send_modify(|orders| orders.settings = settings.clone());
     }
 
-    /// Has all files checked from now on. A pass that nobody has requested starts over.
+    /// Requests a check of all files. A running pass starts over if it is a scheduled one.
     pub fn request(&self) {
         self.orders.send_modify(|orders| orders.requests += 1);
     }

@@ -59,7 +59,7 @@ impl ClockReading {
         }
     }
 
-    /// Returns the date of a wall-clock time for people and other systems, in milliseconds since 1970.
+    /// Converts a wall-clock time to a date for display and for other systems, in milliseconds since 1970.
     pub fn date_ms(self, at: WallTime) -> u64 {
         at.shifted(self.date_shift_ms()).0
     }

@@ -255,7 +255,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
         Ok(())
     }
 
-    /// Has a damaged segment of the local log repaired by the nodes that are reachable. Returns `None` if it was intact.
+    /// Repairs a damaged segment of the local log from the reachable nodes. Returns `None` if it was intact.
     async fn verify(&mut self, segment: u64) -> io::Result<Option<RepairState>> {
         let repairs = self.log.repairs();
         let mut result = None;

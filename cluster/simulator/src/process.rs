@@ -230,7 +230,7 @@ impl Process {
         store.map_or_else(Vec::new, |store| store.log().extents())
     }
 
-    /// Returns the session store. A copier has none.
+    /// Returns the session store, or `None` if the process is a copier.
     pub fn store(&self) -> Option<&Arc<DiskStore>> {
         self.broker.store.as_ref()
     }

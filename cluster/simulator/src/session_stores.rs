@@ -9,7 +9,7 @@ use crate::time::SimTime;
 
 pub type ClientIds = BTreeSet<Arc<str>>;
 
-/// What a store loses when it continues from an outdated replica.
+/// Kind of data that a store loses when it continues from an outdated replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Loss {
     /// The packet IDs of the QoS 2 messages that the store was receiving from clients and from other nodes.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use dunlin_log::DamagedPart;
 
-/// What a repair keeps and loses.
+/// Summary of the data that a repair keeps and loses.
 #[derive(Clone, Debug, Default)]
 pub struct SalvageReport {
     /// Damage by the number of its segment.

@@ -131,7 +131,7 @@ impl AccessStore {
     /// Applies the changes that this node has missed. Call it when the node is ready, before it accepts clients.
     ///
     /// # Errors
-    /// The users and rules in the metadata log are invalid, or it has none to replace a damaged file.
+    /// The users and rules in the metadata log are invalid, or the local file is damaged and the log contains no replacement.
     pub fn catch_up(self: &Rc<Self>) -> Result<(), AccessError> {
         let Some(log) = self.log.clone() else {
             return Ok(());

@@ -28,7 +28,7 @@ impl TenantRecord {
     }
 
     /// Returns the record for these managed users. A tenant that is no longer `configured` stays until its last user is gone.
-    /// One that has none of the `earlier_users` is from a restore, and stays until it is configured.
+    /// A tenant without a user in `earlier_users` comes from a restore, and stays until it is configured.
     pub(super) fn updated<'u>(
         &self,
         users: impl Iterator<Item = &'u String>,

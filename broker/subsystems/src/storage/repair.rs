@@ -87,7 +87,7 @@ impl<'a> Repair<'a> {
     /// Checks that the disk has room for the new files.
     ///
     /// # Errors
-    /// It is too full, or doesn't report its free space.
+    /// The disk is too full, or doesn't report its free space.
     pub fn check_space(&self) -> io::Result<()> {
         let needed = self.salvage.report().new_bytes;
         if self.directory.free_bytes()? < needed {

@@ -94,7 +94,7 @@ pub struct Subscription {
 }
 
 impl Published {
-    /// Returns whether the message needs an acknowledgement, and has none.
+    /// Returns whether the message still waits for its acknowledgement.
     pub fn is_pending(&self) -> bool {
         self.qos != Qos::AtMostOnce && self.acknowledged_at.is_none()
     }
