@@ -68,12 +68,21 @@ fn cycles(imports: &Imports) -> Vec<BTreeSet<&str>> {
     cycles
 }
 
+/// One test checks all rules, because parsing takes most of the time and each test has its own process.
 #[test]
-fn files_do_not_import_each_other_in_a_cycle() {
+fn the_workspace_follows_the_rules() {
+    let crates = crates();
+    let imports: Vec<Imports> = crates.iter().map(Imports::of).collect();
+    files_do_not_import_each_other_in_a_cycle(&imports);
+    the_methods_of_a_type_are_in_a_few_files(&imports);
+    one_file_uses_the_unbuffered_api_of_rustls(&crates);
+    only_their_own_files_and_one_entry_point_name_bursts(&crates);
+}
+
+fn files_do_not_import_each_other_in_a_cycle(crates: &[Imports]) {
     let mut report = String::new();
-    for source in crates() {
-        let imports = Imports::of(&source);
-        for cycle in cycles(&imports) {
+    for imports in crates {
+        for cycle in cycles(imports) {
             report += &format!("\n{} files import each other:\n", cycle.len());
             for file in &cycle {
                 for (target, names) in &imports.files[*file] {
@@ -91,11 +100,10 @@ fn files_do_not_import_each_other_in_a_cycle() {
     );
 }
 
-#[test]
-fn the_methods_of_a_type_are_in_a_few_files() {
+fn the_methods_of_a_type_are_in_a_few_files(crates: &[Imports]) {
     let mut report = String::new();
-    for source in crates() {
-        for (name, files) in Imports::of(&source).methods {
+    for imports in crates {
+        for (name, files) in &imports.methods {
             if files.len() > MAX_FILES_WITH_METHODS {
                 let files: Vec<&str> = files.iter().map(String::as_str).collect();
                 report += &format!(
@@ -113,7 +121,7 @@ fn the_methods_of_a_type_are_in_a_few_files() {
 }
 
 /// Returns the source files whose code contains any of these texts.
-fn files_with(texts: &[&str]) -> BTreeSet<String> {
+fn files_with(crates: &[Crate], texts: &[&str]) -> BTreeSet<String> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let has_text = |file: &String| {
         let source = std::fs::read_to_string(root.join(file)).expect("a file");
@@ -122,21 +130,22 @@ fn files_with(texts: &[&str]) -> BTreeSet<String> {
             .filter(|it| !it.trim_start().starts_with("//"));
         code.any(|line| texts.iter().any(|text| line.contains(text)))
     };
-    let modules = crates().into_iter().flat_map(|it| it.modules);
-    modules.map(|it| it.file).filter(has_text).collect()
+    let modules = crates.iter().flat_map(|source| &source.modules);
+    modules
+        .map(|module| module.file.clone())
+        .filter(has_text)
+        .collect()
 }
 
-#[test]
-fn one_file_uses_the_unbuffered_api_of_rustls() {
+fn one_file_uses_the_unbuffered_api_of_rustls(crates: &[Crate]) {
     assert_eq!(
-        Vec::from_iter(files_with(&["unbuffered::", "Unbuffered"])),
+        Vec::from_iter(files_with(crates, &["unbuffered::", "Unbuffered"])),
         ["broker/net/src/tls/records.rs"]
     );
 }
 
-#[test]
-fn only_their_own_files_and_one_entry_point_name_bursts() {
-    let mut files = files_with(&["Burst<", "Burst::", ".burst()"]);
+fn only_their_own_files_and_one_entry_point_name_bursts(crates: &[Crate]) {
+    let mut files = files_with(crates, &["Burst<", "Burst::", ".burst()"]);
     files.retain(|it| !it.ends_with("/burst.rs"));
     assert_eq!(
         Vec::from_iter(files),
