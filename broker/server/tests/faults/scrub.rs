@@ -91,6 +91,29 @@ fn a_backup_of_a_damaged_backlog_has_all_readable_messages() {
 }
 
 #[test]
+fn a_file_that_cannot_be_checked_raises_an_alarm() {
+    let daemon = with_stream("", 1);
+    let expect_alarm = |is_raised: bool| {
+        Wait::seconds(30).until("the alarm follows the last scrub", || {
+            let (_, overview) = daemon.http("GET", "/api/v1/overview", "");
+            overview.contains("scrub_failing") == is_raised
+        });
+    };
+    let copy = daemon.file("dunlin-data/access.json.copy");
+    std::fs::write(&copy, "damaged").expect("a file");
+    let (code, output) = scrub(&daemon);
+    assert_eq!(code, Some(1), "{output}");
+    assert!(daemon.metric("scrub_errors_total") > 0);
+    expect_alarm(true);
+
+    std::fs::remove_file(copy).expect("a file");
+    let (code, output) = scrub(&daemon);
+    assert_eq!(code, Some(0), "{output}");
+    assert!(daemon.metric("scrub_last_timestamp_seconds") > 0);
+    expect_alarm(false);
+}
+
+#[test]
 fn only_the_first_scrub_exceeds_the_rate() {
     let mut daemon = with_stream("scrub.rate = \"1KiB\"\n", 300);
     daemon.crash();

@@ -145,6 +145,37 @@ fn only_errors_of_the_device_drop_messages() {
 }
 
 #[test]
+fn a_read_error_in_a_history_requests_a_repair() {
+    let failing = FailingFile::default();
+    let broker = Broker::with_sessions(failing.clone(), OPTIONS, &[("a", "a")]);
+    let store = &broker.store;
+    store.log.set_replicator(Arc::new(SilentReplica));
+    (0..300).for_each(|number| broker.publish("a", number));
+    broker.settle();
+    let session = broker.session("a").id;
+    let page = *store
+        .journal
+        .lock()
+        .state
+        .backlog(session)
+        .unwrap()
+        .pages
+        .front()
+        .unwrap();
+    let read = || crate::history::read_page(&store.damage, &page, || true).unwrap();
+    *failing.failure.lock() = Some((page.file, EIO));
+    assert!(read().is_none());
+    assert_eq!(store.log.repairs().pending(), [page.file]);
+
+    *failing.failure.lock() = None;
+    let repairs = store.log.repairs();
+    repairs.record(page.file, RepairState::Repaired).unwrap();
+    broker.settle();
+    let messages = read().unwrap();
+    assert_eq!(messages.iter().flatten().count(), page.messages as usize);
+}
+
+#[test]
 fn a_loaded_page_can_be_repaired_before_the_restore() {
     let disk = MemoryDisk::default();
     let broker = with_backlog(&disk, 1000);
