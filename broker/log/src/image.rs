@@ -5,6 +5,7 @@ use std::io;
 
 use crate::disk::{BLOCK_BYTES, Disk, SyncPoint, open_or_create, read_readable};
 use crate::format::{Frame, HEADER_BYTES, SegmentHeader, VALID_NUMBERS, file_name, segment_of};
+use crate::frames::{ValidFrame, find_frames};
 
 /// Content of a segment's file.
 pub struct SegmentImage {
@@ -91,22 +92,13 @@ impl SegmentImage {
         self.part(offset + HEADER_BYTES, frame.length.into())
     }
 
-    /// Returns the valid frames with their offsets, also those after damage. Returns none if the header is invalid.
-    pub(crate) fn frames(&self) -> impl Iterator<Item = (u64, Frame)> {
-        let tag = self.header().map(|header| header.tag);
-        let mut next = HEADER_BYTES;
-        std::iter::from_fn(move || {
-            let tag = tag?;
-            let valid = |offset| Some((offset, self.valid_frame_at(offset, tag)?));
-            let (offset, frame) = (next..self.len()).find_map(valid)?;
-            next = offset + frame.total_bytes();
-            Some((offset, frame))
-        })
-    }
-
-    fn valid_frame_at(&self, offset: u64, tag: u64) -> Option<Frame> {
-        self.frame_at(offset, tag)
-            .filter(|frame| frame.has_body(self.body(offset, frame)))
+    /// Returns the offset of the first valid frame with at least this position, even behind damage. Needs a valid header.
+    pub fn find_position(&self, position: u64) -> Option<u64> {
+        let frames = find_frames(&self.bytes, Some(self.header()?.tag));
+        let found = frames
+            .iter()
+            .find(|valid| valid.frame.position >= position)?;
+        Some(found.offset as u64)
     }
 
     /// Returns `None` if the header is invalid.
@@ -117,7 +109,8 @@ impl SegmentImage {
             position: header.first - 1,
             oldest: header.oldest,
         };
-        while let Some(frame) = self.valid_frame_at(valid.bytes, header.tag)
+        while let Some(ValidFrame { frame, .. }) =
+            ValidFrame::at(&self.bytes, valid.bytes as usize, Some(header.tag))
             && frame.follows(valid.position)
         {
             valid.bytes += frame.total_bytes();

@@ -41,6 +41,7 @@ mod end_mark;
 mod error;
 mod faulty;
 mod format;
+mod frames;
 mod image;
 mod latency;
 mod log;

@@ -42,10 +42,7 @@ impl LogPatcher<'_> {
         // One log may have begun a new segment where the other one continued.
         if let Some(header) = other.header().filter(|_| !own.has_header_of(other)) {
             let previous = SegmentImage::read(self.0, segment - 1)?;
-            let surplus = previous
-                .frames()
-                .find(|(_, frame)| frame.position >= header.first);
-            if let Some((offset, _)) = surplus {
+            if let Some(offset) = previous.find_position(header.first) {
                 return at(segment - 1, offset);
             }
         }
