@@ -15,7 +15,8 @@
 //! - `tag` is a secret random number of the segment. Frames with another tag are invalid. This excludes frames that a
 //!   client put into a message, and remains of other files.
 //! - `position` numbers the batches of all segments without gaps. `first` is the position of the segment's first batch.
-//!   A frame without records is a marker that repeats the previous position.
+//!   A frame without records is a marker that repeats the previous position. A large write is stored as several
+//!   batches, each in its own frame.
 //! - `oldest` is the oldest segment of the log. Older files are attachments, or leftovers that are being removed.
 //! - `synced` is the length of the segment that had been synced when the frame was written. A segment is synced
 //!   completely before the next one is created.
@@ -30,6 +31,9 @@ pub const MAX_RECORD_BYTES: usize = 1 << 30;
 
 /// Maximum size of the body of a batch: records that fit into a segment, or larger ones that were appended together.
 pub(crate) const MAX_BATCH_BYTES: u64 = MAX_RECORD_BYTES as u64 + 4;
+
+/// Size of the body of a frame that only a single append exceeds. Without another copy, damage costs whole frames.
+pub(crate) const FRAME_BODY_BYTES: u64 = 4096;
 
 const MAGIC: [u8; 8] = *b"dunlnlog";
 pub(crate) const LENGTH_BYTES: usize = 4;

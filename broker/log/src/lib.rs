@@ -14,7 +14,7 @@
 //! which they were appended.
 //!
 //! Committed records survive crashes. With [`Durability::Fsync`], they also survive power loss, provided that the disk
-//! keeps synced data. Of the records appended later, either all batches up to some point survive, or none. Damage to
+//! keeps synced data. Of the records appended later, either all frames up to some point survive, or none. Damage to
 //! synced data is reported with file and offset. A damaged last batch looks like a torn write, but [`LogEnd`] tells them
 //! apart. [`Scrub`] finds damage early, and [`LogPatcher`] repairs it with the files of another copy.
 //!
@@ -33,6 +33,7 @@
 #![deny(unsafe_code)]
 
 mod attachment;
+mod batch;
 mod cursor;
 mod directory;
 mod disk;

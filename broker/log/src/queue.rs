@@ -2,10 +2,11 @@
 
 use std::collections::VecDeque;
 
-use crate::format::{HEADER_BYTES, SegmentKind, push_record, record_bytes};
+use crate::batch::Batch;
+use crate::format::{HEADER_BYTES, SegmentKind, record_bytes};
 use crate::options::Options;
 
-/// Number of a batch in the log. All records of a batch become durable together. Numbers start at 1.
+/// Number of a frame in the log. All records of a frame become durable together. Numbers start at 1.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Hash)]
 pub struct Position(pub u64);
 
@@ -28,35 +29,6 @@ pub enum Urgency {
     /// Write the record within about 100 ms. Sync it once a task waits for it or a later record, or after
     /// [`Options::sync_delay`].
     Later,
-}
-
-/// Records that are written and synced together.
-pub(crate) struct Batch {
-    pub position: u64,
-    pub segment: u64,
-    /// Kind of the batch's segment.
-    pub kind: SegmentKind,
-    pub records: u32,
-    /// Whether all queued records had [`Urgency::Later`] when the batch was taken.
-    pub can_wait: bool,
-    /// The encoded batch: a header and the records. The header is filled in when the batch is written.
-    pub frame: Vec<u8>,
-}
-
-impl Batch {
-    /// Creates an empty batch. Reuses `frame`, the buffer of an earlier batch.
-    fn open(position: u64, segment: u64, mut frame: Vec<u8>) -> Self {
-        frame.clear();
-        frame.resize(HEADER_BYTES as usize, 0);
-        Batch {
-            position,
-            segment,
-            kind: SegmentKind::Records,
-            records: 0,
-            can_wait: false,
-            frame,
-        }
-    }
 }
 
 /// Event that the committer thread waits for.
@@ -133,7 +105,7 @@ impl Queue {
         self.bytes >= self.max_bytes
     }
 
-    /// Appends all records to the same batch, or discards them after a disk failure. Also returns whether to wake the
+    /// Appends all records to the same frame, or discards them after a disk failure. Also returns whether to wake the
     /// committer thread.
     pub fn push(&mut self, records: &[&[u8]], urgency: Urgency) -> (Appended, bool) {
         if !self.failed {
@@ -182,7 +154,7 @@ impl Queue {
 
     /// Notes that a task waits for the commit of `position`. Returns whether to wake the committer thread.
     pub fn request_commit(&mut self, position: Position) -> bool {
-        if position.0 < self.next_to_write().position {
+        if position.0 < self.next_to_write().first_position() {
             return self.make_urgent(position);
         }
         // A queued batch keeps its deadline, so that further records can join it.
@@ -190,7 +162,7 @@ impl Queue {
         false
     }
 
-    /// Defers the sync of the written batches up to `position`. Returns `false` if a task waits for any of them.
+    /// Defers the sync of the written batch that starts at `position`. Returns `false` if a task waits for any unsynced one.
     pub fn defer(&mut self, position: u64) -> bool {
         let first = self.first_deferred.unwrap_or(position);
         let awaited = self
@@ -214,10 +186,9 @@ impl Queue {
     }
 
     fn add(&mut self, records: &[&[u8]]) {
-        let header = |open: &Batch| if open.records == 0 { HEADER_BYTES } else { 0 };
         let bytes = records.iter().map(|record| record_bytes(record) as u64);
         let bytes: u64 = bytes.sum();
-        let end = self.segment_end + header(&self.open) + bytes;
+        let end = self.segment_end + self.open.growth(bytes);
         let is_full = end > self.max_segment_bytes && self.segment_end > HEADER_BYTES;
         if std::mem::take(&mut self.is_segment_ended) || is_full {
             if self.open.records > 0 {
@@ -227,13 +198,10 @@ impl Queue {
             self.open.segment += 1;
             self.segment_end = HEADER_BYTES;
         }
-        let bytes = header(&self.open) + bytes;
-        self.segment_end += bytes;
-        self.bytes += bytes as usize;
-        for record in records {
-            push_record(&mut self.open.frame, record);
-            self.open.records += 1;
-        }
+        let growth = self.open.growth(bytes);
+        self.segment_end += growth;
+        self.bytes += growth as usize;
+        self.open.push(records, bytes);
     }
 
     /// Completes the open batch: replaces it by an empty one, and returns the completed batch.
@@ -252,7 +220,7 @@ impl Queue {
             return Some(Urgency::Now);
         }
         let next = self.next_to_write();
-        match next.position {
+        match next.first_position() {
             _ if next.records == 0 => None,
             position if position <= self.urgent_position => Some(Urgency::Now),
             position if position <= self.soon_position => Some(Urgency::Soon),
@@ -264,8 +232,9 @@ impl Queue {
     pub fn take(&mut self) -> Option<Batch> {
         let can_wait = self.urgency() == Some(Urgency::Later);
         let closed = self.closed_batches.pop_front();
-        let batch = closed.or_else(|| (self.open.records > 0).then(|| self.next_batch()))?;
-        Some(Batch { can_wait, ..batch })
+        let mut batch = closed.or_else(|| (self.open.records > 0).then(|| self.next_batch()))?;
+        batch.can_wait = can_wait;
+        Some(batch)
     }
 
     /// Subtracts a committed or deferred batch from the uncommitted bytes, and keeps its buffer for reuse.
@@ -274,12 +243,12 @@ impl Queue {
             return; // `fail` has already reset the number of uncommitted bytes
         }
         debug_assert!(
-            self.bytes >= batch.frame.len(),
+            self.bytes >= batch.bytes.len(),
             "a committed batch was never counted as appended"
         );
-        self.bytes -= batch.frame.len();
-        if batch.frame.capacity() <= MAX_SPARE_BYTES {
-            self.spare = batch.frame;
+        self.bytes -= batch.bytes.len();
+        if batch.bytes.capacity() <= MAX_SPARE_BYTES {
+            self.spare = batch.bytes;
         }
     }
 
@@ -314,6 +283,18 @@ mod tests {
         queue.push(&[b"record"], Urgency::Soon);
         assert!(!queue.make_urgent(first.position));
         assert_eq!(queue.urgency(), Some(Urgency::Soon));
+    }
+
+    #[test]
+    fn each_frame_of_a_batch_can_be_awaited() {
+        let mut queue = Queue::new(1, (0, HEADER_BYTES), &Options::default());
+        let (first, _) = queue.push(&[&[1; 3000]], Urgency::Later);
+        let (second, _) = queue.push(&[&[2; 3000]], Urgency::Later);
+        assert!(first.position < second.position);
+        queue.request_commit(first.position);
+        assert_eq!(queue.urgency(), Some(Urgency::Later));
+        queue.make_urgent(first.position);
+        assert_eq!(queue.urgency(), Some(Urgency::Now));
     }
 
     #[test]

@@ -3,12 +3,12 @@
 use std::io;
 use std::sync::Arc;
 
+use crate::batch::Batch;
 use crate::disk::{Disk, DiskFile, SyncPoint, is_out_of_space, rewrite};
 use crate::end_mark::{END_MARK, EndMarkWriter};
 use crate::error::{CommitError, OpenError};
 use crate::format::{Frame, HEADER_BYTES, SegmentHeader, SegmentKind, file_name, tag};
 use crate::options::{Durability, Options};
-use crate::queue::Batch;
 use crate::recovery::{Recovered, Tail};
 use crate::replicator::{LogOffset, OptionalReplicator};
 use crate::segments::Segments;
@@ -143,24 +143,16 @@ impl Writer {
     /// If the disk is full, the same batch can be written again later.
     pub fn write(&mut self, batch: &mut Batch) -> Result<(), WriteError> {
         debug_assert_eq!(
-            batch.position,
+            batch.first_position(),
             self.position + 1,
             "batches are not written in the order of their positions"
         );
         if batch.segment != self.current.header.segment {
             self.switch(batch.segment, batch.kind)?;
         }
-        let (header, body) = batch.frame.split_at_mut(HEADER_BYTES as usize);
-        let frame = Frame::new(
-            body,
-            batch.records,
-            batch.position,
-            self.current.synced,
-            self.oldest,
-        );
-        header.copy_from_slice(&frame.encode(self.current.header.tag));
+        batch.fill_headers(self.current.header.tag, self.current.synced, self.oldest);
         let is_deferred = batch.can_wait && self.may_defer_sync();
-        self.write_frame(&batch.frame, MARKER_RESERVE_BYTES, is_deferred)?;
+        self.write_frame(&batch.bytes, MARKER_RESERVE_BYTES, is_deferred)?;
         self.position = batch.position;
         self.uncommitted_records += batch.records;
         Ok(())
@@ -227,7 +219,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Writes a frame (a batch or a marker) to the end of the segment. Keeps `leave` bytes of allocated space after it.
+    /// Writes a batch or a marker to the end of the segment. Keeps `leave` bytes of allocated space after it.
     fn write_frame(
         &mut self,
         frame: &[u8],

@@ -4,9 +4,9 @@ use std::sync::atomic::Ordering;
 
 use super::Log;
 use super::committer::{CommitOutcome, Committer};
+use crate::batch::Batch;
 use crate::error::CommitError;
 use crate::options::CommitStage;
-use crate::queue::Batch;
 use crate::writer::WriteError;
 
 /// Number of written bytes after which the free space is checked, so that publishers can't use up the reserve unnoticed.
@@ -42,9 +42,9 @@ impl Log {
         let position = committer.writer.position();
         if may_defer
             && !committer.awaits_replica
-            && committer.written.is_some()
+            && let Some(first) = committer.written.as_ref().map(Batch::first_position)
             && committer.writer.may_defer_sync()
-            && self.queue.lock().defer(position)
+            && self.queue.lock().defer(first)
         {
             self.release(committer.written.take());
             return Ok(CommitOutcome::Deferred);

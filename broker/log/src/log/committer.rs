@@ -1,7 +1,7 @@
 //! State of the thread that commits.
 
+use crate::batch::Batch;
 use crate::error::CommitError;
-use crate::queue::Batch;
 use crate::writer::Writer;
 
 pub(super) struct Committer {

@@ -13,11 +13,11 @@ use std::ops::RangeInclusive;
 use crate::disk::{Disk, DiskFile, SyncPoint};
 use crate::end::LogEnd;
 use crate::end_mark::END_MARK;
-use crate::format::{Frame, HEADER_BYTES, SegmentHeader, SegmentKind, file_name, push_record, tag};
+use crate::format::{
+    FRAME_BODY_BYTES, Frame, HEADER_BYTES, SegmentHeader, SegmentKind, file_name, push_record,
+    record_bytes, tag,
+};
 use crate::options::Options;
-
-/// Size from which a batch is written. Later damage costs whole batches.
-const BATCH_BYTES: usize = 16 << 10;
 
 /// Rank of a repaired log among the copies of its store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,16 +91,16 @@ impl<'a> Successor<'a> {
     }
 
     pub fn append(&mut self, record: &[u8]) -> io::Result<()> {
-        push_record(&mut self.body, record);
-        self.records += 1;
         let batch_bytes = match self.precedence {
-            Precedence::OverOtherCopies => BATCH_BYTES,
+            Precedence::OverOtherCopies => FRAME_BODY_BYTES,
             // Copies are ranked by their number of batches.
-            Precedence::BelowOtherCopies => self.segment_bytes as usize,
+            Precedence::BelowOtherCopies => self.segment_bytes,
         };
-        if self.body.len() >= batch_bytes {
+        if self.records > 0 && self.body.len() + record_bytes(record) > batch_bytes as usize {
             self.write_batch(SegmentKind::Records)?;
         }
+        push_record(&mut self.body, record);
+        self.records += 1;
         Ok(())
     }
 

@@ -83,12 +83,10 @@ fn delayed_records_share_a_commit_that_can_be_expedited() {
             log.append(b"a", Urgency::Soon);
             thread::yield_now();
         }
-        assert_eq!(
-            (log.committed(), log.appended()),
-            (Position(1), Position(2))
-        );
+        assert_eq!(log.committed(), Position(1));
         log.expedite(Position(2));
-        wait(&log, Position(2));
+        wait(&log, log.appended());
+        assert_eq!(log.stats().batches, 2);
     });
     ended.unwrap();
 }
@@ -163,6 +161,17 @@ fn records_are_written_promptly_but_only_synced_for_a_waiting_task_or_at_the_end
     ended.unwrap();
     assert_eq!(log.committed(), log.appended());
     assert_eq!(log.stats().records, 6);
+}
+
+#[test]
+fn a_write_is_synced_for_a_task_that_waits_for_its_first_frame() {
+    let (log, _) = open(MemoryDisk::default(), options()).unwrap();
+    let ended = with_committer(&log, || {
+        let first = log.append(&[1; 3000], Urgency::Later).position;
+        log.append(&[2; 3000], Urgency::Later);
+        wait(&log, first);
+    });
+    ended.unwrap();
 }
 
 #[test]

@@ -7,6 +7,7 @@ mod damage;
 mod directory;
 mod faulty;
 mod golden;
+mod large_writes;
 mod recovery;
 mod space;
 
