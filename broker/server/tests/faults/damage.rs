@@ -186,6 +186,24 @@ fn a_damaged_last_write_is_set_aside_and_reported() {
 }
 
 #[test]
+fn a_start_keeps_the_readable_changes_behind_damage_at_the_end() {
+    // Without syncs, all messages count as the end of the log, like the parts of one large write.
+    let mut daemon = Daemon::with("sys.interval = \"0s\"\ndurability = \"os\"\n");
+    let mut client = daemon.client("one");
+    for number in 0..10 {
+        client.publish_retained(&topic(number), &payload(number), Qos::AtLeastOnce);
+    }
+    daemon.crash();
+    change(&daemon, FIRST, |bytes| {
+        let at = find(bytes, &payload(4));
+        bytes[at] ^= 1;
+    });
+    daemon.start_again();
+    assert_eq!(daemon.metric("retained_messages"), 9);
+    Wait::seconds(30).until("the alarm", || reports_loss(&daemon));
+}
+
+#[test]
 fn a_missing_segment_is_reported() {
     let mut daemon = large_store();
     assert!(segment(&daemon, SECOND).exists());

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use dunlin_log::{Directory, EndState, LogEnd, OpenError, OutdatedMark};
+use dunlin_log::{Directory, EndState, LogEnd, OpenError, OutdatedMark, SegmentImage};
 use dunlin_store::{DiskStore, inspect};
 
 use super::error::StorageError;
@@ -46,12 +46,14 @@ fn read_with_end(
         let copy = session_file::read(directory.path());
         let has_lost_sessions = copy.is_ok_and(|copy| copy.is_ahead_of(&state));
         drop(state);
+        let has_later_changes = CopyRole::of(directory.path()) == CopyRole::Only
+            && has_readable_rest(directory, &end).map_err(failed("reading the end of the log"))?;
         // A repair gives up no more than the cut. It brings the sessions back, so that no stream starts at offset 0 again.
-        if has_lost_sessions {
+        if has_lost_sessions || has_later_changes {
             match repair_unattended(directory) {
                 Ok(()) => return read(),
                 Err(error) => {
-                    tracing::warn!(%error, "cannot restore the sessions in the lost end of the log")
+                    tracing::warn!(%error, "cannot repair the damaged end of the log, cutting it off")
                 }
             }
         }
@@ -98,6 +100,12 @@ fn read_with_end(
         }
     }
     Ok(store)
+}
+
+/// Returns whether valid batches follow the damage at the end of the log.
+fn has_readable_rest(directory: &Directory, end: &LogEnd) -> io::Result<bool> {
+    let image = SegmentImage::read(directory, end.valid.segment)?;
+    Ok(image.find_position(end.position + 1).is_some())
 }
 
 fn repair_unattended(directory: &Directory) -> io::Result<()> {
