@@ -5,6 +5,7 @@
 //! version, the change is written with older kinds instead (see `format.rs`).
 
 mod backlog;
+mod flipped_bit;
 mod format;
 mod kind;
 mod large;

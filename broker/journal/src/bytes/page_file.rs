@@ -15,6 +15,7 @@ use dunlin_session::{Message, Provenance};
 use foldhash::fast::RandomState;
 use hashbrown::HashMap;
 
+use super::flipped_bit::correct_bit;
 use super::number::{RecordError, RecordReader, put_bytes, put_number};
 use super::parts::{put_entry, put_message, read_content, read_entry};
 use crate::{MessageSource, Page, PageEntry, QueueEntry};
@@ -129,6 +130,7 @@ impl Page {
     ) -> Result<Vec<Option<PageEntry>>, E> {
         let (mut bytes, mut scratch) = (vec![0; self.length as usize], Vec::new());
         read(self.offset.into(), &mut bytes)?;
+        let is_corrected = verified(&bytes).is_err() && correct_bit(&mut bytes);
         let list = self.read_list(&bytes).unwrap_or_default();
         let mut entries = Vec::with_capacity(self.messages as usize);
         // Messages that follow each other in the file are read together.
@@ -149,6 +151,12 @@ impl Page {
                     },
                 }));
             }
+        }
+        // Other damage can look like one bit, so the checksums of all messages have to confirm a corrected list.
+        if is_corrected
+            && (entries.len() != self.messages as usize || entries.iter().any(Option::is_none))
+        {
+            entries.clear();
         }
         entries.resize(self.messages as usize, None);
         Ok(entries)
@@ -277,11 +285,23 @@ mod tests {
     }
 
     #[test]
+    fn a_bit_in_a_list_is_corrected_if_all_messages_confirm_it() {
+        let (whole, pages) = file();
+        for at in pages[0].offset..pages[1].offset {
+            let mut bytes = whole.clone();
+            bytes[at as usize] ^= 0x10;
+            assert_eq!(payloads(&bytes, &pages[0]), [Some(1), Some(2)]);
+            bytes[0] ^= 1;
+            assert_eq!(payloads(&bytes, &pages[0]), [None, None]);
+        }
+    }
+
+    #[test]
     fn damage_loses_one_message_or_one_page() {
         let (whole, pages) = file();
         for at in 0..whole.len() {
             let mut bytes = whole.clone();
-            bytes[at] ^= 0x10;
+            bytes[at] ^= 0x11;
             let read: Vec<_> = pages.iter().flat_map(|it| payloads(&bytes, it)).collect();
             let expected = match (at / 14, at < pages[1].offset as usize) {
                 (0, _) => [None, Some(2), Some(3), Some(2)],
