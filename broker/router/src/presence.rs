@@ -1,8 +1,8 @@
 //! Events and retained states that tell which clients are online. `lifecycle/presence.rs` publishes them.
 
-pub(crate) mod ended;
 pub(crate) mod record;
 pub(crate) mod rules;
+pub(crate) mod seen;
 pub(crate) mod topics;
 
 use std::collections::HashMap;
@@ -12,8 +12,8 @@ use std::sync::atomic::{AtomicBool, AtomicU32};
 use dunlin_session::Message;
 use parking_lot::Mutex;
 
-use crate::presence::ended::EndedConnections;
 use crate::presence::rules::EventRules;
+use crate::presence::seen::SeenEvents;
 
 #[derive(Default)]
 pub(crate) struct PresenceState {
@@ -21,7 +21,7 @@ pub(crate) struct PresenceState {
     // Locked while a disconnect is reported, so that no other thread takes the connection for an orphan.
     pub online: Mutex<HashMap<Arc<str>, Message>>,
     /// Only used in a cluster. Locked until an event is queued, so that no other event of the connection overtakes it.
-    pub ended: Mutex<EndedConnections>,
+    pub seen: Mutex<SeenEvents>,
     /// Whether `online` has ever had an entry. Until then, closing connections don't lock it.
     pub is_used: AtomicBool,
     /// Seconds for which the state of an offline client is retained.

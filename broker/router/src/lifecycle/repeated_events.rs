@@ -7,8 +7,8 @@ use dunlin_session::MessageParts;
 use dunlin_topic::TopicName;
 use parking_lot::MutexGuard;
 
-use crate::presence::ended::EndedConnections;
 use crate::presence::record::{NODE_DOWN, PresenceRecord};
+use crate::presence::seen::SeenEvents;
 use crate::presence::topics;
 use crate::router::Router;
 
@@ -16,15 +16,12 @@ use crate::router::Router;
 /// it once the batch is published.
 pub struct RepeatFilter<'r> {
     router: &'r Router,
-    ended: Option<MutexGuard<'r, EndedConnections>>,
+    seen: Option<MutexGuard<'r, SeenEvents>>,
 }
 
 impl<'r> RepeatFilter<'r> {
     pub fn new(router: &'r Router) -> Self {
-        RepeatFilter {
-            router,
-            ended: None,
-        }
+        RepeatFilter { router, seen: None }
     }
 
     /// Returns whether a message is an event that this node's subscribers must not get.
@@ -53,8 +50,8 @@ impl<'r> RepeatFilter<'r> {
                 .is_ok_and(|topic| !self.router.retained.lock().is_announced_online(topic))
     }
 
-    fn lock(&mut self) -> &mut EndedConnections {
-        self.ended
-            .get_or_insert_with(|| self.router.presence.ended.lock())
+    fn lock(&mut self) -> &mut SeenEvents {
+        self.seen
+            .get_or_insert_with(|| self.router.presence.seen.lock())
     }
 }

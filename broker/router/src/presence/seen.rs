@@ -9,12 +9,12 @@ const GENERATION_LEN: usize = 200_000;
 
 /// Recently ended connections, each as the checksum of its client ID and the number of its disconnect.
 #[derive(Default)]
-pub(crate) struct EndedConnections {
+pub(crate) struct SeenEvents {
     current: HashSet<(u32, u64)>,
     previous: HashSet<(u32, u64)>,
 }
 
-impl EndedConnections {
+impl SeenEvents {
     /// Records an event. Returns `false` if its connection has already ended.
     pub fn add(&mut self, event: &PresenceRecord) -> bool {
         let disconnect = event.seq.saturating_add(event.connected.into());
@@ -48,25 +48,25 @@ mod tests {
 
     #[test]
     fn no_event_of_a_connection_follows_its_disconnect() {
-        let mut ended = EndedConnections::default();
-        assert!(ended.add(&connect("pump", 10).ended(NODE_DOWN, 0)));
-        assert!(!ended.add(&connect("pump", 10)));
-        assert!(!ended.add(&connect("pump", 10).ended("tcp_closed", 0)));
+        let mut seen = SeenEvents::default();
+        assert!(seen.add(&connect("pump", 10).ended(NODE_DOWN, 0)));
+        assert!(!seen.add(&connect("pump", 10)));
+        assert!(!seen.add(&connect("pump", 10).ended("tcp_closed", 0)));
         for other in [connect("valve", 10), connect("pump", 13)] {
-            assert!(ended.add(&other));
-            assert!(ended.add(&other.clone().ended("tcp_closed", 0)));
-            assert!(!ended.add(&other.ended(NODE_DOWN, 0)));
+            assert!(seen.add(&other));
+            assert!(seen.add(&other.clone().ended("tcp_closed", 0)));
+            assert!(!seen.add(&other.ended(NODE_DOWN, 0)));
         }
     }
 
     #[test]
     fn only_the_latest_connections_are_remembered() {
-        let mut ended = EndedConnections::default();
+        let mut seen = SeenEvents::default();
         let generation = GENERATION_LEN as u64;
         for seq in 0..=2 * generation {
-            ended.add(&connect("pump", seq).ended(NODE_DOWN, 0));
+            seen.add(&connect("pump", seq).ended(NODE_DOWN, 0));
         }
-        assert!(ended.add(&connect("pump", generation - 1)));
-        assert!(!ended.add(&connect("pump", generation)));
+        assert!(seen.add(&connect("pump", generation - 1)));
+        assert!(!seen.add(&connect("pump", generation)));
     }
 }
