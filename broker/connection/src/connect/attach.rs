@@ -180,11 +180,7 @@ impl ConnectingClient {
         wait_for_earlier_connections(&worker.router, session).await;
         if let Some(source) = presence {
             Box::pin(presence::report_connect(
-                &self,
-                source,
-                negotiated,
-                principal,
-                &mut attached,
+                &self, source, negotiated, principal, session,
             ))
             .await;
         }

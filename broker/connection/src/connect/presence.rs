@@ -1,68 +1,74 @@
 //! Event for a client that has connected.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_auth::Principal;
-use dunlin_router::ports::PendingAcks;
-use dunlin_router::{Attached, Presence, PresenceRecord, Session};
+use dunlin_router::ports::{Commit, PendingAcks};
+use dunlin_router::{Presence, PresenceRecord, Session};
 use dunlin_session::Negotiated;
 use tokio::time::timeout;
 
 use crate::connect::connecting::ConnectingClient;
 use crate::listener::PresenceSource;
 
-/// Interval at which a connection that waits for other nodes checks whether it must close.
+/// Interval at which a connection that waits checks whether it must close.
 const CLOSE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Reports the client as online, after the disconnects of its earlier connections. A connection that must close
-/// meanwhile gets no events.
+/// Reports the client as online, after the disconnects of its earlier connections. Ends early if the connection must close.
 pub(super) async fn report_connect(
     connecting: &ConnectingClient,
     source: &PresenceSource,
     client: &Negotiated,
     principal: &Principal,
-    attached: &mut Attached,
+    session: &Session,
 ) {
-    let (router, dispatch, session) = (
-        &connecting.worker.router,
-        &connecting.worker.dispatch,
-        &attached.session,
-    );
+    let router = &connecting.worker.router;
+    let dispatch = &connecting.worker.dispatch;
     let mut record = presence_record(connecting, source, client, principal);
-    if !wait_for(
-        connecting,
-        session,
-        Presence(router).prepare(session, &mut record),
-    )
-    .await
-    {
+    let saved = Presence(router).prepare(session, &mut record);
+    if !wait_for(connecting, session, saved, Commit::default()).await {
         return Presence(router).withdraw(session);
     }
-    let confirmations = {
-        let mut dispatch = dispatch.borrow_mut();
-        attached.commit = attached
-            .commit
-            .max(dispatch.report_connect(session, &record));
-        dispatch.flush();
-        dispatch.take_pending_acks()
-    };
-    wait_for(connecting, session, confirmations).await;
+    // After a power failure, only the stored state shows that a disconnect is due.
+    let commit = dispatch.borrow_mut().report_online(session, &record);
+    if !wait_until_durable(connecting, session, commit).await {
+        return;
+    }
+    let commit = dispatch.borrow_mut().report_connect(session, &mut record);
+    if wait_until_durable(connecting, session, commit).await {
+        let saved = Presence(router).save(session, &record);
+        wait_for(connecting, session, saved, Commit::default()).await;
+    }
 }
 
-/// Waits for other nodes. Returns `false` if the connection must close first.
+/// Waits until the messages that were just published are durable on all nodes. Returns `false` if the connection must close first.
+async fn wait_until_durable(
+    connecting: &ConnectingClient,
+    session: &Session,
+    commit: Commit,
+) -> bool {
+    let dispatch = &connecting.worker.dispatch;
+    dispatch.borrow_mut().flush();
+    let confirmations = dispatch.borrow_mut().take_pending_acks();
+    wait_for(connecting, session, confirmations, commit).await
+}
+
+/// Waits for other nodes and the store. Returns `false` if the connection must close first.
 async fn wait_for(
     connecting: &ConnectingClient,
     session: &Session,
     confirmations: Option<Arc<PendingAcks>>,
+    commit: Commit,
 ) -> bool {
-    let Some(confirmations) = confirmations else {
-        return true;
-    };
-    while timeout(CLOSE_CHECK_INTERVAL, confirmations.wait())
-        .await
-        .is_err()
-    {
+    let mut both = pin!(async {
+        connecting.worker.router.wait_for_commit(commit).await;
+        if let Some(confirmations) = confirmations {
+            confirmations.wait().await;
+        }
+    });
+    while timeout(CLOSE_CHECK_INTERVAL, &mut both).await.is_err() {
         if session.must_close(connecting.number) {
             return false;
         }

@@ -1,15 +1,14 @@
 //! Publication of the events and the retained state of a connection. Decision 075 explains the design.
 //!
 //! ```text
-//!  end_orphan ─▶ prepare ──────────▶ report_connect ─▶ ... ─▶ report_disconnect ─▶ publish_disconnect
-//!                backup on another   state, event             due like a will      event, state
-//!                node
+//!  end_orphan ─▶ prepare ─▶ report_online ─▶ report_connect ─▶ save ─▶ ... ─▶ report_disconnect ─▶ publish_disconnect ─▶ publish_state
+//!                backup     state            event             backup         due like a will      event                 state
 //! ```
 //!
-//! The state says "online" from before the first event until after the second. A crash between two messages can therefore
-//! repeat a disconnect, but not lose it. The messages that rules derive are published within that time, too.
+//! The state says "online" on all disks from before the first event until the second is durable. A crash between two steps can
+//! therefore repeat a disconnect, but not lose it. The messages that rules derive are published within that time, too.
 
-use std::iter::once;
+use std::iter::{once, repeat};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -47,7 +46,7 @@ impl Presence<'_> {
     }
 
     /// Gives the record of a new connection its time and number, and leaves it with another node. Returns the confirmations
-    /// that [`Dispatch::report_connect`] must wait for.
+    /// that [`Dispatch::report_online`] must wait for.
     pub fn prepare(
         &self,
         session: &Session,
@@ -65,6 +64,12 @@ impl Presence<'_> {
         record.seq = previous
             .map_or(0, |it| it.seq.saturating_add(2))
             .max(record.ts.saturating_mul(1000));
+        record.is_connect_pending = true;
+        self.save(session, record)
+    }
+
+    /// Leaves the record of a connection with another node, in place of an earlier one. Returns the confirmations.
+    pub fn save(&self, session: &Session, record: &PresenceRecord) -> Option<Arc<PendingAcks>> {
         self.0
             .cluster()?
             .save_presence(&session.client_id, &record.encode())
@@ -108,21 +113,33 @@ impl Presence<'_> {
 
 /// Disconnect that is ready to be published.
 enum Ending {
-    Local {
-        event: Message,
-        rest: Vec<Message>,
-    },
+    /// Messages of a single broker, whose one log makes them durable in this order.
+    Local(Vec<Message>),
     /// Encoded record, from which the cluster makes the messages.
     ByCluster(Vec<u8>),
 }
 
 impl Dispatch {
-    /// Reports a client as online. Returns the position in the store's log that CONNACK must wait for.
-    pub fn report_connect(&mut self, session: &Session, record: &PresenceRecord) -> Commit {
-        let [event, state] = self.presence_messages(record, session.id);
-        let derived = self.derive_messages(record, [&event, &state]);
-        let commit = self.publish_in_order(&state, Origin::Untracked, once(&event).chain(&derived));
-        Presence(self.router()).set_online(session, state);
+    /// Publishes the state "online". Returns the position in the store's log that [`Dispatch::report_connect`] must wait for.
+    /// If the connection ends before that call, its connect is published with its disconnect.
+    pub fn report_online(&mut self, session: &Session, record: &PresenceRecord) -> Commit {
+        debug_assert!(record.is_connect_pending, "the state precedes the connect");
+        let [_, pending] = self.presence_messages(record, session.id);
+        Presence(self.router()).set_online(session, pending);
+        let [_, state] = self.presence_messages(&record.started(), session.id);
+        self.publish_state(&state)
+    }
+
+    /// Publishes the connect. Returns the position in the store's log that CONNACK must wait for.
+    pub fn report_connect(&mut self, session: &Session, record: &mut PresenceRecord) -> Commit {
+        record.is_connect_pending = false;
+        let (messages, state) = self.event_messages(record, session.id);
+        let commit = self.publish_in_order(&messages, Origin::Untracked);
+        let presence = Presence(self.router());
+        // Sharing the retained message saves memory for each connection.
+        let retained = presence.state_of(&session.client_id);
+        let retained = retained.filter(|retained| retained.payload() == state.payload());
+        presence.set_online(session, retained.unwrap_or(state));
         commit
     }
 
@@ -162,26 +179,49 @@ impl Dispatch {
     }
 
     /// Publishes a disconnect that was left to the cluster. `record` is that of the connect if its node has failed. Returns
-    /// the position in the store's log that must be committed before the event is safe.
-    pub fn publish_disconnect(&mut self, record: &[u8], publisher: SessionId) -> Commit {
+    /// the position in the store's log that must be committed before the event is safe, and the state to publish then.
+    pub fn publish_disconnect(
+        &mut self,
+        record: &[u8],
+        publisher: SessionId,
+    ) -> Option<(Commit, Message)> {
         let Some(mut record) = PresenceRecord::decode(record) else {
             tracing::warn!(
                 "cannot decode another node's record of a connection, publishing no disconnect"
             );
-            return Commit::default();
+            return None;
         };
         if record.connected {
             record = record.ended(NODE_DOWN, self.router().system_ms());
         }
-        let (event, rest) = self.disconnect_messages(&record, publisher);
+        let mut connect_commit = Commit::default();
+        if std::mem::take(&mut record.is_connect_pending) {
+            (connect_commit, _) = self.publish_event_once(&record.started(), publisher);
+        }
+        let (commit, state) = self.publish_event_once(&record, publisher);
+        Some((commit.max(connect_commit), state))
+    }
+
+    /// Publishes the state of a client. Returns its position in the store's log.
+    pub fn publish_state(&mut self, state: &Message) -> Commit {
+        self.publish_in_order(std::slice::from_ref(state), Origin::Untracked)
+    }
+
+    /// Publishes an event, except to subscribers on this node that have it. Returns its position in the log, and the state.
+    fn publish_event_once(
+        &mut self,
+        record: &PresenceRecord,
+        publisher: SessionId,
+    ) -> (Commit, Message) {
+        let (messages, state) = self.event_messages(record, publisher);
         let router = self.router().clone();
         let mut repeats = RepeatFilter::new(&router);
-        let origin = if router.cluster().is_some() && repeats.is_redundant_event(&record) {
+        let origin = if repeats.is_redundant_event(record) {
             Origin::Repeated
         } else {
             Origin::Untracked
         };
-        self.publish_in_order(&event, origin, rest.iter())
+        (self.publish_in_order(&messages, origin), state)
     }
 
     /// Prepares the disconnect of the connection that an online `state` describes.
@@ -192,18 +232,24 @@ impl Dispatch {
         reason: &str,
     ) -> Option<Ending> {
         let record = PresenceRecord::decode(state.payload())?;
-        let record = record.ended(reason, self.router().system_ms());
+        let mut record = record.ended(reason, self.router().system_ms());
         if self.router().cluster().is_some() {
             return Some(Ending::ByCluster(record.encode()));
         }
-        let (event, rest) = self.disconnect_messages(&record, publisher);
-        Some(Ending::Local { event, rest })
+        let mut messages = Vec::new();
+        if std::mem::take(&mut record.is_connect_pending) {
+            (messages, _) = self.event_messages(&record.started(), publisher);
+        }
+        let (disconnect, state) = self.event_messages(&record, publisher);
+        messages.extend(disconnect);
+        messages.push(state);
+        Some(Ending::Local(messages))
     }
 
     fn end_presence(&mut self, client_id: &Arc<str>, publisher: SessionId, ending: Ending) {
         match ending {
-            Ending::Local { event, rest } => {
-                self.publish_in_order(&event, Origin::Untracked, rest.iter());
+            Ending::Local(messages) => {
+                self.publish_in_order(&messages, Origin::Untracked);
             }
             Ending::ByCluster(record) => {
                 // Another thread publishes the event, and must not overtake the client's messages.
@@ -216,16 +262,15 @@ impl Dispatch {
         }
     }
 
-    /// Returns the event of a disconnect, and the messages that follow it: derived ones, then the state.
-    fn disconnect_messages(
+    /// Returns the event for a record, followed by the derived messages, and the state.
+    fn event_messages(
         &mut self,
         record: &PresenceRecord,
         publisher: SessionId,
-    ) -> (Message, Vec<Message>) {
+    ) -> (Vec<Message>, Message) {
         let [event, state] = self.presence_messages(record, publisher);
-        let mut rest = self.derive_messages(record, [&event, &state]);
-        rest.push(state);
-        (event, rest)
+        let derived = self.derive_messages(record, [&event, &state]);
+        (once(event).chain(derived).collect(), state)
     }
 
     /// Returns the event and the state for a record.
@@ -272,18 +317,13 @@ impl Dispatch {
         derived.iter().flatten().map(accept).collect()
     }
 
-    fn publish_in_order<'m>(
-        &mut self,
-        first: &'m Message,
-        origin: Origin,
-        rest: impl Iterator<Item = &'m Message>,
-    ) -> Commit {
+    fn publish_in_order(&mut self, messages: &[Message], first_origin: Origin) -> Commit {
         // The client's previous event, from another node, may still be in a mailbox.
         let router = self.router();
         router.queues.deliver_from(router.settings().workers);
         let mut commit = Commit::default();
-        let rest = rest.map(|message| (message, Origin::Untracked));
-        for (message, origin) in once((first, origin)).chain(rest) {
+        let origins = once(first_origin).chain(repeat(Origin::Untracked));
+        for (message, origin) in messages.iter().zip(origins) {
             let mut published = self.publish_message(message, origin);
             self.complete_now(&mut published);
             commit = commit.max(published.commit);

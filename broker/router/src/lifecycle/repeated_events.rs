@@ -40,6 +40,7 @@ impl<'r> RepeatFilter<'r> {
     pub(crate) fn is_redundant_event(&mut self, event: &PresenceRecord) -> bool {
         !self.lock().add(event)
             || event.reason.as_deref() == Some(NODE_DOWN)
+                && !self.lock().has_connect_of(event)
                 && self.is_known_as_offline(&event.client_id())
     }
 

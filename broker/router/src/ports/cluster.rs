@@ -71,6 +71,7 @@ pub trait Cluster: Send + Sync + 'static {
 
     /// Leaves the encoded record of a connection with another node, which reports the disconnect if this node fails. Returns
     /// confirmations that are complete once that node has it, and earlier disconnects of the client are published.
+    /// A further call for the connection replaces the record.
     fn save_presence(&self, client_id: &Arc<str>, record: &[u8]) -> Option<Arc<PendingAcks>>;
 
     /// Withdraws the record of [`Cluster::save_presence`].

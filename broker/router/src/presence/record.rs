@@ -36,6 +36,9 @@ pub struct PresenceRecord {
     pub listener: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,
+    /// Whether subscribers may still lack the connect. Never set in an event or a state.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_connect_pending: bool,
 }
 
 impl PresenceRecord {
@@ -52,6 +55,19 @@ impl PresenceRecord {
         match &self.tenant {
             Some(name) => tenant::client_id(name, &self.clientid),
             None => self.clientid.clone(),
+        }
+    }
+
+    /// Returns the record for the start of the connection.
+    pub(crate) fn started(&self) -> Self {
+        PresenceRecord {
+            disconnected_at: None,
+            reason: None,
+            ts: self.connected_at,
+            connected: true,
+            seq: self.seq.saturating_sub(u64::from(!self.connected)),
+            is_connect_pending: false,
+            ..self.clone()
         }
     }
 

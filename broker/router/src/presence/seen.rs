@@ -1,13 +1,13 @@
-//! Connections whose disconnect this node has handled.
+//! Client events that this node has handled.
 
 use std::collections::HashSet;
 
 use crate::presence::record::PresenceRecord;
 
-/// Number of the latest connections that are remembered at least. Twice as many need about 9 MB.
+/// Number of the latest events that are remembered at least. Twice as many need about 9 MB.
 const GENERATION_LEN: usize = 200_000;
 
-/// Recently ended connections, each as the checksum of its client ID and the number of its disconnect.
+/// Recent events, each as the checksum of its client ID and its number.
 #[derive(Default)]
 pub(crate) struct SeenEvents {
     current: HashSet<(u32, u64)>,
@@ -15,20 +15,28 @@ pub(crate) struct SeenEvents {
 }
 
 impl SeenEvents {
-    /// Records an event. Returns `false` if its connection has already ended.
+    /// Records an event. Returns `false` if it is known, or if its connection has already ended.
     pub fn add(&mut self, event: &PresenceRecord) -> bool {
+        let client = crc32fast::hash(event.client_id().as_bytes());
         let disconnect = event.seq.saturating_add(event.connected.into());
-        let key = (crc32fast::hash(event.client_id().as_bytes()), disconnect);
-        if self.current.contains(&key) || self.previous.contains(&key) {
+        if self.contains((client, event.seq)) || self.contains((client, disconnect)) {
             return false;
         }
-        if !event.connected {
-            if self.current.len() == GENERATION_LEN {
-                self.previous = std::mem::take(&mut self.current);
-            }
-            self.current.insert(key);
+        if self.current.len() == GENERATION_LEN {
+            self.previous = std::mem::take(&mut self.current);
         }
+        self.current.insert((client, event.seq));
         true
+    }
+
+    /// Returns whether the connect that belongs to a disconnect is known.
+    pub fn has_connect_of(&self, disconnect: &PresenceRecord) -> bool {
+        let client = crc32fast::hash(disconnect.client_id().as_bytes());
+        self.contains((client, disconnect.seq.saturating_sub(1)))
+    }
+
+    fn contains(&self, event: (u32, u64)) -> bool {
+        self.current.contains(&event) || self.previous.contains(&event)
     }
 }
 
@@ -54,6 +62,7 @@ mod tests {
         assert!(!seen.add(&connect("pump", 10).ended("tcp_closed", 0)));
         for other in [connect("valve", 10), connect("pump", 13)] {
             assert!(seen.add(&other));
+            assert!(!seen.add(&other));
             assert!(seen.add(&other.clone().ended("tcp_closed", 0)));
             assert!(!seen.add(&other.ended(NODE_DOWN, 0)));
         }

@@ -2,8 +2,9 @@
 
 use std::fs;
 
-use dunlin_codec::Qos;
-use dunlin_testkit::{Daemon, LISTENER, free_port};
+use dunlin_codec::{Qos, Version};
+use dunlin_testkit::fleet::{Device, expect_events, receive_json};
+use dunlin_testkit::{Client, Daemon, LISTENER, free_port};
 use tempfile::TempDir;
 
 use crate::failover::{WAIT, create_session, expect_even_replicas, instances, resume};
@@ -15,6 +16,22 @@ fn start_faulty(directory: TempDir, settings: &str) -> Daemon {
     let hold = directory.path().join("hold");
     let program = faulty::dunlin(directory.path(), Fault::HoldSync, &hold);
     Daemon::within(program, directory, settings)
+}
+
+/// Starts a cluster whose first node is one of [`start_faulty`].
+fn three_nodes_with_faulty(settings: &str) -> [Daemon; 3] {
+    let (directory, token) = init_cluster();
+    let port = free_port();
+    // With `min_copies`, a busy machine can't leave the replica outdated.
+    let own = format!("{settings}cluster.name = \"slow\"\ncluster.min_copies = 2\n");
+    let slow = start_faulty(directory, &node(port, &own));
+    let join =
+        format!("{settings}cluster.join = [\"127.0.0.1:{port}\"]\ncluster.token = \"{token}\"\n");
+    let start = |name| Daemon::start(&node(0, &format!("{join}cluster.name = \"{name}\"\n")));
+    let nodes = [slow, start("one"), start("two")];
+    expect_voters(&nodes[0], 3);
+    expect_even_replicas(&nodes);
+    nodes
 }
 
 fn expect_stall(broker: &mut Daemon) {
@@ -43,16 +60,7 @@ fn a_single_broker_reports_a_stall() {
 
 #[test]
 fn a_stalled_node_gives_up_its_sessions_and_returns() {
-    let (directory, token) = init_cluster();
-    let port = free_port();
-    // With `min_copies`, a busy machine can't leave the replica outdated.
-    let settings = "cluster.name = \"slow\"\ncluster.min_copies = 2\n";
-    let slow = start_faulty(directory, &node(port, settings));
-    let join = format!("cluster.join = [\"127.0.0.1:{port}\"]\ncluster.token = \"{token}\"\n");
-    let start = |name| Daemon::start(&node(0, &format!("{join}cluster.name = \"{name}\"\n")));
-    let mut nodes = [slow, start("one"), start("two")];
-    expect_voters(&nodes[0], 3);
-    expect_even_replicas(&nodes);
+    let mut nodes = three_nodes_with_faulty("");
     let [slow, one, two] = &mut nodes;
     create_session(slow, "reader");
     one.client("publisher")
@@ -75,4 +83,42 @@ fn a_stalled_node_gives_up_its_sessions_and_returns() {
         !status.contains("stalled") && instances(one).is_empty() && instances(two).is_empty()
     });
     resume(two, "reader");
+}
+
+/// Otherwise, a power failure on all nodes could leave a connect without its disconnect.
+#[test]
+fn a_state_is_online_on_all_disks_until_both_events_are_stored() {
+    const EVENTS: &str = "$SYS/brokers/+/clients/pump/+";
+    let [slow, one, mut two] = three_nodes_with_faulty("presence.enabled = true\n");
+    let mut stored = Device::new("stored", "").persistent().connect(&slow);
+    stored.subscribe(EVENTS, Qos::AtLeastOnce);
+    let pump = Device::new("pump", "").connect(&two);
+    let mut watcher = Device::new("watcher", "").connect(&one);
+    watcher.subscribe(EVENTS, Qos::AtLeastOnce);
+    watcher.subscribe("$SYS/clients/pump/state", Qos::AtLeastOnce);
+    let expect_state = |watcher: &mut Client, is_online: bool| {
+        let (topic, state) = receive_json(watcher);
+        assert_eq!(topic, "$SYS/clients/pump/state");
+        assert_eq!(state["connected"], is_online);
+    };
+    expect_state(&mut watcher, true);
+
+    slow.write("hold", "");
+    pump.disconnect();
+    expect_events(&mut watcher, &["normal"]);
+    watcher.ping();
+    fs::remove_file(slow.file("hold")).expect("it exists");
+    expect_state(&mut watcher, false);
+    // The acknowledgement follows the sync of the state.
+    watcher.publish_retained("synced", b"1", Qos::AtLeastOnce);
+
+    slow.write("hold", "");
+    let mut pump = Client::open(&two, Version::V5);
+    Device::new("pump", "").send_connect(&mut pump);
+    expect_state(&mut watcher, true);
+    watcher.ping();
+    two.crash();
+    fs::remove_file(slow.file("hold")).expect("it exists");
+    expect_events(&mut watcher, &["connected", "node_down"]);
+    expect_state(&mut watcher, false);
 }

@@ -130,8 +130,7 @@ impl Wills {
     /// Sets the record of a connection. Returns the confirmations that its connect event waits for.
     pub fn save_presence(&self, client_id: &Arc<str>, record: &[u8]) -> Option<Arc<PendingAcks>> {
         let own = &mut self.state.lock().own;
-        own.withdraw_presence(client_id);
-        own.add(client_id, Content::Presence(record.into()), None);
+        own.set_presence(client_id, record);
         own.wait_for(client_id, Milestone::Accepted)
     }
 

@@ -107,25 +107,15 @@ impl WillPublisher {
         }
     }
 
-    fn publish(&self, wills: Vec<DueWill>) {
+    fn publish(&self, mut wills: Vec<DueWill>) {
         if wills.is_empty() {
             return;
         }
         let mut dispatch = self.dispatch.borrow_mut();
-        let publish = |it: &DueWill| {
-            let will = match &it.will {
-                Content::Will(will) => will,
-                Content::Presence(record) => {
-                    return Some(dispatch.publish_disconnect(record, it.publisher));
-                }
-            };
-            let (client_id, identity) = (&it.client_id, it.identity.as_deref());
-            let owner = identity.map(|identity| WillOwner::Identity(client_id, identity));
-            let is_permitted = owner.is_none_or(|owner| dispatch.permits_will(will, owner));
-            is_permitted
-                .then(|| dispatch.publish_cluster_will(will, it.publisher, client_id, identity))
-        };
-        let commit = wills.iter().filter_map(publish).max().unwrap_or_default();
+        let commits = wills
+            .iter_mut()
+            .filter_map(|will| publish_one(&mut dispatch, will));
+        let commit = commits.max().unwrap_or_default();
         let acks = [dispatch.take_pending_acks(), dispatch.request_all_acks()];
         dispatch.flush();
         spawn_local(self.clone().finish(wills, commit, acks));
@@ -134,7 +124,7 @@ impl WillPublisher {
     /// Removes published wills from their backup nodes, once they would survive a failure of this node.
     async fn finish(
         self,
-        wills: Vec<DueWill>,
+        mut wills: Vec<DueWill>,
         commit: Commit,
         [above_qos_0, all]: [Option<Arc<PendingAcks>>; 2],
     ) {
@@ -148,6 +138,13 @@ impl WillPublisher {
             self.router.last_recorded()
         };
         self.router.wait_for_commit(commit).await;
+        let mut with_state: Vec<_> = wills.extract_if(.., |will| will.state.is_some()).collect();
+        if !with_state.is_empty() {
+            for will in &mut with_state {
+                will.earlier_messages = all.clone();
+            }
+            spawn_local(self.clone().publish_when_connected(with_state));
+        }
         for will in wills.iter().filter(|it| self.node.wills().is_due(it.id)) {
             let claims = self.node.claims();
             let sessions = self.node.directory();
@@ -191,6 +188,28 @@ impl WillPublisher {
             }
         }
         false
+    }
+}
+
+/// Publishes a will, or the next part of a disconnect. Returns its position in the store's log.
+fn publish_one(dispatch: &mut Dispatch, due: &mut DueWill) -> Option<Commit> {
+    if let Some(state) = due.state.take() {
+        return Some(dispatch.publish_state(&state));
+    }
+    match &due.will {
+        Content::Presence(record) => {
+            let (commit, state) = dispatch.publish_disconnect(record, due.publisher)?;
+            due.state = Some(state);
+            Some(commit)
+        }
+        Content::Will(will) => {
+            let identity = due.identity.as_deref();
+            let owner = identity.map(|identity| WillOwner::Identity(&due.client_id, identity));
+            let is_permitted = owner.is_none_or(|owner| dispatch.permits_will(will, owner));
+            is_permitted.then(|| {
+                dispatch.publish_cluster_will(will, due.publisher, &due.client_id, identity)
+            })
+        }
     }
 }
 

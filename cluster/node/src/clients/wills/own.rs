@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use dunlin_meta::NodeId;
 use dunlin_router::ports::PendingAcks;
-use dunlin_session::SessionId;
+use dunlin_session::{Message, SessionId};
 use tokio::sync::mpsc;
 
 use crate::clients::attaching::AttachingClients;
@@ -43,6 +43,8 @@ pub(crate) struct DueWill {
     pub identity: Option<Arc<str>>,
     /// Confirmations of all other nodes, requested when the connection ended. `None` for an adopted will.
     pub earlier_messages: Option<Arc<PendingAcks>>,
+    /// State "offline" of a disconnect whose event is published. It follows in a second round, once the event is durable.
+    pub state: Option<Message>,
 }
 
 pub(super) struct OwnWills {
@@ -111,6 +113,20 @@ impl OwnWills {
             .any(|it| it.kind() == kind && it.is_due())
     }
 
+    /// Adds or replaces the record of a connection, and sends it to its backup nodes.
+    pub fn set_presence(&mut self, client_id: &Arc<str>, record: &[u8]) {
+        let content = Content::Presence(record.into());
+        let Some(&id) = self.connected[Kind::Presence as usize].get(client_id) else {
+            return self.add(client_id, content, None);
+        };
+        if let Some(id) = id
+            && let Some(entry) = self.wills.get_mut(&id)
+        {
+            entry.will = content;
+            self.reconfirm(id);
+        }
+    }
+
     /// Starts to remove the record of a connection.
     pub fn withdraw_presence(&mut self, client_id: &str) {
         if let Some(Some(id)) = self.connected[Kind::Presence as usize].remove(client_id) {
@@ -156,6 +172,7 @@ impl OwnWills {
             will,
             identity: self.wills.get(&id).and_then(|it| it.identity.clone()),
             earlier_messages,
+            state: None,
         }));
     }
 
@@ -187,6 +204,7 @@ impl OwnWills {
             will,
             identity,
             earlier_messages: None,
+            state: None,
         }));
     }
 

@@ -34,7 +34,7 @@ pub(in crate::clients::wills) enum Milestone {
 
 pub(super) struct OwnWill {
     pub client_id: Arc<str>,
-    will: Content,
+    pub will: Content,
     /// Encoded identity of the client.
     pub identity: Option<Arc<str>>,
     pub stage: Stage,
