@@ -49,15 +49,16 @@ pub(crate) async fn establish_link(
     backoff: &mut Backoff,
 ) -> LinkConnections {
     loop {
-        let link = match incoming_control.take() {
+        let outcome = match incoming_control.take() {
             Some(control) => accept_link(local, control, incoming).await,
-            None => match attempt(local, peer, incoming, *backoff).await {
-                Attempt::Finished(link) => link,
-                Attempt::Arrived(control) => {
-                    incoming_control = Some(control);
-                    continue;
-                }
-            },
+            None => attempt(local, peer, incoming, *backoff).await,
+        };
+        let link = match outcome {
+            Attempt::Finished(link) => link,
+            Attempt::Arrived(control) => {
+                incoming_control = Some(control);
+                continue;
+            }
         };
         match link {
             Ok(link) => return link,
@@ -72,7 +73,7 @@ pub(crate) async fn establish_link(
 
 enum Attempt {
     Finished(Result<LinkConnections, LinkError>),
-    /// The peer connected to this node, and its attempt is kept instead of this node's. Contains the peer's control
+    /// The peer connected to this node, and its attempt is kept instead of the current one. Contains the peer's control
     /// connection.
     Arrived(LinkConnection),
 }
@@ -112,11 +113,11 @@ async fn accept_link(
     local: &LocalNode,
     control: LinkConnection,
     incoming: &mut mpsc::Receiver<LinkConnection>,
-) -> Result<LinkConnections, LinkError> {
+) -> Attempt {
     let control_connection = control.connection.clone();
-    let mut parts: [Option<LinkConnection>; CONNECTION_COUNT] = Default::default();
     let collect = async {
-        let mut link = control.hello.link;
+        let mut parts: [Option<LinkConnection>; CONNECTION_COUNT] = Default::default();
+        let link = control.hello.link;
         let mut next = Some(control);
         while parts.iter().any(Option::is_none) {
             let part = match next.take() {
@@ -129,22 +130,23 @@ async fn accept_link(
                 if number != CONTROL {
                     continue;
                 }
-                // The peer abandoned its attempt to establish a link and started another.
-                link = part.hello.link;
-                parts = Default::default();
+                // The peer abandoned its attempt to establish a link and started another. The time limit and the
+                // control connection of the abandoned attempt must not end the new one.
+                return Ok(Attempt::Arrived(part));
             }
             if let Some(place) = parts.get_mut(usize::from(number)) {
                 part.reply(&local.hello(link, number)).await?;
                 *place = Some(part);
             }
         }
-        Ok::<_, LinkError>(())
+        let connections = parts.into_iter().flatten().collect();
+        Ok::<_, LinkError>(Attempt::Finished(Ok(connections)))
     };
     let collected = tokio::select! {
-        collected = timeout(2 * HANDSHAKE_TIMEOUT, collect) => collected,
-        _ = control_connection.closed() => return Err(LinkError::from_connection(&control_connection)),
+        collected = timeout(2 * HANDSHAKE_TIMEOUT, collect) => {
+            collected.unwrap_or_else(|_| Err("peer did not complete the link".into()))
+        }
+        _ = control_connection.closed() => Err(LinkError::from_connection(&control_connection)),
     };
-    collected.map_err(|_| "peer did not complete the link")??;
-    let link = parts.into_iter().collect::<Option<LinkConnections>>();
-    link.ok_or_else(|| "a connection is missing".into())
+    collected.unwrap_or_else(|error| Attempt::Finished(Err(error)))
 }
