@@ -11,4 +11,5 @@ pub(crate) mod join;
 pub(crate) mod membership;
 pub(crate) mod recover;
 pub(crate) mod retired;
+pub(crate) mod token_ages;
 pub(crate) mod tokens;

@@ -2,6 +2,7 @@
 
 pub(crate) mod authority;
 pub(crate) mod certificate;
+pub(crate) mod clock;
 pub(crate) mod private_file;
 pub(crate) mod secret;
 pub(crate) mod token;
@@ -12,7 +13,7 @@ use std::fmt;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use dunlin_meta::NodeId;
 use rcgen::KeyPair;
@@ -20,7 +21,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, UnixT
 use rustls::sign::CertifiedKey;
 
 use crate::identity::authority::{
-    Authority, CERTIFICATE_LIFETIME, MAX_CLOCK_SKEW, PublicKey, from_pem, new_key, to_pem,
+    ALL_TIME, Authority, CERTIFICATE_LIFETIME, MAX_CLOCK_SKEW, PublicKey, from_pem, new_key, to_pem,
 };
 use crate::identity::certificate::{parse_name, valid_until};
 use crate::identity::verify::{
@@ -47,6 +48,14 @@ impl Identity {
     pub fn generate(authority: &Authority, node: NodeId, now: SystemTime) -> io::Result<Self> {
         let key = new_key()?;
         let certificate = authority.issue(node, &PublicKey::from_key_pair(&key)?, now)?;
+        Self::new(key, certificate, authority.trust().clone())
+    }
+
+    /// Generates an identity whose certificate is valid by every clock. Its key must never be stored.
+    pub(crate) fn generate_timeless(authority: &Authority, node: NodeId) -> io::Result<Self> {
+        let key = new_key()?;
+        let public = PublicKey::from_key_pair(&key)?;
+        let certificate = authority.issue_for(node, &public, SystemTime::UNIX_EPOCH, ALL_TIME)?;
         Self::new(key, certificate, authority.trust().clone())
     }
 
@@ -128,9 +137,8 @@ impl Identity {
         &self,
         certificate: &CertificateDer<'_>,
         others: &[CertificateDer<'_>],
-        clock: UnixTime,
+        clock: SystemTime,
     ) -> Result<CertifiedNode, CertificateRefusal> {
-        let clock = SystemTime::UNIX_EPOCH + Duration::from_secs(clock.as_secs());
         let now = self
             .plausible_time(clock)
             .duration_since(SystemTime::UNIX_EPOCH);

@@ -65,6 +65,7 @@ pub use identity::authority::{
     AUTHORITY_LIFETIME, Authority, CERTIFICATE_LIFETIME, MAX_CLOCK_SKEW, PublicKey,
 };
 pub use identity::certificate::{ClusterId, valid_until};
+pub use identity::clock::ClusterClock;
 pub use identity::private_file::write as write_private;
 pub use identity::secret::{MIN_SECRET_BYTES, derive_authority};
 pub use identity::token::{JoinToken, TokenError};

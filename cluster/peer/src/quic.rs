@@ -22,7 +22,7 @@ use crate::transport::{
     BoxFuture, Channel, LinkHandler, LinkStream, MessagePath, PathHandlers, PeerStatus, SendError,
     Transport,
 };
-use crate::{Identity, accept, exit_notice, link};
+use crate::{Authority, ClusterClock, Identity, accept, exit_notice, link};
 
 /// Maximum time for sending the last packets during shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(300);
@@ -97,6 +97,17 @@ impl QuicTransport {
     /// Uses another certificate or other trusted CAs for new connections.
     pub fn set_identity(&self, identity: Identity) -> io::Result<()> {
         self.local.members.set_identity(identity)
+    }
+
+    /// Sets the CA whose key this node has. Such a node can issue itself any certificate, so an expiry protects nothing,
+    /// and it shows one that is valid by every clock. Call this again after the trusted CAs have changed.
+    pub fn set_authority(&self, authority: Option<&Authority>) -> io::Result<()> {
+        self.local.members.set_authority(authority)
+    }
+
+    /// Sets the clock by which the certificates of other nodes expire.
+    pub fn set_clock(&self, clock: Arc<ClusterClock>) {
+        self.local.members.set_clock(clock);
     }
 }
 

@@ -15,7 +15,11 @@ use crate::nodes::{NO_FAILOVER, expect_voters, init_cluster, node};
 
 /// Starts a broker, and returns it with the file that shifts its clocks.
 pub fn start_shifted(toml: &str) -> (Daemon, File) {
-    let directory = TempDir::new().expect("a directory");
+    start_shifted_in(TempDir::new().expect("a directory"), toml, 0)
+}
+
+/// Starts a broker in a directory, with a system clock that is ahead by `shift_ms`.
+pub fn start_shifted_in(directory: TempDir, toml: &str, shift_ms: i64) -> (Daemon, File) {
     let [library, path] = ["clocks.so", "shifts"].map(|name| directory.path().join(name));
     let built = Command::new("cc")
         .args(["-shared", "-fPIC", "-o"])
@@ -28,7 +32,9 @@ pub fn start_shifted(toml: &str) -> (Daemon, File) {
         .status();
     assert!(built.is_ok_and(|status| status.success()), "cc builds it");
     let shifts = File::create(&path).expect("a file");
-    shifts.set_len(24).expect("space for three numbers");
+    shifts
+        .write_all_at(&shift_ms.to_ne_bytes(), 16)
+        .expect("space for three numbers");
     let mut program = Command::new(binary());
     program.env("LD_PRELOAD", library).env("CLOCK_SHIFTS", path);
     (Daemon::within(program, directory, toml), shifts)

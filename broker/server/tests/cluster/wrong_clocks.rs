@@ -1,4 +1,4 @@
-//! Stored data while the system clock is wrong, and after a long downtime.
+//! Stored data and new nodes while the system clock is wrong, and after a long downtime.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -6,12 +6,15 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use dunlin_codec::{Property, Publish, Qos, Version};
 use dunlin_testkit::managed::{get, succeed};
-use dunlin_testkit::{Client, Daemon, LISTENER, properties};
+use dunlin_testkit::{Client, Daemon, LISTENER, free_port, properties};
 use rustix::process::Signal;
 use serde_json::{Value, json};
+use tempfile::TempDir;
 
 use crate::failover::WAIT;
-use crate::suspended::start_shifted;
+use crate::nodes::{cluster_address, cluster_command, expect_voters, init_cluster, node};
+use crate::secret;
+use crate::suspended::{start_shifted, start_shifted_in};
 
 const DAY_MS: i64 = 86_400_000;
 const SETTINGS: &str = r#"
@@ -129,4 +132,80 @@ fn a_long_downtime_expires_only_older_data_after_the_grace_period() {
     let ban = &get(&daemon, "bans")["bans"][0];
     assert_eq!(ban["value"], "new");
     assert_eq!(days_ahead(&ban["until_at"]), 30);
+}
+
+/// Returns the number of days that shifts a clock to the start of 1970.
+fn days_to_1970() -> i64 {
+    days_ahead(&json!(2 * DAY_MS))
+}
+
+fn start_ahead(toml: &str, days: i64) -> Daemon {
+    let directory = TempDir::new().expect("a directory");
+    start_shifted_in(directory, toml, days * DAY_MS).0
+}
+
+fn joining(seed: &Daemon, token: &str) -> String {
+    let seed = cluster_address(seed);
+    let token = token.trim();
+    node(
+        0,
+        &format!("cluster.join = [\"{seed}\"]\ncluster.token = \"{token}\"\n"),
+    )
+}
+
+fn expect_delivery(from: &Daemon, to: &Daemon) {
+    let mut subscriber = to.client("subscriber");
+    subscriber.subscribe("t", Qos::AtLeastOnce);
+    from.client("publisher")
+        .publish("t", b"x", Qos::AtLeastOnce);
+    subscriber.expect_message("t", b"x");
+}
+
+#[test]
+fn nodes_with_wrong_clocks_join_and_admit_others() {
+    let (directory, token) = init_cluster();
+    let correct = Daemon::prepared(directory, &node(0, ""));
+    let ahead = start_ahead(&joining(&correct, &token), 200);
+    let unset = start_ahead(&joining(&correct, &token), days_to_1970());
+    expect_voters(&correct, 3);
+    expect_delivery(&ahead, &unset);
+    let token = cluster_command(&correct, &["token"]);
+    let behind = start_ahead(&joining(&ahead, &token), -200);
+    expect_delivery(&behind, &correct);
+}
+
+#[test]
+fn nodes_with_wrong_clocks_create_a_cluster_from_a_secret() {
+    let seeds = [(); 3].map(|()| free_port());
+    let days = [days_to_1970(), 0, 200];
+    let start = &|place: usize| start_ahead(&secret::configuration(&seeds, place), days[place]);
+    let nodes = std::thread::scope(|scope| {
+        let starting = [0, 1, 2].map(|place| scope.spawn(move || start(place)));
+        starting.map(|thread| thread.join().expect("it starts"))
+    });
+    expect_voters(&nodes[1], 3);
+    expect_delivery(&nodes[0], &nodes[2]);
+}
+
+#[test]
+fn a_token_outlasts_a_correction_of_the_clock_but_not_a_day() {
+    let (directory, token) = init_cluster();
+    let (first, shifts) = start_shifted_in(directory, &node(0, ""), days_to_1970() * DAY_MS);
+    WAIT.until("the token is active", || {
+        !first.file("dunlin-data/cluster/token").exists()
+    });
+    shift_clock(&shifts, 0);
+    let settings = joining(&first, &token);
+    let second = Daemon::start(&settings);
+    expect_delivery(&first, &second);
+
+    // A day passes by the boot clock.
+    shifts
+        .write_all_at(&DAY_MS.to_ne_bytes(), 8)
+        .expect("a file");
+    let mut late = Daemon::with("");
+    late.crash();
+    late.configure(&settings);
+    late.launch_again();
+    late.expect_log("the join token is unknown, revoked or expired");
 }

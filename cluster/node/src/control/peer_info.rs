@@ -86,6 +86,7 @@ impl PeerInfo {
 
     pub fn disconnected(&mut self, node: NodeId) {
         self.clock_offsets_ms.remove(&node);
+        self.credentials.clock.forget(node);
     }
 
     /// Sends the key of the certificate authority to new voters. Their own request could come after this node has
@@ -147,6 +148,7 @@ impl PeerInfo {
     /// Records the system time of another node. Returns by how much more that node's clock has
     /// advanced since its last report than this node's monotonic clock.
     pub fn receive_time(&mut self, from: NodeId, unix_ms: u64) -> Duration {
+        self.credentials.clock.record(from, unix_ms);
         let now = self.clock.sample();
         let ahead = unix_ms.wrapping_sub(now.system_ms);
         self.clock_offsets_ms.insert(from, ahead.cast_signed());

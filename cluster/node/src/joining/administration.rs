@@ -6,7 +6,7 @@ use dunlin_meta::{Command, TokenHash};
 use dunlin_peer::JoinToken;
 
 use crate::joining::authority::{AuthorityError, NodeCredentials};
-use crate::joining::tokens::{add_permanent_token, add_token, permanent_tokens};
+use crate::joining::tokens::{add_permanent_token, add_token, permanent_tokens, unix_time};
 use crate::metadata::handle::{MetadataEvent, MetadataHandle, ProposeError};
 
 /// Creates a join token that admits `nodes` nodes.
@@ -17,8 +17,20 @@ pub(crate) async fn create_token(
 ) -> Result<JoinToken, AuthorityError> {
     let authority = credentials.authority().ok_or(AuthorityError::NoKey)?;
     let token = JoinToken::new(authority.cluster(), authority.fingerprint())?;
-    add_token(metadata, &token, nodes).await?;
+    activate_token(credentials, metadata, &token, nodes).await?;
     Ok(token)
+}
+
+/// Begins the lifetime of a join token that admits `nodes` nodes.
+pub(crate) async fn activate_token(
+    credentials: &NodeCredentials,
+    metadata: &MetadataHandle,
+    token: &JoinToken,
+    nodes: u16,
+) -> Result<(), ProposeError> {
+    let now = unix_time(credentials.cluster_time());
+    credentials.created_tokens.add(TokenHash(token.hash()), now);
+    add_token(metadata, token, nodes, now).await
 }
 
 /// Replaces the cluster's certificate authority. Both authorities are trusted for `overlap`.

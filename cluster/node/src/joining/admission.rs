@@ -6,7 +6,7 @@ use bytes::Bytes;
 use dunlin_meta::wire::{DecodeError, Reader, Wire};
 use dunlin_meta::{
     ClusterState, Command, Epoch, MemberStatus, NodeId, NodeInfo, Refusal, StoreId, TokenHash,
-    Versions, wire_struct,
+    UnixTime, Versions, wire_struct,
 };
 use dunlin_peer::{
     Applicant, BoxFuture, CertificateIssuer, CertificateRequest, CertificateResponse, IssueError,
@@ -49,7 +49,12 @@ impl AdmissionRegistrar {
         let authority = authority.ok_or(AdmissionError::NotAVoter)?;
         let node = match request.applicant {
             Applicant::Member(member) => self.member_or_instance(member, &request.details).await?,
-            Applicant::New(token) => admit_node(&self.metadata, token, &request.details).await?,
+            Applicant::New(token) => {
+                let token = TokenHash(token);
+                let now = self.credentials.created_tokens.time_for(token);
+                let now = now.unwrap_or_else(|| unix_time(self.credentials.cluster_time()));
+                admit_node(&self.metadata, token, &request.details, now).await?
+            }
         };
         let certificate = authority.issue(node, &request.key, self.credentials.issue_time());
         Ok(CertificateResponse {
@@ -107,13 +112,13 @@ async fn view(metadata: &MetadataHandle) -> Result<ClusterView, AdmissionError> 
 /// Admits a node with a join token to the cluster and returns the node's ID.
 async fn admit_node(
     metadata: &MetadataHandle,
-    token: [u8; 32],
+    token: TokenHash,
     details: &[u8],
+    now: UnixTime,
 ) -> Result<NodeId, AdmissionError> {
     let asks = NodeInfo::read(&mut Reader(details))?;
-    let token = TokenHash(token);
     let id = derive_node_id(token, asks.id);
-    add_member(metadata, token, &NodeInfo { id, ..asks }).await?;
+    add_member(metadata, token, &NodeInfo { id, ..asks }, now).await?;
     // A node that is alone in its cluster does not log its subscriptions. They must be in the
     // metadata log before the new node starts.
     let logged = metadata.wait_until_logged().await;
@@ -127,6 +132,7 @@ async fn add_member(
     metadata: &MetadataHandle,
     token: TokenHash,
     node: &NodeInfo,
+    now: UnixTime,
 ) -> Result<(), AdmissionError> {
     for _ in 0..MAX_ATTEMPTS {
         let ClusterView { state, leader, .. } = view(metadata).await?;
@@ -138,7 +144,6 @@ async fn add_member(
         }
         // The metadata log would refuse some invalid requests too, but nodes that are not admitted
         // must not cause log entries.
-        let now = unix_time();
         let token_match = look_up(&state, token, now)?;
         let version = node.versions.oldest;
         if state.version() < version && state.members().all(|it| it.node.versions.contains(version))

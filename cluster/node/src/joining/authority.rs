@@ -11,11 +11,13 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use dunlin_log::Disk;
 use dunlin_meta::TokenHash;
 use dunlin_peer::{
-    Authority, Identity, JoinToken, TrustBundle, derive_authority, valid_until, write_private,
+    Authority, ClusterClock, Identity, JoinToken, TrustBundle, derive_authority, valid_until,
+    write_private,
 };
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use crate::joining::token_ages::CreatedTokens;
 use crate::metadata::handle::ProposeError;
 use crate::mirrored_file::has_content;
 
@@ -30,6 +32,8 @@ pub struct NodeCredentials {
     authority_with_key: ArcSwapOption<Authority>,
     /// Value of `cluster.secret`, if configured.
     secret: Option<Vec<u8>>,
+    pub(crate) clock: Arc<ClusterClock>,
+    pub(crate) created_tokens: CreatedTokens,
     changes: Notify,
     /// Held while the files of the identity or the authority may differ from memory.
     saving: Mutex<()>,
@@ -70,6 +74,8 @@ impl NodeCredentials {
             trust: ArcSwap::from_pointee(trust),
             authority_with_key: ArcSwapOption::empty(),
             secret: None,
+            clock: Arc::default(),
+            created_tokens: CreatedTokens::default(),
             changes: Notify::new(),
             saving: Mutex::default(),
         };
@@ -124,7 +130,7 @@ impl NodeCredentials {
         overlap: Duration,
         permanent: &[TokenHash],
     ) -> Result<Option<JoinToken>, AuthorityError> {
-        let now = SystemTime::now();
+        let now = self.renewal_time();
         let newest = self.authority().ok_or(AuthorityError::NoKey)?;
         let (next, token) = match &self.secret {
             None if !permanent.is_empty() => return Err(AuthorityError::SameSecret),
@@ -185,9 +191,26 @@ impl NodeCredentials {
         Ok(repaired)
     }
 
+    /// Returns the time that the clocks of most reachable members show.
+    pub(crate) fn cluster_time(&self) -> SystemTime {
+        self.clock.time(&self.identity(), SystemTime::now())
+    }
+
+    /// Returns the time by which this node replaces its own certificate and the authority.
+    pub(crate) fn renewal_time(&self) -> SystemTime {
+        let now = self.cluster_time();
+        let identity = self.identity();
+        // With a certificate from 1970, the node would accept all that have ever expired.
+        if now < ClusterClock::earliest() && identity.valid_until() > ClusterClock::earliest() {
+            identity.plausible_time(now)
+        } else {
+            now
+        }
+    }
+
     /// Returns the time by which this node issues certificates to others, and ends the trust in replaced authorities.
     pub(crate) fn issue_time(&self) -> SystemTime {
-        self.identity().plausible_time(SystemTime::now())
+        self.identity().plausible_time(self.cluster_time())
     }
 
     /// Returns the certificate authorities that this node trusts.

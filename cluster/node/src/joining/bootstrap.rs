@@ -76,6 +76,7 @@ pub async fn join_or_bootstrap(
         new_node,
         software,
     )?;
+    quic.set_authority(Some(&authority))?;
     let node = settings.node_info(id);
     // Sorted, so that all nodes agree on the first seed.
     let mut seeds = seeds.to_vec();

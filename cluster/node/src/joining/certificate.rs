@@ -1,12 +1,11 @@
 //! Renewal of a node's certificate.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use dunlin_peer::{
-    CERTIFICATE_LIFETIME, EXPIRED_MESSAGE, Identity, MAX_CLOCK_SKEW, PeerStatus, QuicTransport,
-    Transport, renew,
+    CERTIFICATE_LIFETIME, EXPIRED_MESSAGE, Identity, QuicTransport, Transport, renew,
 };
 use tokio::time::sleep;
 
@@ -21,6 +20,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const CLOCK_COMPARISON_TIME: Duration = Duration::from_secs(12);
 /// Interval between attempts to renew the node's certificate after a failure.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
+/// Longest pause between renewals whose certificates are due again at once, because their issuer has another time.
+const MAX_RENEWAL_PAUSE: Duration = Duration::from_secs(3_600);
 
 /// Keeps the node's certificate valid and its trusted authorities up to date, while the node is
 /// running.
@@ -35,15 +36,32 @@ pub(crate) async fn keep_valid(
     };
     let mut logged_error = None;
     let mut due_since = None;
+    let mut pause = CLOCK_COMPARISON_TIME;
+    let mut shown = None;
     loop {
         let (identity, trust) = (authority.identity(), authority.trust());
-        let left = identity.valid_until().duration_since(SystemTime::now());
+        let issuer = authority.authority();
+        let wanted = issuer.is_some().then(|| trust.clone());
+        if shown != wanted && *identity.trust() == trust {
+            match quic.set_authority(issuer.as_deref()) {
+                Ok(()) => shown = wanted,
+                Err(error) => {
+                    tracing::warn!(%error, "cannot create a cluster certificate, retrying")
+                }
+            }
+        }
+        let now = authority.renewal_time();
+        let left = identity.valid_until().duration_since(now);
         let left = left.unwrap_or_default();
-        let is_due = left <= RENEWAL_MARGIN || !identity.is_valid_at(SystemTime::now());
+        let is_due = left <= RENEWAL_MARGIN || !identity.is_valid_at(now);
         due_since = is_due.then(|| due_since.unwrap_or_else(Instant::now));
+        if !is_due {
+            pause = CLOCK_COMPARISON_TIME;
+        }
+        let is_refused = issuer.is_none() && is_refused_as_expired(&quic);
         let may_renew = match due_since {
-            Some(since) => trusts_clock(since, &quic.status(), &metadata).await,
-            None => false,
+            Some(since) => is_refused || since.elapsed() >= pause || is_alone(&metadata).await,
+            None => is_refused,
         };
         let next = if *identity.trust() != trust {
             // New trusted authorities must be installed before the certificate is renewed, because
@@ -53,7 +71,7 @@ pub(crate) async fn keep_valid(
             renewed(&identity, &authority, &metadata).await
         } else {
             let overlap = trust.overlap_end();
-            let overlap = overlap.and_then(|end| end.duration_since(SystemTime::now()).ok());
+            let overlap = overlap.and_then(|end| end.duration_since(now).ok());
             tokio::select! {
                 () = sleep(overlap.map_or(CHECK_INTERVAL, |overlap| overlap.min(CHECK_INTERVAL))) => {}
                 () = authority.changed() => {}
@@ -63,8 +81,15 @@ pub(crate) async fn keep_valid(
         let kept = next.and_then(|next| install(next).map_err(|error| error.to_string()));
         let Err(error) = kept else {
             if may_renew {
-                // The certificate is due again at once if its issuer has another time.
-                sleep(CHECK_INTERVAL).await;
+                due_since = None;
+                pause = MAX_RENEWAL_PAUSE.min(2 * pause);
+                // A refusal remains the last error of a link until its next attempt.
+                sleep(if is_refused {
+                    RETRY_INTERVAL
+                } else {
+                    CHECK_INTERVAL
+                })
+                .await;
             }
             continue;
         };
@@ -84,22 +109,16 @@ pub(crate) async fn keep_valid(
     }
 }
 
-/// Returns whether to believe the system clock, by which the certificate has been due for renewal since `due_since`.
-/// With a wrong clock, a renewal would replace a certificate that the other nodes accept.
-async fn trusts_clock(due_since: Instant, peers: &[PeerStatus], metadata: &MetadataHandle) -> bool {
-    let Some(view) = metadata.view().await else {
-        return false;
-    };
-    let mut errors = peers.iter().filter_map(|peer| peer.last_error.as_deref());
-    let is_refused = errors.any(|error| error.contains(EXPIRED_MESSAGE));
-    let is_alone = view.is_current && view.state.members().count() == 1;
-    if !is_alone && !is_refused && due_since.elapsed() < CLOCK_COMPARISON_TIME {
-        return false;
-    }
-    let differs =
-        |offset_ms: &&i64| Duration::from_millis(offset_ms.unsigned_abs()) > MAX_CLOCK_SKEW;
-    let differing = view.clock_offsets_ms.values().filter(differs).count();
-    2 * differing <= view.clock_offsets_ms.len()
+/// Returns whether another node refuses the certificate of this node as expired.
+fn is_refused_as_expired(quic: &QuicTransport) -> bool {
+    let mut errors = quic.status().into_iter().filter_map(|peer| peer.last_error);
+    errors.any(|error| error.contains(EXPIRED_MESSAGE))
+}
+
+/// Returns whether this node is the only member, so that no other clock will be reported.
+async fn is_alone(metadata: &MetadataHandle) -> bool {
+    let view = metadata.view().await;
+    view.is_some_and(|view| view.is_current && view.state.members().count() == 1)
 }
 
 /// Returns a new certificate for this node, issued by the node itself if it has the key of the
@@ -110,7 +129,7 @@ async fn renewed(
     metadata: &MetadataHandle,
 ) -> Result<Identity, String> {
     let next = match authority.authority() {
-        Some(authority) => Identity::generate(&authority, identity.node(), SystemTime::now())
+        Some(issuer) => Identity::generate(&issuer, identity.node(), authority.renewal_time())
             .map_err(|error| error.to_string())?,
         None => renew_at_any(&addresses(metadata).await, identity).await?,
     };

@@ -1,11 +1,13 @@
 //! Join token printed by `dunlin cluster init`.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::sync::Arc;
 
 use dunlin_peer::JoinToken;
 
-use crate::joining::tokens::add_token;
+use crate::joining::administration::activate_token;
+use crate::joining::authority::NodeCredentials;
 use crate::metadata::handle::MetadataHandle;
 use crate::mirrored_file::MirroredFile;
 
@@ -48,14 +50,16 @@ impl FirstToken {
 
     /// Adds the cluster's first join token to the metadata log and deletes its files. If the files
     /// remained, each start would extend the token by another day.
-    pub async fn add(self, metadata: MetadataHandle, directory: PathBuf) {
+    pub async fn add(self, metadata: MetadataHandle, credentials: Arc<NodeCredentials>) {
+        let added = activate_token(&credentials, &metadata, &self.token, self.nodes).await;
         // After an error, for example because the node is stopping, the token is added at the next
         // start.
-        if add_token(&metadata, &self.token, self.nodes).await.is_err() {
+        if added.is_err() {
             return;
         }
+        let directory = credentials.directory();
         for file in Self::FILES {
-            if let Err(error) = file.remove(&directory) {
+            if let Err(error) = file.remove(directory) {
                 let file = directory.join(file.0);
                 let file = file.display();
                 tracing::warn!(path = %file, %error, "cannot delete a file of the first join token, delete it by hand: otherwise each start may renew the token for a day");

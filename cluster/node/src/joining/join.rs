@@ -8,7 +8,7 @@ use std::time::SystemTime;
 use dunlin_log::create_private_directory;
 use dunlin_meta::wire::Wire;
 use dunlin_meta::{NodeId, NodeInfo};
-use dunlin_peer::{Authority, ClusterId, Identity, JoinToken, write_private};
+use dunlin_peer::{Authority, ClusterClock, ClusterId, Identity, JoinToken, write_private};
 
 use crate::joining::first_token::FirstToken;
 use crate::metadata::roster::ROSTER_FILE;
@@ -56,7 +56,9 @@ pub fn bootstrap(directory: &Path, nodes: u16) -> io::Result<JoinToken> {
     }
     create_private_directory(directory)?;
     let id = u128::from(random_u64()?) << 64 | u128::from(random_u64()?);
-    let authority = Authority::generate(ClusterId(id), SystemTime::now())?;
+    // Unlike the certificates of nodes, the authority is not replaced when the clock is set.
+    let now = SystemTime::now().max(ClusterClock::earliest());
+    let authority = Authority::generate(ClusterId(id), now)?;
     let token = JoinToken::new(authority.cluster(), authority.fingerprint())?;
     let first = FirstToken { token, nodes };
     first.save(directory)?;

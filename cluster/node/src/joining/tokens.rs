@@ -18,7 +18,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use dunlin_meta::{ClusterState, Command, NodeId, Proposal, TokenHash, UnixTime};
-use dunlin_peer::JoinToken;
+use dunlin_peer::{JoinToken, MAX_CLOCK_SKEW};
 use sha2::{Digest, Sha256};
 
 use crate::joining::error::TokenError;
@@ -30,7 +30,9 @@ pub const TOKEN_LIFETIME: Duration = Duration::from_secs(24 * 60 * 60);
 pub const MAX_TOKEN_NODES: u16 = 100;
 
 /// Expiry of permanent join tokens, which are derived from `cluster.secret`.
-const NEVER: UnixTime = UnixTime(u64::MAX);
+pub(crate) const NEVER: UnixTime = UnixTime(u64::MAX);
+/// Time for [`Command::AddToken`] with which the command deletes no other token as expired.
+const KEEP_OTHERS: UnixTime = UnixTime(0);
 
 /// Adds a join token to the metadata log that admits this number of nodes during
 /// [`TOKEN_LIFETIME`].
@@ -38,8 +40,9 @@ pub(crate) async fn add_token(
     metadata: &MetadataHandle,
     token: &JoinToken,
     nodes: u16,
+    now: UnixTime,
 ) -> Result<(), ProposeError> {
-    let (token, now) = (TokenHash(token.hash()), unix_time());
+    let token = TokenHash(token.hash());
     let add = |number| Command::AddToken {
         token: seat(token, number),
         now,
@@ -57,7 +60,7 @@ pub(crate) async fn add_token(
 pub(crate) fn add_permanent_token(token: &JoinToken) -> Command {
     Command::AddToken {
         token: TokenHash(token.hash()),
-        now: unix_time(),
+        now: KEEP_OTHERS,
         expires: NEVER,
     }
 }
@@ -88,10 +91,12 @@ pub(crate) fn look_up(
     token: TokenHash,
     now: UnixTime,
 ) -> Result<TokenMatch, TokenError> {
+    // A later expiry shows that a clock is or was wrong, so the age of the token is unknown.
+    let latest = UnixTime(now.0 + (TOKEN_LIFETIME + MAX_CLOCK_SKEW).as_secs());
     let is_valid = |hash: &TokenHash| {
         state
             .token_expiry(*hash)
-            .is_some_and(|expires| now < expires)
+            .is_some_and(|expires| now < expires && expires <= latest)
     };
     if state.token_expiry(token) == Some(NEVER) {
         return Ok(TokenMatch::Permanent);
@@ -115,7 +120,7 @@ pub(crate) fn use_up(
 ) -> [Command; 2] {
     let mark = Command::AddToken {
         token: mark(token),
-        now,
+        now: KEEP_OTHERS,
         expires: state.token_expiry(seat).unwrap_or(now),
     };
     [Command::RevokeToken { token: seat }, mark]
@@ -155,8 +160,8 @@ pub(crate) fn use_up_later(
     commands.flatten().collect()
 }
 
-pub(crate) fn unix_time() -> UnixTime {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH);
+pub(crate) fn unix_time(time: SystemTime) -> UnixTime {
+    let since = time.duration_since(UNIX_EPOCH);
     UnixTime(since.unwrap_or_default().as_secs())
 }
 
@@ -340,6 +345,17 @@ mod tests {
         };
         log.write(commands);
         assert_eq!(use_up_later(&log.0, &admitted_nodes(&batch), NOW), []);
+    }
+
+    #[test]
+    fn a_clock_that_is_behind_revives_no_token() {
+        let mut log = Log::with_token(0);
+        log.write(vec![Command::AddToken {
+            token: TOKEN,
+            now: NOW,
+            expires: UnixTime(30 * TOKEN_LIFETIME.as_secs()),
+        }]);
+        assert_eq!(look_up(&log.0, TOKEN, NOW), Err(TokenError::Invalid));
     }
 
     #[test]

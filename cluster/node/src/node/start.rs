@@ -19,6 +19,7 @@ use crate::joining::authority::NodeCredentials;
 use crate::joining::certificate;
 use crate::joining::membership::Membership;
 use crate::joining::recover::discard_log;
+use crate::joining::token_ages::revoke_outlived;
 use crate::joining::tokens::add_permanent_token;
 use crate::metadata::error::MetadataError;
 use crate::metadata::failover_record::FailoverRecord;
@@ -76,10 +77,12 @@ impl Node {
             Arc::new(registrar),
             settings.software.clone(),
         )?;
+        quic.set_clock(credentials.clock.clone());
         let transport = Arc::new(quic);
         let keep_valid =
             certificate::keep_valid(transport.clone(), credentials.clone(), requests.clone());
         tokio::spawn(keep_valid);
+        tokio::spawn(revoke_outlived(requests.clone()));
         let builder = NodeBuilder {
             info: settings.node_info(identity.node()),
             process,
@@ -88,7 +91,7 @@ impl Node {
                 client_id_key: client_id_key()?,
             },
             known_members,
-            credentials,
+            credentials: credentials.clone(),
             threads: settings.threads + OTHER_THREADS,
             lease: settings.lease,
             checks_store: settings.checks_store,
@@ -116,7 +119,7 @@ impl Node {
             requests.propose_detached(add_permanent_token(&token));
         }
         if let Some(token) = membership.first_token {
-            tokio::spawn(token.add(requests, settings.directory));
+            tokio::spawn(token.add(requests, credentials));
         }
         Ok(node)
     }

@@ -4,17 +4,21 @@ use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use dunlin_meta::NodeId;
 use parking_lot::Mutex;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::sign::CertifiedKey;
 
-use crate::Identity;
+use crate::identity::clock::system_time;
 use crate::identity::verify::{CertificateRefusal, CertifiedNode};
+use crate::{Authority, ClusterClock, Identity};
 
 pub(crate) struct Members {
     own: ArcSwap<(Identity, Arc<CertifiedKey>)>,
+    /// Certificate without expiry, which a node with the key of the CA shows instead of its own.
+    timeless: ArcSwapOption<CertifiedKey>,
+    clock: ArcSwap<ClusterClock>,
     // Members and removed nodes of the cluster. Locked only during handshakes and membership changes.
     memberships: Mutex<HashMap<NodeId, Membership>>,
 }
@@ -30,6 +34,8 @@ impl Members {
         let key = Arc::new(identity.certified_key()?);
         Ok(Self {
             own: ArcSwap::from_pointee((identity, key)),
+            timeless: ArcSwapOption::empty(),
+            clock: ArcSwap::default(),
             memberships: Mutex::default(),
         })
     }
@@ -40,12 +46,29 @@ impl Members {
         Ok(())
     }
 
+    pub fn set_authority(&self, authority: Option<&Authority>) -> io::Result<()> {
+        let Some(authority) = authority else {
+            self.timeless.store(None);
+            return Ok(());
+        };
+        let own = self.identity();
+        let timeless = Identity::generate_timeless(authority, own.node())?;
+        let key = timeless.with_trust(own.trust().clone()).certified_key()?;
+        self.timeless.store(Some(Arc::new(key)));
+        Ok(())
+    }
+
+    pub fn set_clock(&self, clock: Arc<ClusterClock>) {
+        self.clock.store(clock);
+    }
+
     pub fn identity(&self) -> Identity {
         self.own.load().0.clone()
     }
 
     pub fn certified_key(&self) -> Arc<CertifiedKey> {
-        self.own.load().1.clone()
+        let timeless = self.timeless.load_full();
+        timeless.unwrap_or_else(|| self.own.load().1.clone())
     }
 
     pub fn set_membership(&self, node: NodeId, membership: Membership) {
@@ -61,6 +84,7 @@ impl Members {
         now: UnixTime,
     ) -> Result<CertifiedNode, CertificateRefusal> {
         let own = self.own.load();
+        let now = self.clock.load().time(&own.0, system_time(now));
         let certified = own.0.verify_peer(certificate, others, now)?;
         match self.memberships.lock().get(&certified.node) {
             Some(Membership::Member) => Ok(certified),
@@ -76,8 +100,8 @@ mod tests {
     use std::time::{Duration, SystemTime};
 
     use super::*;
+    use crate::ClusterId;
     use crate::identity::authority::CERTIFICATE_LIFETIME;
-    use crate::{Authority, ClusterId};
 
     const YEAR: Duration = Duration::from_secs(365 * 86_400);
 
@@ -148,6 +172,29 @@ mod tests {
             admit(&members, &other, now),
             Err(CertificateRefusal::Removed)
         );
+    }
+
+    #[test]
+    fn certificates_expire_by_the_time_of_the_cluster() {
+        let now = SystemTime::UNIX_EPOCH + 60 * YEAR;
+        let month = CERTIFICATE_LIFETIME / 3;
+        let authority = Authority::generate(ClusterId(1), now).expect("an authority");
+        let identity = |number, months: u32| {
+            Identity::generate(&authority, node(number), now - months * month).expect("an identity")
+        };
+        let members = Members::new(identity(1, 1)).expect("members");
+        members.set_membership(node(2), Membership::Member);
+        let clock = Arc::new(ClusterClock::default());
+        for number in [3, 4] {
+            clock.record(node(number), 60 * YEAR.as_secs() * 1_000);
+        }
+        members.set_clock(clock);
+        for own in [now - month, now + month * 3 / 2] {
+            for (months, is_expired) in [(2, false), (4, true)] {
+                let certified = admit(&members, &identity(2, months), own).expect("a member");
+                assert_eq!(certified.is_expired, is_expired);
+            }
+        }
     }
 
     #[test]

@@ -65,7 +65,9 @@ fn tls_error(refusal: CertificateRefusal) -> Error {
         CertificateRefusal::Malformed => CertificateError::BadEncoding,
         CertificateRefusal::OtherCluster => CertificateError::UnknownIssuer,
         CertificateRefusal::OtherAuthority => CertificateError::BadSignature,
-        CertificateRefusal::Expired => CertificateError::Expired,
+        CertificateRefusal::Expired | CertificateRefusal::ExpiredIssuer => {
+            CertificateError::Expired
+        }
         CertificateRefusal::Removed => CertificateError::Revoked,
         CertificateRefusal::NotAMember
         | CertificateRefusal::OtherNode { .. }

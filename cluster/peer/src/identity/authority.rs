@@ -25,6 +25,8 @@ pub const CERTIFICATE_LIFETIME: Duration = Duration::from_secs(90 * 86_400);
 pub const AUTHORITY_LIFETIME: Duration = Duration::from_secs(3_652 * 86_400);
 /// Certificates are backdated by this much, for nodes whose clocks are slow.
 pub const MAX_CLOCK_SKEW: Duration = Duration::from_secs(86_400);
+/// Time from 1970 to about the year 9000. Certificates cannot contain years after 9999.
+pub(crate) const ALL_TIME: Duration = Duration::from_secs(7_000 * 365 * 86_400);
 
 /// Certificate authority of a cluster, with its private key. Anyone with the key can add members to the cluster, so
 /// keep it secret.
@@ -104,10 +106,21 @@ impl Authority {
         key: &PublicKey,
         now: SystemTime,
     ) -> io::Result<CertificateDer<'static>> {
+        self.issue_for(node, key, now, CERTIFICATE_LIFETIME)
+    }
+
+    /// Issues a certificate that is valid from `now` for `lifetime`.
+    pub(crate) fn issue_for(
+        &self,
+        node: NodeId,
+        key: &PublicKey,
+        now: SystemTime,
+        lifetime: Duration,
+    ) -> io::Result<CertificateDer<'static>> {
         let name = node_name(self.cluster, node);
         let mut parameters = CertificateParams::new([name]).map_err(io::Error::other)?;
         parameters.distinguished_name = common_name(format!("Dunlin node {node}"));
-        set_validity(&mut parameters, now, CERTIFICATE_LIFETIME);
+        set_validity(&mut parameters, now, lifetime);
         parameters.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         parameters.extended_key_usages = vec![
             ExtendedKeyUsagePurpose::ServerAuth,

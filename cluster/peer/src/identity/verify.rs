@@ -50,6 +50,11 @@ pub(crate) enum CertificateRefusal {
     /// The certificate has expired.
     #[error("peer's certificate has expired; any voter renews it")]
     Expired,
+    /// The certificate of a node that was asked for a certificate has expired.
+    #[error(
+        "peer's certificate has expired by the clock of this node: check the clock, and that cluster.join contains a voter"
+    )]
+    ExpiredIssuer,
     /// The node was removed from the cluster.
     #[error("peer was removed from the cluster")]
     Removed,

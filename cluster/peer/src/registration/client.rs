@@ -19,6 +19,7 @@ use crate::endpoints::{connect, tls};
 use crate::identity::Identity;
 use crate::identity::authority::{PublicKey, new_key};
 use crate::identity::certificate::cluster_of;
+use crate::identity::clock::system_time;
 use crate::identity::token::{JoinToken, sha256};
 use crate::identity::verify::{CertificateRefusal, CertifiedNode, verify_certificate};
 use crate::registration::messages::{MAX_RESPONSE_BYTES, decode_response, encode_request};
@@ -128,14 +129,14 @@ pub async fn renew(
     let members = Members::new(identity.clone()).map_err(RegistrationError::local)?;
     let identity = identity.clone();
     let check = move |certificate: &CertificateDer<'_>, others: &[CertificateDer<'_>], now| {
-        valid(identity.verify_peer(certificate, others, now))
+        valid(identity.verify_peer(certificate, others, system_time(now)))
     };
     request_certificate(seed, Some(Arc::new(members)), &[], &details, check).await
 }
 
 fn valid(verified: Result<CertifiedNode, CertificateRefusal>) -> Result<(), CertificateRefusal> {
     if verified?.is_expired {
-        Err(CertificateRefusal::Expired)
+        Err(CertificateRefusal::ExpiredIssuer)
     } else {
         Ok(())
     }

@@ -75,6 +75,30 @@ async fn an_expired_certificate_can_be_renewed() {
 }
 
 #[tokio::test]
+async fn only_the_key_of_the_ca_makes_up_for_an_expired_certificate() {
+    let cluster = Cluster::new(1);
+    let year = Duration::from_secs(365 * 86_400);
+    let old = Identity::generate(&cluster.authority, id(1), SystemTime::now() - year);
+    let a = cluster.start(old.expect("an identity"));
+    let seed = a.address.to_string();
+    let ask = || join(&seed, &cluster.token, Bytes::new());
+    let error = ask().await.expect_err("expired").to_string();
+    assert!(error.contains("has expired by the clock"), "{error}");
+
+    let foreign = Cluster::new(1).authority;
+    a.quic.set_authority(Some(&foreign)).expect("a key");
+    ask().await.expect_err("another CA");
+
+    a.quic
+        .set_authority(Some(&cluster.authority))
+        .expect("a key");
+    let b = cluster.start(ask().await.expect("admitted").0);
+    link(&[&a, &b]);
+    b.quic.remove_peer(a.id);
+    a.wait_for_error(b.id, "this node was removed from the cluster");
+}
+
+#[tokio::test]
 async fn unknown_callers_cannot_block_certificate_renewal() {
     let cluster = Cluster::new(1);
     let a = cluster.node(1);
