@@ -27,7 +27,7 @@ pub enum Pause {
     Short(Duration),
     /// Either a downtime or a step of the system clock.
     Long(Duration),
-    /// The system clock went back, or forward by more than a year.
+    /// The system clock went back, forward by more than a year, or was corrected by an unknown amount.
     Unknown,
 }
 
@@ -40,6 +40,10 @@ impl ClockReading {
         if pause > MAX_TRUSTED_PAUSE && self.wall - now <= MAX_TRUSTED_PAUSE {
             // If the system clock had fallen behind the wall-clock time, it has been corrected.
             pause = pause.min(now - self.wall);
+            // The wall-clock time lacks all earlier long downtimes, which must not count again.
+            if pause > MAX_TRUSTED_PAUSE && self.wall - last > MAX_TRUSTED_PAUSE {
+                return Pause::Unknown;
+            }
         }
         if last - now > MAX_TRUSTED_PAUSE || pause > MAX_DOWNTIME {
             Pause::Unknown
@@ -102,6 +106,9 @@ mod tests {
             // The system clock was behind, and is corrected.
             (0, NOW + MINUTE, minute),
             (NOW - MONTH, NOW + MINUTE, minute),
+            // The same after an earlier downtime of a month.
+            (0, NOW + MONTH, Pause::Unknown),
+            (NOW - MONTH, NOW + MONTH, Pause::Unknown),
         ] {
             let last = ClockReading {
                 wall: WallTime(NOW),
