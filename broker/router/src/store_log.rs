@@ -69,7 +69,18 @@ impl StoreLog {
 
     /// Waits until all changes up to position `commit` are committed with full durability.
     pub async fn wait_for_commit(&self, commit: Commit) {
-        let is_pending = |waker: &Waker| self.wake_on_commit(commit, Durability::Full, waker);
+        let mut registered: Option<Waker> = None;
+        let mut is_pending = |waker: &Waker| {
+            // The store keeps each waker until the commit, and tasks with a timer poll many times while a disk hangs.
+            if registered
+                .as_ref()
+                .is_some_and(|known| known.will_wake(waker))
+            {
+                return self.last_committed(Durability::Full) < commit;
+            }
+            registered = Some(waker.clone());
+            self.wake_on_commit(commit, Durability::Full, waker)
+        };
         poll_fn(|context| {
             if is_pending(context.waker()) {
                 Poll::Pending

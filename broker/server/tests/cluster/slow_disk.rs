@@ -113,7 +113,7 @@ fn a_state_is_online_on_all_disks_until_both_events_are_stored() {
     watcher.publish_retained("synced", b"1", Qos::AtLeastOnce);
 
     slow.write("hold", "");
-    let mut pump = Client::open(&two, Version::V5);
+    let mut pump = Client::open(&two, Version::Mqtt5);
     Device::new("pump", "").send_connect(&mut pump);
     expect_state(&mut watcher, true);
     watcher.ping();
