@@ -1,14 +1,16 @@
 //! Appends a trickle of unsynced data to a file on ext4 without keeping the file system's journal busy.
 //!
 //! Each `write` changes the file's modification time, for which ext4 writes 12 KiB to its journal every five seconds. In
-//! a mapping, only the first change of a page does that, so several pages are prepared at once. The data is in the page
-//! cache either way: it survives the process, readers see it, and a sync makes it durable.
+//! a mapping, only the first change of a page since its last writeback does that. Such a write therefore also prepares the
+//! pages that will be needed until the next writeback, but no more, because Linux writes unused ones too. The data is in the
+//! page cache either way: it survives the process, readers see it, and a sync makes it durable.
 #![allow(unsafe_code, reason = "memory mappings have no safe interface")]
 
 use std::ffi::c_void;
 use std::fs::File;
 use std::io::{self, PipeReader, PipeWriter, Write};
 use std::mem::MaybeUninit;
+use std::time::{Duration, Instant, SystemTime};
 use std::{ptr, slice};
 
 use rustix::fs::{FsWord, fadvise, fstatfs};
@@ -16,8 +18,11 @@ use rustix::mm::{Advice, MapFlags, ProtFlags, madvise, mmap, munmap};
 use rustix::param::page_size;
 
 const EXT4_MAGIC: FsWord = 0xef53;
-/// Size of a mapping. A sync also writes its unused pages.
-const MAPPING_BYTES: usize = 32 << 10;
+const MAPPING_BYTES: u64 = 1 << 20;
+/// Longest time for which a changed page stays unwritten with the default settings of Linux.
+const WRITEBACK_INTERVAL: Duration = Duration::from_secs(35);
+/// Limit for the prepared pages, which the next sync has to write.
+const MAX_PREPARED_BYTES: usize = 64 << 10;
 /// Number of writes without a sync after which a mapping is worth its unused pages.
 const MIN_WRITES: u32 = 16;
 /// Largest write through a mapping. It fits into any pipe.
@@ -29,6 +34,8 @@ const FOLIO_BYTES: u64 = 2 << 20;
 #[derive(Default)]
 pub(crate) struct MappedTail {
     writes: u32,
+    /// Time and offset of the first write since the last sync.
+    first_write: Option<(Instant, u64)>,
     mapping: Option<Mapping>,
 }
 
@@ -37,6 +44,8 @@ impl MappedTail {
     /// which also reports any error of the disk.
     pub fn write(&mut self, file: &File, offset: u64, bytes: &[u8]) -> bool {
         self.writes = self.writes.saturating_add(1);
+        let now = Instant::now();
+        let (since, first_offset) = *self.first_write.get_or_insert((now, offset));
         if self.writes <= MIN_WRITES || bytes.len() > MAX_WRITE_BYTES {
             return false;
         }
@@ -50,8 +59,10 @@ impl MappedTail {
             None if is_ext4() => Mapping::new(file, offset),
             None => return false,
         };
+        let expected = expected_bytes(offset.abs_diff(first_offset), now - since);
         self.mapping = mapping
             .and_then(|mapping| mapping.write(offset, bytes))
+            .and_then(|mapping| mapping.prepare(file, offset, bytes.len() + expected))
             .ok();
         self.mapping.is_some()
     }
@@ -59,6 +70,7 @@ impl MappedTail {
     /// Returns to ordinary writes. Call this after a sync, and before the file is truncated.
     pub fn reset(&mut self, file: &File) {
         self.writes = 0;
+        self.first_write = None;
         if let Some(start) = self.mapping.take().map(|mapping| mapping.start) {
             // Readers may have left large folios, which a mapping dirties as a whole. A failure only costs writes.
             let _ = fadvise(
@@ -71,6 +83,12 @@ impl MappedTail {
     }
 }
 
+/// Estimates the bytes until the next writeback from those that were written in the `elapsed` time.
+fn expected_bytes(written: u64, elapsed: Duration) -> usize {
+    let expected = written as f64 * WRITEBACK_INTERVAL.div_duration_f64(elapsed);
+    MAX_PREPARED_BYTES.min(expected as usize)
+}
+
 /// A part of a file in memory. Only the kernel accesses it, so a failing disk causes errors instead of `SIGBUS`.
 struct Mapping {
     address: *mut c_void,
@@ -79,6 +97,8 @@ struct Mapping {
     length: usize,
     /// Empty pipe through which data is copied into the mapping.
     pipe: (PipeReader, PipeWriter),
+    /// Modification time of the file after pages were last prepared.
+    prepared_at: Option<SystemTime>,
 }
 
 // SAFETY: The mapping belongs to this value, and is valid in all threads.
@@ -89,7 +109,7 @@ impl Mapping {
     fn new(file: &File, offset: u64) -> io::Result<Self> {
         let start = offset - offset % page_size() as u64;
         let available = file.metadata()?.len().saturating_sub(start);
-        let length = available.min(MAPPING_BYTES.max(page_size()) as u64) as usize;
+        let length = available.min(MAPPING_BYTES) as usize;
         let pipe = io::pipe()?;
         let access = ProtFlags::READ | ProtFlags::WRITE;
         // SAFETY: The kernel chooses an unused address.
@@ -108,6 +128,7 @@ impl Mapping {
             start,
             length,
             pipe,
+            prepared_at: None,
         };
         // SAFETY: The range is mapped, and this advice only turns off reading ahead.
         unsafe { madvise(address, length, Advice::Random)? };
@@ -124,16 +145,6 @@ impl Mapping {
             return Err(io::ErrorKind::InvalidInput.into());
         }
         let at = (offset - self.start) as usize;
-        let page = at - at % page_size();
-        // Repeated for each write, because the kernel protects the pages again whenever it writes them back.
-        // SAFETY: The range is mapped, and this advice changes no content.
-        unsafe {
-            madvise(
-                self.address.byte_add(page),
-                self.length - page,
-                Advice::LinuxPopulateWrite,
-            )?
-        };
         self.pipe.1.write_all(bytes)?;
         // SAFETY: The range is mapped, and there is no other reference to it.
         let target: &mut [MaybeUninit<u8>] =
@@ -142,6 +153,27 @@ impl Mapping {
         if !unwritten.is_empty() {
             return Err(io::ErrorKind::WriteZero.into());
         }
+        Ok(self)
+    }
+
+    /// Makes pages writable from the offset of the last write on, if that write has changed the modification time anyway.
+    fn prepare(mut self, file: &File, offset: u64, bytes: usize) -> io::Result<Self> {
+        if self.prepared_at == Some(file.metadata()?.modified()?) {
+            return Ok(self);
+        }
+        assert!(self.contains(offset, &[]), "the last write was elsewhere");
+        let at = (offset - self.start) as usize;
+        let page = at - at % page_size();
+        let end = self.length.min(at + bytes);
+        // SAFETY: The range is mapped, and this advice changes no content.
+        unsafe {
+            madvise(
+                self.address.byte_add(page),
+                end - page,
+                Advice::LinuxPopulateWrite,
+            )?
+        };
+        self.prepared_at = Some(file.metadata()?.modified()?);
         Ok(self)
     }
 }
@@ -156,7 +188,7 @@ impl Drop for Mapping {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::FileExt;
+    use std::os::unix::fs::{FileExt, MetadataExt};
 
     use super::*;
 
@@ -177,6 +209,28 @@ mod tests {
         let mut read = vec![0; content.len()];
         file.read_exact_at(&mut read, 0).unwrap();
         assert!(read == content);
+    }
+
+    #[test]
+    fn the_prepared_bytes_follow_the_rate_of_writes() {
+        assert_eq!(expected_bytes(7_000, Duration::from_secs(10)), 24_500);
+        assert_eq!(expected_bytes(7_000, Duration::from_secs(70)), 3_500);
+        assert_eq!(expected_bytes(7_000, Duration::ZERO), MAX_PREPARED_BYTES);
+    }
+
+    #[test]
+    fn pages_are_prepared_once_for_each_change_of_the_modification_time() {
+        let file = tempfile::tempfile().unwrap();
+        file.set_len(MAPPING_BYTES).unwrap();
+        // In a sparse file, a page gets its space when it is prepared.
+        let prepared = || file.metadata().unwrap().blocks() * 512;
+        let mapping = Mapping::new(&file, 0).unwrap();
+        let mapping = mapping.prepare(&file, 0, 64 << 10).unwrap();
+        let mapping = mapping.prepare(&file, 0, 128 << 10).unwrap();
+        assert_eq!(prepared(), 64 << 10);
+        file.set_modified(SystemTime::UNIX_EPOCH).unwrap();
+        mapping.prepare(&file, 0, 128 << 10).unwrap();
+        assert_eq!(prepared(), 128 << 10);
     }
 
     #[test]
