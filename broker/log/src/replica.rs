@@ -67,7 +67,9 @@ impl LogReplica {
         // The newest segment is synced now, because the last process may have stopped before it did so.
         if let Some((newest, _)) = extents.last() {
             let file = self.disk.open(&file_name(*newest))?;
-            file.sync(SyncPoint::Recovered)?;
+            // After a failure, the next comparison must not see cached data that the disk lacks.
+            file.sync(SyncPoint::Recovered)
+                .inspect_err(|_| file.evict())?;
             self.disk.sync_names(SyncPoint::RecoveredNames)?;
         }
         Ok(extents)

@@ -11,11 +11,15 @@ pub struct LogOffset {
     pub offset: u64,
 }
 
-/// Copies a log to another machine. The log calls both methods from one thread at a time, in the order in which the
+/// Copies a log to another machine. The log calls all methods from one thread at a time, in the order in which the
 /// data is written.
 pub trait Replicator: Send + Sync + 'static {
     /// Called after all data of the log up to `end` was written to its files. The data may not be synced yet.
     fn appended(&self, end: LogOffset);
+
+    /// Announces that the log will wait for the data up to `end`, so that both machines can sync it at the same time. Until
+    /// then, a replica only has to write the data. May be repeated.
+    fn request_sync(&self, _end: LogOffset) {}
 
     /// Returns `true` once everything up to `end` was replicated, or if the log should no longer wait for the replica.
     /// The log commits nothing until then. If it returns `false`, the next [commit](crate::Log::commit) calls it again.
@@ -38,7 +42,14 @@ impl OptionalReplicator {
         }
     }
 
+    pub fn request_sync(&self, end: LogOffset) {
+        if let Some(replicator) = self.0.get() {
+            replicator.request_sync(end);
+        }
+    }
+
     pub fn wait_replicated(&self, end: LogOffset) -> bool {
+        self.request_sync(end);
         self.0
             .get()
             .is_none_or(|replicator| replicator.wait_replicated(end))

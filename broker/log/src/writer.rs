@@ -166,6 +166,7 @@ impl Writer {
 
     /// Syncs the segment after a batch was written, if the configured durability requires it.
     pub fn sync(&mut self) -> Result<(), WriteError> {
+        self.replicator.request_sync(self.offset_at_end());
         if self.options.durability == Durability::Fsync {
             self.current.sync(SyncPoint::Batch, &self.counters)?;
         }
@@ -254,6 +255,10 @@ impl Writer {
             "the length of a segment differs from its file"
         );
         self.counters.wrote(bytes);
+        if !is_deferred {
+            // The request then travels together with the data.
+            self.replicator.request_sync(self.offset_at_end());
+        }
         self.replicator.appended(self.offset_at_end());
         Ok(())
     }

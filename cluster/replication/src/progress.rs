@@ -12,9 +12,11 @@ use tokio::sync::Notify;
 /// it.
 #[derive(Default)]
 pub struct Replication {
-    /// Notified when this node's log has grown. Unlike a `watch`, it wakes its waiters in a fixed order, which keeps
+    /// Notified when this node's log has grown or needs a sync. Unlike a `watch`, it wakes its waiters in a fixed order, which keeps
     /// simulations reproducible.
     pub(crate) grown: Notify,
+    /// End of the data for which a commit waits or has waited.
+    awaited: Mutex<LogOffset>,
     required: Mutex<RequiredFollowers>,
     caught_up: Condvar,
     has_end_marks: AtomicBool,
@@ -74,6 +76,11 @@ impl Replication {
         self.has_end_marks.load(Ordering::Relaxed)
     }
 
+    /// Returns the offset up to which followers have to sync their replicas.
+    pub(crate) fn awaited(&self) -> LogOffset {
+        *self.awaited.lock()
+    }
+
     pub fn requires(&self, node: NodeId) -> bool {
         self.required.lock().nodes.contains_key(&node)
     }
@@ -98,6 +105,14 @@ impl Replication {
 impl Replicator for Replication {
     fn appended(&self, _: LogOffset) {
         self.grown.notify_waiters();
+    }
+
+    fn request_sync(&self, end: LogOffset) {
+        let before = std::mem::replace(&mut *self.awaited.lock(), end);
+        debug_assert!(before <= end, "the end of a log never goes back");
+        if before < end {
+            self.grown.notify_waiters();
+        }
     }
 
     fn wait_replicated(&self, end: LogOffset) -> bool {

@@ -110,12 +110,18 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
         self.send_written(self.log.end()).await
     }
 
-    async fn send_written(&mut self, written: LogOffset) -> io::Result<()> {
+    async fn send_until(&mut self, written: LogOffset) -> io::Result<()> {
         while self.sent < written {
             timeout(BATCH_TIMEOUT, self.send_piece(written))
                 .await
                 .map_err(|_| timed_out())??;
         }
+        Ok(())
+    }
+
+    /// Sends the log up to `written`, and waits until the follower has stored it.
+    async fn send_written(&mut self, written: LogOffset) -> io::Result<()> {
+        self.send_until(written).await?;
         self.has_end_mark = self.replication.has_end_marks();
         let LogOffset { segment, offset } = written;
         let request = if self.has_end_mark {
@@ -147,18 +153,23 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
         self.replication.require(self.to, self.sent);
     }
 
-    /// Sends new log data to the follower as it is written.
+    /// Sends new log data to the follower as it is written. The follower only syncs it for a commit.
     pub async fn follow_log(&mut self) -> io::Result<Infallible> {
         self.is_following = true;
         loop {
             self.drop_old().await?;
             let grown = self.replication.grown.notified();
+            let is_awaited = self.replication.awaited() > self.stored;
             let written = self.log.end();
-            if written <= self.sent && self.has_end_mark == self.replication.has_end_marks() {
+            if is_awaited || self.has_end_mark != self.replication.has_end_marks() {
+                self.send_written(written).await?;
+            } else if written > self.sent {
+                self.send_until(written).await?;
+                let flushed = timeout(BATCH_TIMEOUT, self.stream.flush()).await;
+                flushed.map_err(|_| timed_out())??;
+            } else {
                 let _ = timeout(BATCH_TIMEOUT, grown).await;
-                continue;
             }
-            self.send_written(written).await?;
         }
     }
 

@@ -189,6 +189,46 @@ async fn damage_on_the_owner_never_shortens_a_replica() {
 }
 
 #[tokio::test]
+async fn a_follower_writes_deferred_batches_at_once_and_syncs_them_for_a_commit() {
+    let log = Arc::new(open(&MemoryDisk::default()).0);
+    let replication = Arc::new(Replication::default());
+    replication.set_followers(&[FOLLOWER], |_| true, true);
+    log.set_replicator(replication.clone());
+    let disk = FaultyDisk::new(1);
+    let (near, far) = tokio::io::duplex(1 << 20);
+    tokio::spawn(receive(far, 0, disk.clone()));
+    let started = ReplicaSender::begin(&log, &replication, FOLLOWER, near, &BEGIN);
+    let mut sending = started.await.expect("the follower responds");
+    sending.catch_up().await.expect("the follower responds");
+    let syncs = disk.syncs();
+    let replica_bytes = || disk.content(&segment_name(1)).expect("the file").len() as u64;
+    let write_and_commit = async {
+        for _ in 0..3 {
+            log.append(b"deferred", Urgency::Later);
+            assert!(log.commit_or_defer().expect("it is written"));
+            assert!(!log.commit_or_defer().expect("nothing is written"));
+            while replica_bytes() < log.end().offset {
+                tokio::task::yield_now().await;
+            }
+        }
+        assert_eq!(disk.syncs(), syncs);
+        assert!(!replication.has_replicated(log.end()));
+        let committing = log.clone();
+        let commit = std::thread::spawn(move || committing.commit());
+        while !commit.is_finished() {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::select! {
+        Err(error) = sending.follow_log() => panic!("{error}"),
+        ended = timeout(READ_TIMEOUT, write_and_commit) => ended.expect("the follower gets everything"),
+    }
+    assert_eq!(log.committed(), log.appended());
+    assert_eq!(disk.syncs(), syncs + 1);
+    assert_eq!(open(&disk.after_power_loss()).1, 3);
+}
+
+#[tokio::test]
 async fn a_follower_keeps_its_reserve() {
     let (log, _) = open(&MemoryDisk::default());
     log.append(&[7; 1000], Urgency::Now);

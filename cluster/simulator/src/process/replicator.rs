@@ -35,6 +35,10 @@ impl Replicator for PolledReplicator {
         self.replicas.appended(end);
     }
 
+    fn request_sync(&self, end: LogOffset) {
+        self.replicas.request_sync(end);
+    }
+
     fn wait_replicated(&self, end: LogOffset) -> bool {
         let mut requested = self.requested.lock();
         if requested[0].segment != end.segment {
