@@ -65,7 +65,6 @@ const CLUSTER_WAIT: Duration = Duration::from_secs(4);
 /// Parts of the broker that run before it opens bridges and listeners.
 struct Core {
     storage: Storage,
-    store_threads: StoreThreads,
     /// Whether the store still has to be compared with its copies on other nodes. Its threads start afterwards.
     checks_store: bool,
     /// Time spent reading the store.
@@ -114,7 +113,6 @@ pub async fn start(
     let preload = data.preload.unwrap_or(preload);
     let Core {
         storage,
-        mut store_threads,
         checks_store,
         recovery_time,
         clock,
@@ -180,14 +178,14 @@ pub async fn start(
     let starting = remote_systems
         .borrow_mut()
         .apply(config, &plugins, prepared);
+    let mut store_threads = StoreThreads::default();
     let mut ready = Box::pin(async {
         if checks_store {
             cluster.come_up(&loaded, &storage, report_wait).await?;
-            store_threads = storage.start_writer().map_err(Error::StoreThreads)?;
-            store_threads
-                .start_maintenance(&router, &loaded)
-                .map_err(Error::StoreThreads)?;
         }
+        store_threads = storage
+            .start_threads(&router, &loaded)
+            .map_err(Error::StoreThreads)?;
         cluster.wait_until_ready(&loaded, report_wait).await?;
         startup.set_stage(StartupStage::Configuring);
         access.catch_up()?;
@@ -321,20 +319,11 @@ async fn start_core(
     warn_unused_store(loaded, &router);
     let is_damaged = !storage.damaged_files().is_empty();
     let checks_store = is_unchecked || is_damaged && cluster::is_clustered(&loaded.config);
-    let mut store_threads = StoreThreads::default();
-    if !checks_store {
-        store_threads = storage.start_writer().map_err(Error::StoreThreads)?;
-    }
     startup.set_stage(StartupStage::Connecting);
     let cluster = Cluster::start(loaded, &router, clock, storage.format(), checks_store).await?;
     startup.set_cluster(&cluster, &router);
     startup.set_stage(StartupStage::Configuring);
     cluster.start_replication(&storage, loaded)?;
-    if !checks_store {
-        store_threads
-            .start_maintenance(&router, loaded)
-            .map_err(Error::StoreThreads)?;
-    }
     let (traces, feeds) = (Arc::<Traces>::default(), Rc::<Declarations>::default());
     feeds.feeds.observe_failures({
         let traces = traces.clone();
@@ -367,7 +356,6 @@ async fn start_core(
     let dispatch = Rc::new(RefCell::new(router.dispatch(None, counters.clone())));
     Ok(Core {
         storage,
-        store_threads,
         checks_store,
         recovery_time,
         clock,

@@ -194,11 +194,16 @@ impl Storage {
         }
     }
 
-    /// Starts the thread that writes changes of the store to disk.
+    /// Starts the threads that write and maintain the store. Call this after replication has started, because the replica
+    /// on another node may still need old parts of the log.
     ///
     /// # Errors
-    /// The thread cannot be started.
-    pub fn start_writer(&self) -> std::io::Result<StoreThreads> {
+    /// A thread cannot be started.
+    pub fn start_threads(
+        &self,
+        router: &Arc<Router>,
+        loaded: &LoadedConfig,
+    ) -> std::io::Result<StoreThreads> {
         let Storage::Disk(disk) = self else {
             return Ok(StoreThreads::default());
         };
@@ -206,11 +211,13 @@ impl Storage {
         let write = Builder::new()
             .name("log".into())
             .spawn(move || write(&writer))?;
-        Ok(StoreThreads {
+        let mut threads = StoreThreads {
             disk: Some(disk.clone()),
             running: Vec::new(),
             threads: vec![write],
-        })
+        };
+        threads.start_maintenance(disk.clone(), router, loaded)?;
+        Ok(threads)
     }
 
     /// Returns the use of `limits.disk`, or `None` without a store on disk.
@@ -240,19 +247,13 @@ pub struct StoreThreads {
 }
 
 impl StoreThreads {
-    /// Starts the thread that pages backlogs and reclaims disk space. Call this after replication has started, because the
-    /// replica on another node may still need old parts of the log.
-    ///
-    /// # Errors
-    /// The thread cannot be started.
-    pub fn start_maintenance(
+    /// Starts the threads that copy the sessions, page backlogs and reclaim disk space.
+    fn start_maintenance(
         &mut self,
+        disk: Arc<DiskStore>,
         router: &Arc<Router>,
         loaded: &LoadedConfig,
     ) -> std::io::Result<()> {
-        let Some(disk) = self.disk.clone() else {
-            return Ok(());
-        };
         // In a cluster, replicas are the second copy, and a failback can replace the sessions while this node is down.
         if router.cluster().is_none() {
             let store = disk.clone();
