@@ -16,6 +16,8 @@ fn retained_qos_0_messages_and_pubacks_are_written_without_a_sync() {
     sensor.publish("log", b"", Qos::AtLeastOnce);
     sensor.expect_message("log", b"");
 
+    // The stream may have requested a commit for which no client has waited. This acknowledgement follows it.
+    sensor.publish_retained("state", b"first", Qos::AtLeastOnce);
     let syncs = daemon.metric("store_syncs_total");
     for number in 0..5 {
         sensor.publish("job", &[number], Qos::AtLeastOnce);
