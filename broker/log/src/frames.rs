@@ -53,7 +53,11 @@ pub(crate) fn find_frames(bytes: &[u8], tag: Option<u64>) -> Vec<ValidFrame<'_>>
 }
 
 /// Returns the length of a segment without preallocated space.
-pub(crate) fn written_bytes(bytes: &[u8]) -> usize {
+pub(crate) fn written_bytes(mut bytes: &[u8]) -> usize {
+    // Comparing whole blocks is many times faster than looking at each byte.
+    while let Some(rest) = bytes.strip_suffix(&[0; 512]) {
+        bytes = rest;
+    }
     let last = bytes.iter().rposition(|byte| *byte != 0);
     last.map_or(0, |last| last + 1)
 }

@@ -8,6 +8,7 @@ use crate::format::{
     Frame, HEADER_BYTES, HeaderError, MAX_BATCH_BYTES, SegmentHeader, SegmentKind, VALID_NUMBERS,
     file_name, split_records,
 };
+use crate::frames::written_bytes;
 use crate::window::ReadWindow;
 
 /// Value of [`SegmentEnd::invalid`] if the last batch of a file is incomplete.
@@ -172,7 +173,7 @@ impl<'a> Segment<'a> {
                 .window
                 .read(at, 1)
                 .map_err(|error| reading(number, error))?;
-            if bytes.is_empty() || bytes.iter().any(|&byte| byte != 0) {
+            if bytes.is_empty() || written_bytes(bytes) > 0 {
                 return Ok(bytes.is_empty());
             }
             at += bytes.len() as u64;
