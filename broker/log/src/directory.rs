@@ -15,7 +15,7 @@ use rustix::io::Errno;
 use crate::disk::{Disk, DiskFile, SyncPoint};
 use crate::latency::timed;
 use crate::mapped_tail::MappedTail;
-use crate::reserve::with_reserve;
+use crate::reserve::{held_back_bytes, with_reserve};
 
 /// Name of the file that is locked while a process uses the directory.
 const LOCK: &str = "lock";
@@ -146,6 +146,10 @@ impl Disk for Directory {
     fn free_bytes(&self) -> io::Result<u64> {
         let space = rustix::fs::fstatvfs(&self.names)?;
         Ok(space.f_bavail.saturating_mul(space.f_frsize))
+    }
+
+    fn held_back_bytes(&self) -> u64 {
+        held_back_bytes(&self.path)
     }
 
     fn boot_id(&self) -> u64 {

@@ -29,6 +29,11 @@ pub trait Disk: Send + Sync + 'static {
     /// Returns the free disk space in bytes.
     fn free_bytes(&self) -> io::Result<u64>;
 
+    /// Returns the space that writes can use beyond the free space, see [`fill_reserve`](crate::fill_reserve).
+    fn held_back_bytes(&self) -> u64 {
+        0
+    }
+
     /// Returns a number that changes whenever unsynced data may have been lost, or 0 if that is unknown.
     fn boot_id(&self) -> u64 {
         0

@@ -6,7 +6,7 @@ mod removal;
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::task::Waker;
 use std::time::{Duration, Instant};
 
@@ -33,6 +33,7 @@ use crate::writer::Writer;
 pub struct Log {
     disk: Arc<dyn Disk>,
     low_space_bytes: u64,
+    has_full_follower: AtomicBool,
     buffer_bytes: usize,
     pub(crate) commit_delay: Duration,
     pub(crate) sync_delay: Duration,
@@ -103,6 +104,7 @@ impl Log {
         let log = Log {
             disk,
             low_space_bytes: options.low_space_bytes,
+            has_full_follower: AtomicBool::new(false),
             buffer_bytes: options.buffer_bytes,
             commit_delay: options.commit_delay,
             sync_delay: options.sync_delay,
@@ -312,6 +314,16 @@ impl Log {
     /// Returns why nothing can be committed at the moment because the disk is full, or `None` if it isn't full.
     pub fn out_of_space_reason(&self) -> Option<String> {
         self.space.write_failure()
+    }
+
+    /// Returns whether commits need a replica on a full disk, so that the log should get no new messages.
+    pub fn has_full_follower(&self) -> bool {
+        self.has_full_follower.load(Ordering::Relaxed)
+    }
+
+    /// Sets the result of [`Log::has_full_follower`].
+    pub fn set_full_follower(&self, is_full: bool) {
+        self.has_full_follower.store(is_full, Ordering::Relaxed);
     }
 
     /// Sets the replicator, which copies the log to another machine. From now on, records count as committed only after

@@ -228,6 +228,16 @@ impl Storage {
         }
     }
 
+    /// Returns why messages that need storage are refused, or `None` if the store and its replicas have space.
+    pub fn refusal_reason(&self) -> Option<String> {
+        let has_full_follower =
+            matches!(self, Storage::Disk(disk) if disk.log().has_full_follower());
+        let reason =
+            "too few other nodes have disk space for cluster.min_copies: free some space there";
+        self.full_reason()
+            .or_else(|| has_full_follower.then(|| reason.into()))
+    }
+
     /// Returns why the disk counts as full, or `None` if there is space.
     pub fn full_reason(&self) -> Option<String> {
         match self {

@@ -140,6 +140,7 @@ impl Replicator {
             .replication
             .set_followers(&store.followers, is_following, are_enough);
         self.log_holding(&plan);
+        self.sources.log.set_full_follower(plan.needs_full_disk);
 
         let (incarnation, syncs) = (store.incarnation, self.syncs);
         let begin = if view.state.has_replica_sets() {

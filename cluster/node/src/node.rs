@@ -21,7 +21,7 @@ use dunlin_log::{Disk, DiskState};
 use dunlin_meta::{AccessDocument, Command, Incarnation, NodeId, StoreId, UnixTime};
 use dunlin_peer::exit_notice::ExitSecret;
 use dunlin_peer::{JoinToken, LinkStream, PeerStatus, REMOVED_MESSAGE, Transport};
-use dunlin_replication::ReplicaStreams;
+use dunlin_replication::{ReplicaStreams, ReserveShare};
 use dunlin_router::{NODE_ISOLATED, Router};
 use dunlin_time::Monotonic;
 use parking_lot::Mutex;
@@ -268,11 +268,16 @@ impl Node {
         &self,
         stream: impl AsyncRead + AsyncWrite + Unpin,
         reserve: u64,
+        min_copies: usize,
         open: impl AsyncFnOnce(StoreId) -> io::Result<D>,
     ) -> io::Result<()> {
+        let share = async |store| match self.view().await {
+            Some(view) => view.reserve_share(store, min_copies),
+            None => ReserveShare::Nothing,
+        };
         let latest = async |store| Some(self.view().await?.state.store(store)?.incarnation);
         self.replica_streams
-            .receive(stream, reserve, latest, open)
+            .receive(stream, reserve, share, latest, open)
             .await
     }
 

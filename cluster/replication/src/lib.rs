@@ -22,9 +22,11 @@ mod progress;
 mod receive;
 mod repair;
 mod send;
+mod space;
 
 pub use frame::{ReplicationRequest, read_frame, write_frame};
 pub use progress::Replication;
 pub use receive::{REPLICATION_LISTENER, RepairCounts, ReplicaStreams};
 pub use repair::{REPAIR_LISTENER, RemoteCopy, Repair, serve_copy};
 pub use send::ReplicaSender;
+pub use space::ReserveShare;

@@ -16,6 +16,7 @@ use tokio::time::timeout;
 use crate::frame::{
     Extent, LogBytes, PIECE_BYTES, ReplicationRequest, ReplicationResponse, read_frame, write_frame,
 };
+use crate::space::{ReserveShare, ReserveUse};
 
 /// Listener name of streams over which another node replicates its log to this one.
 pub const REPLICATION_LISTENER: &str = "$copy";
@@ -29,6 +30,7 @@ pub struct ReplicaStreams {
     /// Locks that keep streams and repairs from changing the end of a replica at the same time.
     writers: Mutex<BTreeMap<StoreId, Arc<tokio::sync::Mutex<()>>>>,
     repairs: Mutex<RepairCounts>,
+    reserve_use: ReserveUse,
 }
 
 /// Totals of the repairs in this process.
@@ -92,15 +94,17 @@ impl ReplicaStreams {
 
     /// Receives another node's log over a stream and writes it to the disk that `open` returns for the session store,
     /// until the stream ends or is replaced by a newer one. `latest` returns the incarnation of a store according to the
-    /// metadata log. Blocks on disk access, so run it on its own thread.
+    /// metadata log. `share` limits the writes while less than `reserve` bytes are free.
+    /// Blocks on disk access, so run it on its own thread.
     ///
     /// # Errors
-    /// The disk fails, less than `reserve` bytes are free, the sender no longer owns the store, or the stream does not
+    /// The disk fails or has no room for the replica, the sender no longer owns the store, or the stream does not
     /// follow the protocol.
     pub async fn receive<D: Disk>(
         &self,
         mut stream: impl AsyncRead + AsyncWrite + Unpin,
         reserve: u64,
+        share: impl AsyncFn(StoreId) -> ReserveShare,
         latest: impl AsyncFnOnce(StoreId) -> Option<Incarnation>,
         open: impl AsyncFnOnce(StoreId) -> io::Result<D>,
     ) -> io::Result<()> {
@@ -123,7 +127,8 @@ impl ReplicaStreams {
         let written = async {
             let disk = Arc::new(open(store).await?);
             let _lock = self.lock_replica(store).await;
-            self.write_replica(stream, disk, reserve, syncs).await
+            self.write_replica(stream, store, disk, reserve, share, syncs)
+                .await
         };
         tokio::select! {
             biased;
@@ -153,8 +158,10 @@ impl ReplicaStreams {
     async fn write_replica(
         &self,
         mut stream: impl AsyncRead + AsyncWrite + Unpin,
+        store: StoreId,
         disk: Arc<impl Disk>,
         reserve: u64,
+        share: impl AsyncFn(StoreId) -> ReserveShare,
         syncs: bool,
     ) -> io::Result<()> {
         // The mark remains if the owner has returned before an outdated replica was promoted.
@@ -165,17 +172,25 @@ impl ReplicaStreams {
         let extents = extents.collect();
         respond(&mut stream, &ReplicationResponse::Segments { extents }).await;
         while let Ok(request) = read_frame(&mut stream).await {
-            let needs_space = matches!(
-                request,
-                ReplicationRequest::Write { .. }
-                    | ReplicationRequest::Sync {}
-                    | ReplicationRequest::SyncUntil { .. }
-            );
-            if needs_space && disk.free_bytes()? < reserve {
-                respond(&mut stream, &ReplicationResponse::NoRoom {}).await;
-                return Err(io::Error::other(
-                    "less free disk space than limits.disk_reserve",
-                ));
+            let needed_bytes = match &request {
+                ReplicationRequest::Write { bytes, .. } => Some(bytes.0.len() as u64),
+                ReplicationRequest::Sync {} | ReplicationRequest::SyncUntil { .. } => Some(0),
+                _ => None,
+            };
+            if let Some(bytes) = needed_bytes {
+                let free_bytes = disk.free_bytes()?;
+                if free_bytes >= reserve {
+                    self.reserve_use.reset();
+                } else {
+                    let available_bytes = free_bytes + disk.held_back_bytes();
+                    let share = share(store).await;
+                    if !self.reserve_use.take(bytes, available_bytes, share) {
+                        respond(&mut stream, &ReplicationResponse::NoRoom {}).await;
+                        return Err(io::Error::other(
+                            "less free disk space than limits.disk_reserve",
+                        ));
+                    }
+                }
             }
             match request {
                 ReplicationRequest::Begin { .. } | ReplicationRequest::BeginIncarnation { .. } => {
@@ -191,7 +206,9 @@ impl ReplicaStreams {
                 }
                 ReplicationRequest::Truncate { segment, bytes } => {
                     self.truncations.fetch_add(1, Ordering::SeqCst);
-                    let truncated = replica.truncate(segment, bytes);
+                    let truncated = self
+                        .reserve_use
+                        .release(&mut replica, |replica| replica.truncate(segment, bytes));
                     self.truncations.fetch_add(1, Ordering::SeqCst);
                     truncated?;
                 }
@@ -200,8 +217,12 @@ impl ReplicaStreams {
                     offset,
                     bytes,
                 } => replica.write(segment, offset, &bytes.0)?,
-                ReplicationRequest::DropBefore { segment } => replica.drop_before(segment)?,
-                ReplicationRequest::Remove { segment } => replica.remove(segment)?,
+                ReplicationRequest::DropBefore { segment } => self
+                    .reserve_use
+                    .release(&mut replica, |replica| replica.drop_before(segment))?,
+                ReplicationRequest::Remove { segment } => self
+                    .reserve_use
+                    .release(&mut replica, |replica| replica.remove(segment))?,
                 ReplicationRequest::Read { segment, offset } => {
                     let bytes = replica.read(segment, offset, PIECE_BYTES as u64);
                     // The owner reports that the copy is unusable.

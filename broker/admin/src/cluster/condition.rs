@@ -53,7 +53,7 @@ async fn report(admin: &Admin) {
         let condition = OwnCondition {
             machine: machine.clone(),
             unready_reason: admin.unready_reason(),
-            is_disk_full: admin.router.is_storage_low(),
+            is_disk_full: admin.storage.full_reason().is_some(),
             configuration_error: admin.config.rejection(),
         };
         if reported.as_ref() != Some(&condition) {

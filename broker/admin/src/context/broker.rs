@@ -207,7 +207,7 @@ impl Admin {
             Some("drained by an operator")
         } else if is_short_of_memory {
             Some(pressure.as_str())
-        } else if has_alternative && self.router.is_storage_low() {
+        } else if has_alternative && self.storage.full_reason().is_some() {
             Some("the disk of data_dir is full")
         } else if has_alternative && self.disk.is_stalled() {
             Some("the disk of data_dir is stalled")

@@ -90,7 +90,7 @@ pub fn gauges(admin: &Admin) -> Vec<MetricSample> {
         MetricSample::new(
             "short_of_storage",
             "1 while the disk of data_dir is full or below limits.disk_reserve.",
-            router.is_storage_low().into(),
+            admin.storage.full_reason().is_some().into(),
         ),
         MetricSample::new(
             "disk_stalled",

@@ -2,10 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use dunlin_codec::{Connect, Qos, Version, Will};
-use dunlin_testkit::{Client, Wait};
+use dunlin_codec::{Connect, Qos, ReasonCode, Version, Will};
+use dunlin_testkit::backlog::{drain, fill, offer};
+use dunlin_testkit::{Client, Daemon, Wait};
 
-use crate::nodes::{cluster_command, connect_persistent, three_nodes_with};
+use crate::failover::{WAIT, create_session, resume};
+use crate::nodes::{NO_FAILOVER, cluster_command, connect_persistent, three_nodes_with};
 
 /// Settings that reserve so much disk space that only the first node has enough.
 const SHORT: &str = "cluster.name = \"dunlin-{node}\"\nlimits.disk_reserve = \"{node}00000 GiB\"\n";
@@ -80,4 +82,38 @@ fn nodes_stay_ready_if_no_node_has_disk_space() {
         }
         node.client("consumer").ping();
     }
+}
+
+#[test]
+fn consumers_drain_nodes_that_start_on_full_disks_and_need_two_copies() {
+    let mut nodes = three_nodes_with(&format!("{NO_FAILOVER}cluster.min_copies = 2\n"));
+    create_session(&nodes[0], "away");
+    fill(&mut nodes[0].client("publisher"), 0..100);
+    nodes.iter_mut().for_each(Daemon::crash);
+    for node in &mut nodes {
+        let settings = std::fs::read_to_string(node.file("dunlin.toml")).expect("a file");
+        node.write(
+            "dunlin.toml",
+            &format!("limits.disk_reserve = \"100000 GiB\"\n{settings}"),
+        );
+        node.launch_again();
+    }
+    nodes.iter_mut().for_each(Daemon::expect_start);
+    let mut consumer = resume(&nodes[0], "away");
+    drain(&mut consumer, 0..100);
+    // The SUBACK shows that both copies have the acknowledgements.
+    consumer.subscribe("other", Qos::AtLeastOnce);
+    assert_eq!(offer(&mut consumer, "t", 100), ReasonCode::QuotaExceeded);
+}
+
+#[test]
+fn a_node_that_needs_a_replica_on_a_full_disk_serves_only_consumers() {
+    let nodes = three_nodes_with(&format!("{SHORT}cluster.min_copies = 2\n"));
+    nodes[0].expect_metric("cluster_copies", 2);
+    let (mut client, _) = connect_persistent(&nodes[0], "consumer");
+    client.subscribe("t", Qos::AtLeastOnce);
+    WAIT.until("messages are refused", || {
+        offer(&mut client, "other", 0) == ReasonCode::QuotaExceeded
+    });
+    assert_eq!(nodes[0].metric("short_of_storage"), 0);
 }

@@ -40,7 +40,7 @@ pub fn replicate_store(node: &Arc<Node>, disk: &Arc<DiskStore>, config: &Config)
 }
 
 /// Starts a thread that stores the replica of another node's sessions. The thread stops when `stream` ends, or when the
-/// disk has less free space than `limits.disk_reserve`. `own_log` is the directory in which a returning node receives
+/// disk has no room for the replica. `own_log` is the directory in which a returning node receives
 /// its own session store. Without it, that store is refused.
 ///
 /// # Errors
@@ -56,6 +56,7 @@ pub fn receive_replica(
         config.data_dir.clone(),
         config.limits.disk_reserve.0,
     );
+    let min_copies = config.cluster.min_copies.into();
     spawn_thread("follower", move || async move {
         let open = async |store| match own_log {
             _ if node.store_id() != Some(store) => open_replica(&data, store).await,
@@ -66,7 +67,10 @@ pub fn receive_replica(
                 "this node has to restart before it takes its sessions back",
             )),
         };
-        if let Err(error) = node.receive_replica(stream, reserve, open).await {
+        if let Err(error) = node
+            .receive_replica(stream, reserve, min_copies, open)
+            .await
+        {
             tracing::warn!(%error, "cannot store the data that another node replicates to this node, waiting until that node sends the data again");
         }
     })

@@ -16,7 +16,7 @@ pub async fn watch_disk_space(router: Arc<Router>, storage: Storage) {
     let mut tick = every(STORAGE_INTERVAL);
     loop {
         tick.tick().await;
-        let full = storage.full_reason();
+        let full = storage.refusal_reason();
         if full.is_some() == router.is_storage_low() {
             continue;
         }

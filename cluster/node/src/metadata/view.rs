@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use dunlin_meta::{ClusterState, NodeId};
+use dunlin_meta::{ClusterState, MemberStatus, NodeId, StoreId};
+use dunlin_replication::ReserveShare;
 
 use crate::frames::control::{NodeCondition, NodeMemory};
 use crate::metadata::deleted_stores::DeletedStore;
@@ -65,6 +66,37 @@ impl ClusterView {
             .nodes()
             .filter(|member| self.stalled.contains(&member.node.id));
         self.stalled.contains(&node) && 2 * stalled.count() < self.state.nodes().count()
+    }
+
+    /// Returns whether a node has reported less free disk space than `limits.disk_reserve`.
+    pub fn is_disk_full(&self, node: NodeId) -> bool {
+        self.conditions
+            .get(&node)
+            .is_some_and(|condition| condition.is_disk_full)
+    }
+
+    /// Returns whether too few nodes have disk space to keep `min_copies` of the store that `owner` serves.
+    pub fn lacks_room_for_copies(&self, owner: NodeId, min_copies: usize) -> bool {
+        let machine = self.state.failover_parent(owner).unwrap_or(owner);
+        let ready = self
+            .state
+            .nodes()
+            .filter(|member| member.status == MemberStatus::Ready);
+        let has_room = |node: &NodeId| {
+            *node != machine && !self.is_disk_full(*node) && !self.is_too_slow(*node)
+        };
+        let followers = ready.map(|member| member.node.id).filter(has_room).count();
+        followers + 1 < min_copies
+    }
+
+    /// Returns how much of this node's full disk the replica of a store may take.
+    pub(crate) fn reserve_share(&self, store: StoreId, min_copies: usize) -> ReserveShare {
+        let store = self.state.store(store);
+        match store.filter(|store| self.lacks_room_for_copies(store.owner, min_copies)) {
+            Some(store) if store.followers.contains(&self.me) => ReserveShare::Half,
+            Some(_) => ReserveShare::Eighth,
+            None => ReserveShare::Nothing,
+        }
     }
 
     /// Returns whether two nodes run on the same machine, or `None` if one has not reported its

@@ -8,6 +8,7 @@ use tokio::task::JoinHandle;
 
 use super::*;
 use crate::receive::ReplicaStreams;
+use crate::space::ReserveShare;
 
 const BEGIN: ReplicationRequest = ReplicationRequest::Begin {
     store: dunlin_meta::StoreId::new(1).expect("not 0"),
@@ -22,7 +23,13 @@ async fn receive(
 ) -> io::Result<()> {
     let streams = ReplicaStreams::default();
     streams
-        .receive(stream, reserve, async |_| None, async |_| Ok(disk))
+        .receive(
+            stream,
+            reserve,
+            async |_| ReserveShare::Nothing,
+            async |_| None,
+            async |_| Ok(disk),
+        )
         .await
 }
 
@@ -241,4 +248,50 @@ async fn a_follower_keeps_its_reserve() {
     let started = ReplicaSender::begin(&log, &replication, FOLLOWER, near, &BEGIN);
     assert!(started.await.is_err() && !replication.requires(FOLLOWER));
     assert!(receiving.await.expect("no panic").is_err());
+}
+
+#[tokio::test]
+async fn a_needed_replica_takes_only_its_share_of_a_full_disk() {
+    const RECORD_BYTES: usize = 100_000;
+    // The values are the share, the free bytes, whether old segments are dropped, and the records that fit out of 30.
+    for (share, free_bytes, compacts, expected) in [
+        (ReserveShare::Half, 4_100_000, false, 20),
+        (ReserveShare::Eighth, 4_100_000, false, 5),
+        (ReserveShare::Half, 1_300_000, false, 2),
+        (ReserveShare::Half, 4_100_000, true, 30),
+    ] {
+        let (log, _) = open(&MemoryDisk::default());
+        let disk = FaultyDisk::new(1);
+        disk.set_capacity(free_bytes);
+        let (near, far) = tokio::io::duplex(1 << 20);
+        let streams = ReplicaStreams::default();
+        let receiving = streams.receive(
+            far,
+            u64::MAX,
+            async |_| share,
+            async |_| None,
+            async |_| Ok(disk),
+        );
+        let replication = Replication::default();
+        let sending = async {
+            let started = ReplicaSender::begin(&log, &replication, FOLLOWER, near, &BEGIN);
+            let mut sender = started.await.expect("the follower has room");
+            for stored in 0..30 {
+                log.append(&[7; RECORD_BYTES], Urgency::Now);
+                log.commit_all().expect("it is written");
+                if sender.catch_up().await.is_err() {
+                    return stored;
+                }
+                if compacts {
+                    log.drop_before(log.segment_range().1)
+                        .expect("older segments");
+                    sender.drop_old().await.expect("the follower responds");
+                }
+            }
+            30
+        };
+        let (stored, received) = tokio::join!(sending, receiving);
+        assert_eq!(stored, expected, "{share:?} of {free_bytes}");
+        assert_eq!(received.is_ok(), compacts);
+    }
 }

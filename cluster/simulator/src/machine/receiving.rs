@@ -33,6 +33,7 @@ pub async fn receive_replica(
     } else {
         DISK_RESERVE_BYTES
     };
+    let min_copies = machine.environment.settings.replication.min_copies;
     let opened = Cell::new(None);
     let open = async |store| {
         let is_own = node.store_id() == Some(store);
@@ -65,7 +66,10 @@ pub async fn receive_replica(
         Ok(replica)
     };
     // Errors are caused by injected bugs, by a full disk, or by a previous owner. The sender tries again.
-    if let Err(error) = node.receive_replica(stream, reserve, open).await {
+    if let Err(error) = node
+        .receive_replica(stream, reserve, min_copies, open)
+        .await
+    {
         tracing::debug!(%error, "cannot store a replica");
     }
     if let Some(store) = opened.get()

@@ -1,0 +1,187 @@
+//! Choice of followers in a cluster of three nodes.
+
+use dunlin_meta::{OutdatedReplica, UnixTime};
+
+use super::*;
+use crate::testing::{apply_command, id, three_nodes, view_of};
+
+/// Owner of store 1 in a cluster of three nodes, with a follower on node 2.
+struct Owner {
+    followers: Followers,
+    view: ClusterView,
+    store: SessionStore,
+    log_bytes: u64,
+    start: Instant,
+}
+
+impl Owner {
+    fn new(min_copies: usize, log_bytes: u64) -> Self {
+        let mut state = three_nodes();
+        for node in [2, 3] {
+            apply_command(&mut state, node, dunlin_meta::Command::Ready);
+        }
+        let view = view_of(&state, 1);
+        let mut store = view.state.stores().next().expect("a store").1.clone();
+        store.followers = vec![id(2)];
+        let settings = ReplicationSettings {
+            copies: 2,
+            min_copies,
+            rebuild_after: Duration::from_secs(60),
+            syncs: true,
+        };
+        let mut owner = Owner {
+            followers: Followers::new(settings),
+            view,
+            store,
+            log_bytes,
+            start: Instant::now(),
+        };
+        owner.plan(0);
+        owner
+    }
+
+    fn record(&mut self, node: u64, events: &[StreamEvent], second: u64) {
+        for event in events {
+            self.followers
+                .record(id(node), *event, self.start + Duration::from_secs(second));
+        }
+    }
+
+    /// Names the followers, and returns the nodes that get a stream afterwards.
+    fn plan(&mut self, second: u64) -> Vec<u64> {
+        self.plan_once(second);
+        self.plan_once(second)
+    }
+
+    fn plan_once(&mut self, second: u64) -> Vec<u64> {
+        let situation = Situation {
+            view: &self.view,
+            store: (StoreId::new(1).expect("not 0"), &self.store),
+            connected: &[id(2), id(3)].into(),
+            log_bytes: self.log_bytes,
+            is_stopping: false,
+        };
+        let plan = self
+            .followers
+            .plan(&situation, self.start + Duration::from_secs(second));
+        let dropped = self
+            .store
+            .followers
+            .iter()
+            .filter(|node| !plan.followers.contains(node));
+        self.store
+            .outdated
+            .extend(dropped.map(|&node| OutdatedReplica {
+                node,
+                since: UnixTime(0),
+                is_promoted: false,
+            }));
+        self.store.outdated.retain(|_| plan.followers.is_empty());
+        self.store.followers = plan.followers;
+        plan.streams.iter().map(|node| node.0.get()).collect()
+    }
+}
+
+const RETURN: [StreamEvent; 2] = [StreamEvent::Responded, StreamEvent::CaughtUp];
+
+#[test]
+fn a_large_store_waits_for_its_follower() {
+    let mut owner = Owner::new(1, 1 << 30);
+    owner.record(2, &[StreamEvent::Failed], 0);
+    assert_eq!((owner.plan(0), owner.store.followers.len()), (vec![2], 0));
+    assert_eq!(owner.plan(59), [2]);
+    assert_eq!(owner.plan(60), [2, 3]);
+    owner.record(2, &RETURN, 61);
+    assert_eq!(
+        (owner.plan(61), owner.store.followers),
+        (vec![2], vec![id(2)])
+    );
+}
+
+#[test]
+fn a_stalled_follower_is_replaced_unless_most_nodes_are_stalled() {
+    let mut owner = Owner::new(1, 1 << 30);
+    owner.view.stalled = [id(1), id(2)].into();
+    assert_eq!(owner.plan(0), [2]);
+    owner.view.stalled = [id(2)].into();
+    assert_eq!(owner.plan(1), [2, 3]);
+    assert_eq!(owner.store.followers, [id(2)]);
+    owner.record(3, &RETURN, 2);
+    assert_eq!(owner.plan(2), [3]);
+    assert_eq!(owner.store.followers, [id(3)]);
+}
+
+#[test]
+fn a_small_store_gets_another_follower_at_once() {
+    let mut owner = Owner::new(1, 1 << 20);
+    owner.record(2, &[StreamEvent::Failed], 0);
+    assert_eq!(owner.plan(0), [2, 3]);
+    owner.record(3, &RETURN, 0);
+    assert_eq!(
+        (owner.plan(0), owner.store.followers),
+        (vec![3], vec![id(3)])
+    );
+}
+
+#[test]
+fn a_needed_follower_stays_named_until_it_is_replaced() {
+    let mut owner = Owner::new(2, 1 << 30);
+    owner.record(2, &[StreamEvent::Failed], 0);
+    assert_eq!(owner.plan(2), [2]);
+    assert_eq!(owner.plan(3), [2, 3]);
+    assert_eq!(owner.store.followers, [id(2)]);
+    owner.record(3, &RETURN, 9);
+    owner.plan(9);
+    assert_eq!(owner.store.followers, [id(3)]);
+}
+
+#[test]
+fn a_follower_stays_until_the_placed_node_has_caught_up() {
+    let mut owner = Owner::new(1, 1 << 30);
+    owner.store.placement = vec![id(3)];
+    assert_eq!(owner.plan(1), [2, 3]);
+    assert_eq!(owner.store.followers, [id(2)]);
+    owner.record(3, &RETURN, 9);
+    assert_eq!(
+        (owner.plan(9), owner.store.followers),
+        (vec![3], vec![id(3)])
+    );
+}
+
+#[test]
+fn the_copy_on_a_leaving_node_is_replaced_before_it_is_given_up() {
+    for (leaving, followers) in [(1, vec![id(2), id(3)]), (2, vec![id(3)])] {
+        let mut owner = Owner::new(1, 1 << 30);
+        let leave = dunlin_meta::Command::SetLeaving {
+            node: id(leaving),
+            is_leaving: true,
+        };
+        apply_command(std::sync::Arc::make_mut(&mut owner.view.state), 1, leave);
+        assert_eq!(owner.plan(1), [2, 3]);
+        assert_eq!(owner.store.followers, [id(2)]);
+        owner.record(3, &RETURN, 9);
+        owner.plan(9);
+        assert_eq!(owner.store.followers, followers);
+    }
+}
+
+#[test]
+fn a_full_disk_gets_a_new_replica_only_as_the_last_resort() {
+    for (min_copies, full, expected) in [
+        (1, vec![2, 3], vec![]),
+        (2, vec![2], vec![3]),
+        (2, vec![2, 3], vec![2]),
+    ] {
+        let mut owner = Owner::new(min_copies, 0);
+        owner.store.followers.clear();
+        for node in full {
+            owner
+                .view
+                .conditions
+                .entry(id(node))
+                .or_default()
+                .is_disk_full = true;
+        }
+        assert_eq!(owner.plan(0), expected);
+    }
+}
