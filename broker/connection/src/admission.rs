@@ -1,5 +1,6 @@
 //! Limits for the number of client connections: in total, per listener and per address.
 
+pub(crate) mod ban_gate;
 pub(crate) mod bans;
 mod short_names;
 

@@ -60,6 +60,7 @@ mod subscriber;
 mod will_rules;
 mod worker;
 
+pub use admission::ban_gate::{BanGate, MissingBans};
 pub use admission::bans::{Ban, BanList, BanRules, BanTarget, MAX_BANS, TooManyBans};
 pub use admission::{Admission, AdmissionError, AdmissionLimits, Admissions, ListenerAdmissions};
 pub use client::incidents::{TAKEOVER_EVENT, THROTTLED_EVENT};

@@ -132,7 +132,7 @@ pub async fn start(
     let disk = DiskWatch::start(config, cluster.disk_reporter()).map_err(Error::StoreThreads)?;
     let limits = AcceptLimits::from_config(config);
     let admissions = Admissions::new(limits.admission);
-    if let Some(path) = bans::restore(config, &admissions, router.cluster().is_some())? {
+    if let Some(path) = bans::restore(&loaded, &admissions, router.cluster().is_some())? {
         spawn_local(bans::save_on_change(
             path,
             admissions.clone(),
@@ -281,6 +281,11 @@ pub async fn start(
     follow_logins(&admin);
     admin.update_tenants();
     startup.finish(admin.clone());
+    if !loaded.is_failover {
+        // If the bans take longer, the node still has to run failovers and to handle signals.
+        let bans = admin.admissions.bans();
+        let _ = timeout(CLUSTER_WAIT, bans.gate().wait_until_open()).await;
+    }
     tracing::info!("ready for clients");
     supervisor.notify_ready(READY_STATUS);
     spawn_local(supervisor.clone().run_watchdog(heartbeats));

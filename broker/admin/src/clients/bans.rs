@@ -10,11 +10,12 @@ use dunlin_api::Nothing;
 use dunlin_api::bans::{BanSet, Bans, Request, Told};
 use dunlin_auth::network_of;
 use dunlin_codec::ReasonCode;
-use dunlin_connection::{Ban, BanTarget, MAX_BANS};
+use dunlin_connection::{Ban, BanGate, BanTarget, MAX_BANS, MissingBans};
 use dunlin_router::{Session, is_feed_client_id};
 use dunlin_subsystems::clients::bans::{from_record, to_record};
 use dunlin_subsystems::clients::sessions;
 use dunlin_time::ClockReading;
+use hyper::StatusCode;
 use serde::de::DeserializeOwned;
 use tokio::task::spawn_local;
 use tokio::time::sleep;
@@ -46,11 +47,19 @@ pub fn routes() -> Vec<Route> {
 const ALL: &str = "all";
 /// Interval at which this node fetches the bans from the other nodes.
 const SYNC_INTERVAL: Duration = Duration::from_secs(10);
+/// Interval at which a node without a ban list asks the other nodes.
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 async fn list(call: &Call) -> Answer<Bans> {
     let clock = call.admin.router.read_clock();
     let now = clock.wall;
     let bans = call.admin.admissions.bans();
+    // Another node would take an incomplete list for the whole one.
+    match bans.gate().missing().filter(|_| call.caller.is_node) {
+        Some(MissingBans::NeverStored) => return Err(reply::not_found(BanGate::REASON)),
+        Some(MissingBans::Lost) => return Err(reply::conflict(BanGate::REASON)),
+        None => {}
+    }
     let mut bans = match call.flag(ALL) {
         Some(true) => bans.list_with_lifted(now),
         _ => bans.list(now),
@@ -103,9 +112,12 @@ fn merge_change<T: DeserializeOwned>(answers: NodeReplies) -> Answer<(T, Vec<Str
 /// ban was set or lifted. Never returns.
 pub async fn sync_from_nodes(admin: Rc<Admin>) {
     let request_to_nodes = NodeRequest::from_this_node(&format!("/api/v1/bans?{ALL}=true"));
+    let gate = admin.admissions.bans().gate();
     loop {
         let (answers, _) = request_to_nodes.send_to_all(&admin.cluster).await;
+        let mut has_list = false;
         for part in answers.iter().filter_map(NodeReply::parse::<Bans>) {
+            has_list = true;
             let known = part.bans.into_iter().filter_map(from_record);
             // A ban keeps its remaining time, whatever the clock of the other node shows.
             let mut clock = admin.router.read_clock();
@@ -118,8 +130,51 @@ pub async fn sync_from_nodes(admin: Rc<Admin>) {
                 }
             }
         }
-        sleep(SYNC_INTERVAL).await;
+        let is_complete = match gate.missing() {
+            None => true,
+            Some(MissingBans::Lost) => has_list,
+            Some(MissingBans::NeverStored) => {
+                has_list || has_cluster_no_list(&admin, &answers).await
+            }
+        };
+        if is_complete {
+            gate.open();
+            sleep(SYNC_INTERVAL).await;
+        } else {
+            sleep(RETRY_INTERVAL).await;
+        }
     }
+}
+
+/// Returns whether the replies of the other nodes show that the cluster has never stored a ban list.
+async fn has_cluster_no_list(admin: &Admin, replies: &[NodeReply]) -> bool {
+    let Some(nodes) = admin.cluster.view(&admin.router).await else {
+        return false;
+    };
+    if replies
+        .iter()
+        .any(|reply| reply.status != StatusCode::NOT_FOUND)
+    {
+        return false;
+    }
+    let mut others = nodes.others;
+    others.retain(|node| node.failover_instance != Some(true));
+    // Names needn't be unique, so only the numbers are compared.
+    let is_node = |name: &str| others.iter().any(|node| node.name == name);
+    let replied = replies.iter().filter(|reply| is_node(&reply.node)).count();
+    let links = nodes.own.round_trips.iter();
+    let linked = links.filter(|link| is_node(&link.node)).count();
+    let running = others
+        .iter()
+        .filter(|node| {
+            matches!(
+                node.status.as_deref(),
+                Some("ready" | "unready" | "unreachable")
+            )
+        })
+        .count();
+    // A start can take long, and a minority of the nodes must not block a new or updated cluster.
+    replied >= running && 2 * replied >= linked
 }
 
 async fn add(call: &Call, request: Request) -> Answer<BanSet> {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use dunlin_config::{Config, LoadedConfig};
-use dunlin_connection::{Admissions, Traces, stored_tenants};
+use dunlin_connection::{Admissions, BanGate, Traces, stored_tenants};
 use dunlin_router::{Dispatch, MemoryPressure, Router, ServiceState};
 use dunlin_subsystems::bridges::Bridges;
 use dunlin_subsystems::cluster::{Alternatives, Cluster};
@@ -201,10 +201,15 @@ impl Admin {
             MemoryPressure::Over => alternatives.has_node_with_memory,
             _ => false,
         };
+        // A failover instance only gets clients whose bans another node has checked.
+        let lacks_bans = self.admissions.bans().gate().missing().is_some()
+            && !self.config.running().at_start.is_failover;
         if self.is_stopping.get() {
             Some("stopping")
         } else if self.listeners.borrow().is_draining() {
             Some("drained by an operator")
+        } else if lacks_bans {
+            Some(BanGate::REASON)
         } else if is_short_of_memory {
             Some(pressure.as_str())
         } else if has_alternative && self.storage.full_reason().is_some() {

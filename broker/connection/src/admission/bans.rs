@@ -22,6 +22,8 @@ use dunlin_time::{Monotonic, Now, WallTime};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::ban_gate::BanGate;
+
 /// Maximum number of bans. If it is reached, a new ban replaces the expired or automatic one that ends first.
 pub const MAX_BANS: usize = 10_000;
 /// Maximum number of networks whose failed logins are counted.
@@ -153,6 +155,7 @@ pub struct BanList {
     broken_connections: Mutex<Vec<BrokenConnections>>,
     hasher: RandomState,
     changed: Notify,
+    gate: BanGate,
 }
 
 /// Failed logins from one network.
@@ -173,6 +176,11 @@ struct BrokenConnections {
 }
 
 impl BanList {
+    /// Returns the gate that is closed while this list is incomplete.
+    pub fn gate(&self) -> &BanGate {
+        &self.gate
+    }
+
     /// Changes the thresholds for automatic bans.
     pub fn set_rules(&self, rules: BanRules) {
         *self.rules.lock() = rules;

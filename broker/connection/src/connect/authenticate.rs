@@ -24,7 +24,7 @@ use crate::connect::connecting::{ConnectingClient, Login, Refusal};
 use crate::connect::deadline::Deadline;
 use crate::connect::relay::{Continuation, ReachedSession, Relay};
 use crate::connect::tenants;
-use crate::connect::verification::verify;
+use crate::connect::verification::{verify, wait_for_bans};
 use crate::listener::{BRIDGE_CLIENT_ID_PREFIX, is_reserved_client_id};
 
 /// Location of the session of a client that was authenticated.
@@ -113,6 +113,10 @@ impl ConnectingClient {
         // Plugins must not mistake the client for that of a tenant.
         if negotiated.client_id.starts_with(tenant::PREFIX) {
             return Err(Refusal::new(&negotiated, reserved_client_id()));
+        }
+        // The node that relays a client has checked its own bans.
+        if !limits.is_bridge && self.pre_authenticated.is_none() {
+            wait_for_bans(self.admission.bans().gate(), &negotiated).await?;
         }
         let access = self.listener.access.load_full();
         tenants::complete_user_name(&access, &mut request);

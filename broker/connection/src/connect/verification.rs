@@ -9,10 +9,13 @@ use dunlin_metrics::Timing;
 use dunlin_session::{Failure, Negotiated};
 use tokio::time::{Instant, timeout};
 
+use crate::admission::ban_gate::BanGate;
 use crate::connect::connecting::{ConnectingClient, Refusal};
 
 /// Interval at which a waiting client is checked against new bans, so that its password costs no hash.
 const BAN_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Time for which a client waits for missing bans. Afterwards, it is refused, so that it can try another node.
+const MISSING_BANS_TIMEOUT: Duration = Duration::from_secs(1);
 
 const TIMED_OUT: &str =
     "timed out waiting for password verification; see limits.authentication_timeout";
@@ -54,4 +57,19 @@ pub(crate) async fn verify(
         left = limit.saturating_sub(connect_at.elapsed());
     }
     Err(unavailable(TIMED_OUT))
+}
+
+/// Waits until this node knows the bans.
+///
+/// # Errors
+/// No other node has sent them in time.
+pub(crate) async fn wait_for_bans(gate: &BanGate, negotiated: &Negotiated) -> Result<(), Refusal> {
+    if timeout(MISSING_BANS_TIMEOUT, gate.wait_until_open())
+        .await
+        .is_err()
+    {
+        let failure = Failure::new(ReasonCode::ServerUnavailable, BanGate::REASON);
+        return Err(Refusal::new(negotiated, failure));
+    }
+    Ok(())
 }

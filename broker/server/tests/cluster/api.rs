@@ -186,7 +186,10 @@ fn a_restarted_node_gets_changes_of_the_ban_list() {
     assert_eq!(missing, json!(["dunlin-2"]));
     assert_eq!(nodes[1].ask(&pump).1, ReasonCode::Banned);
     nodes[2].start_again();
-    nodes[2].expect_log("banned kind=\"client\" value=\"pump\"");
+    let line = "banned kind=\"client\" value=\"pump\"";
+    if !nodes[2].has_logged(line) {
+        nodes[2].expect_log(line);
+    }
     assert_eq!(nodes[2].ask(&pump).1, ReasonCode::Banned);
 
     nodes[2].crash();

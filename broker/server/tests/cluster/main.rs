@@ -5,6 +5,7 @@ mod api;
 mod back_pressure;
 mod backlogs;
 mod backup;
+mod bans;
 mod bridges;
 mod error_messages;
 mod failover;

@@ -119,7 +119,8 @@ fn store_everything(broker: &mut Daemon) {
     begin_flows(broker, &mut publisher);
     let body = r#"{"kind":"client","value":"banned"}"#;
     assert_eq!(broker.http("POST", "/api/v1/bans", body).0, 200);
-    while !broker.file("dunlin-data/bans.json").exists() {
+    let bans = broker.file("dunlin-data/bans.json");
+    while !std::fs::read_to_string(&bans).is_ok_and(|text| text.contains("banned")) {
         thread::sleep(Duration::from_millis(20));
     }
     // The connection of this client breaks. The delay of its will ends after this broker has stopped, so the next

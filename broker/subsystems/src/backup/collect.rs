@@ -60,6 +60,9 @@ impl Backup {
     ) -> Result<Self, BackupError> {
         let began_at = unix_millis(SystemTime::now());
         let served = cluster.served_stores().await?;
+        if admissions.bans().gate().missing().is_some() {
+            return Err(BackupError::MissingBans);
+        }
         let alone = [ServedStore {
             node: name.into(),
             ..ServedStore::default()

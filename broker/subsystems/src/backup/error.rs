@@ -18,6 +18,8 @@ pub enum BackupError {
         "a node has restarted, joined or left meanwhile, or a store has failed over; try again"
     )]
     StoresChanged,
+    #[error("this node is waiting for the bans of another node; try again when it is ready")]
+    MissingBans,
     #[error("the backup is no longer being read")]
     Abandoned,
 }

@@ -9,8 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_api::bans::Ban as BanRecord;
-use dunlin_config::{Config, StoreKind};
-use dunlin_connection::{Admissions, Ban, BanTarget};
+use dunlin_config::{LoadedConfig, StoreKind};
+use dunlin_connection::{Admissions, Ban, BanTarget, MissingBans};
+use dunlin_log::replace_file;
 use dunlin_router::Router;
 use dunlin_time::WallTime;
 use tokio::task::spawn_blocking;
@@ -20,6 +21,8 @@ use crate::protected_file::{self, ProtectedFile};
 
 /// Minimum interval between two writes of the file with the stored bans.
 const WRITE_INTERVAL: Duration = Duration::from_secs(1);
+/// Empty file in the data directory of a node that has stored a ban list. It tells a deleted list from a new node.
+const STORED_MARK: &str = "cluster/bans-stored";
 
 /// Neither the file with the bans nor its copy is usable.
 #[derive(Debug, thiserror::Error)]
@@ -68,27 +71,47 @@ pub fn from_record(record: BanRecord) -> Option<(BanTarget, Ban)> {
     Some((who, ban))
 }
 
-/// Loads the stored bans. Returns the path of their file, or `None` if the broker keeps all data in memory.
+/// Loads the stored bans, and keeps clients out of a cluster node that has none. Returns the path of their file, or `None`
+/// if this process stores no bans.
 ///
 /// # Errors
 /// The bans are lost, and the broker has no cluster from which it gets them again.
 pub fn restore(
-    config: &Config,
+    loaded: &LoadedConfig,
     admissions: &Admissions,
     has_cluster: bool,
 ) -> Result<Option<PathBuf>, BansError> {
-    if config.store == StoreKind::Memory {
+    let config = &loaded.config;
+    let gate = admissions.bans().gate();
+    if has_cluster {
+        gate.close(MissingBans::NeverStored);
+    }
+    if config.store == StoreKind::Memory || loaded.is_failover {
         return Ok(None);
     }
     let path = path(&config.data_dir);
-    match read(&path) {
+    let entries = if !has_cluster || protected(&path).exists() {
+        read(&path)
+    } else if config.data_dir.join(STORED_MARK).exists() {
+        Err(io::Error::other("the file and its copy are missing"))
+    } else {
+        return Ok(Some(path));
+    };
+    match entries {
         Ok(entries) => {
             for (who, ban) in entries.into_iter().filter_map(from_record) {
                 admissions.bans().restore(who, ban);
             }
+            gate.open();
         }
         Err(error) if has_cluster => {
-            tracing::warn!(path = %path.display(), %error, "the ban list is damaged, getting the bans from the other nodes")
+            tracing::warn!(
+                path = %path.display(),
+                %error,
+                "cannot read the bans, refusing clients until another node has sent them; if no node has them, remove \
+                 bans.json.copy, restore bans.json from a backup or write [] into it, and restart this node"
+            );
+            gate.close(MissingBans::Lost);
         }
         Err(error) => return Err(BansError(path, error)),
     }
@@ -106,11 +129,25 @@ fn decode(bytes: &[u8]) -> io::Result<Vec<BanRecord>> {
 /// Writes all bans to the file at `path` whenever a ban changes. Never returns.
 pub async fn save_on_change(path: PathBuf, admissions: Arc<Admissions>, router: Arc<Router>) {
     let path = Arc::new(path);
-    loop {
+    // The next start would take an incomplete list for the whole one.
+    admissions.bans().gate().wait_until_open().await;
+    // A node also stores an empty list, so that its next start needn't wait for other nodes.
+    let has_cluster = router.cluster().is_some();
+    if !has_cluster {
         admissions.bans().changed().await;
+    }
+    loop {
         let entries = records(&admissions, router.now().wall);
         let target = path.clone();
-        let written = spawn_blocking(move || write(&target, &entries)).await;
+        let store = move || {
+            write(&target, &entries)?;
+            let mark = target.with_file_name(STORED_MARK);
+            if has_cluster && !mark.exists() {
+                replace_file(&mark, &[])?;
+            }
+            io::Result::Ok(())
+        };
+        let written = spawn_blocking(store).await;
         if let Ok(Err(error)) = written {
             tracing::warn!(
                 path = %path.display(),
@@ -119,6 +156,7 @@ pub async fn save_on_change(path: PathBuf, admissions: Arc<Admissions>, router: 
             );
         }
         sleep(WRITE_INTERVAL).await;
+        admissions.bans().changed().await;
     }
 }
 
