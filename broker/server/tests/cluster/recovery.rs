@@ -5,7 +5,8 @@ use std::path::Path;
 use std::process::Command;
 
 use dunlin_codec::Qos;
-use dunlin_testkit::Daemon;
+use dunlin_testkit::damage::{FileKind, damage_message, find_message};
+use dunlin_testkit::{Daemon, backlog};
 use rustix::process::Signal;
 
 use crate::backup::{dunlin, output, token_in};
@@ -102,6 +103,35 @@ fn a_second_survivor_rejoins_with_its_own_sessions_and_its_replicas() {
     ));
     second.start_again();
     (0..3).for_each(|place| expect_session(&first, place));
+}
+
+#[test]
+fn an_intact_replica_is_preferred_to_a_damaged_original() {
+    let [mut first, second, _] = with_three_copies(|first| {
+        drop(resume(first, "s0").receive());
+        backlog::fill(&mut first.client("publisher"), 0..40);
+    });
+    let own = first.file("dunlin-data");
+    let other = second.file("dunlin-data");
+    let other = other.to_str().expect("UTF-8");
+    let preview = || output(recover(&first, &["--from", other]));
+    let intact = preview();
+    assert_eq!(intact.matches("up to date").count(), 3, "{intact}");
+
+    let (path, at) = find_message(&own, FileKind::Records, 20);
+    let content = fs::read(&path).expect("a file");
+    fs::write(&path, &content[..at as usize]).expect("a shorter file");
+    let alone = output(recover(&first, &[]));
+    assert!(alone.contains("damaged, so it lacks"), "{alone}");
+    assert_eq!(preview(), intact);
+
+    fs::write(&path, content).expect("a file");
+    damage_message(&own, FileKind::Records, 5);
+    output(recover(&first, &["--yes", "--from", other]));
+    first.start_again();
+    let mut client = resume(&first, "s0");
+    assert_eq!(client.receive().publish().payload, b"before");
+    backlog::drain(&mut client, 0..40);
 }
 
 #[test]

@@ -158,3 +158,23 @@ fn a_scrub_repairs_the_stores_and_replicas_of_all_nodes() {
         "{output}"
     );
 }
+
+#[test]
+fn the_damaged_last_replica_of_a_removed_node_is_repaired() {
+    let [mut owner, holder, third] = cluster("auto_repair = true\n");
+    let mut publisher = owner.client("publisher");
+    // The damaged message has a batch of its own.
+    for numbers in [0..20, 20..21, 21..40] {
+        fill(&mut publisher, numbers);
+    }
+    damage_message(&replica(&holder), FileKind::Records, 20);
+    owner.crash();
+    WAIT.matching(
+        || cluster_command(&third, &["status"]),
+        |status| status.contains("waiting for n0"),
+    );
+    cluster_command(&third, &["remove", "n0"]);
+    let mut client = resume(&third, "away");
+    drain(&mut client, 0..20);
+    drain(&mut client, 21..40);
+}

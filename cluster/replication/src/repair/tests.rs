@@ -4,7 +4,8 @@ use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use dunlin_log::{
-    Log, MemoryDisk, Options, Scrub, Urgency, inspect, segment_name, segment_numbers,
+    Log, LogSalvage, MemoryDisk, Options, Precedence, Scrub, Urgency, inspect, segment_name,
+    segment_numbers,
 };
 use dunlin_meta::StoreId;
 
@@ -199,4 +200,28 @@ async fn damage_after_the_end_of_a_complete_copy_is_cut_off() {
     change(&own, 4, |file| file[48 + 4 * 652] ^= 1);
     assert!(repair(&own, &follower, true).await);
     assert_eq!(records(&own), records(&follower));
+}
+
+#[tokio::test]
+async fn a_salvaged_copy_yields_to_an_intact_one() {
+    let intact = filled();
+    let expected = records(&intact);
+    let salvaged = intact.copy();
+    change(&salvaged, 1, |file| file[200] ^= 1);
+    let salvage = LogSalvage::scan(&salvaged, &mut |_| ()).expect("it is readable");
+    let mut successor = salvage.successor(Precedence::BelowOtherCopies, 1 << 20);
+    // With a batch for each record, this copy would count as the longer one.
+    for _ in 0..20 {
+        successor.append(&[99; 20_000]).expect("it is written");
+    }
+    successor.commit().expect("it is written");
+
+    // A copy that doesn't know its end also looks for more in shorter copies.
+    let unsure = intact.copy();
+    unsure.remove(dunlin_log::END_MARK).expect("the file");
+    assert!(!repair(&unsure, &salvaged, true).await);
+    assert_eq!(records(&unsure), expected);
+
+    assert!(repair(&salvaged, &intact, true).await);
+    assert_eq!(records(&salvaged), expected);
 }
