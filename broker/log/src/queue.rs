@@ -181,6 +181,11 @@ impl Queue {
         self.first_deferred = None;
     }
 
+    /// Returns the size of the next batch if it is the last one of its segment.
+    pub fn next_closed_bytes(&self) -> Option<usize> {
+        self.closed_batches.front().map(|batch| batch.bytes.len())
+    }
+
     fn next_to_write(&self) -> &Batch {
         self.closed_batches.front().unwrap_or(&self.open)
     }

@@ -36,6 +36,10 @@ impl OptionalReplicator {
         let _ = self.0.set(replicator);
     }
 
+    pub fn is_set(&self) -> bool {
+        self.0.get().is_some()
+    }
+
     pub fn appended(&self, end: LogOffset) {
         if let Some(replicator) = self.0.get() {
             replicator.appended(end);

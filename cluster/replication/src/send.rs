@@ -121,6 +121,9 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
 
     /// Sends the log up to `written`, and waits until the follower has stored it.
     async fn send_written(&mut self, written: LogOffset) -> io::Result<()> {
+        // Each new segment has its own batch, which the follower syncs separately.
+        let segments = written.segment.saturating_sub(self.sent.segment);
+        let batches = segments.clamp(1, Log::MAX_SEGMENTS_PER_COMMIT.into()) as u32;
         self.send_until(written).await?;
         self.has_end_mark = self.replication.has_end_marks();
         let LogOffset { segment, offset } = written;
@@ -129,7 +132,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
         } else {
             ReplicationRequest::Sync {}
         };
-        self.sync(request, BATCH_TIMEOUT).await?;
+        self.sync(request, BATCH_TIMEOUT * batches).await?;
         self.report_stored();
         Ok(())
     }

@@ -12,7 +12,13 @@ use crate::writer::WriteError;
 /// Number of written bytes after which the free space is checked, so that publishers can't use up the reserve unnoticed.
 const SPACE_CHECK_BYTES: u64 = 1 << 20;
 
+/// Maximum size of a batch that joins the commit of earlier ones. A larger one would delay them more than a round trip takes.
+const MAX_JOINING_BYTES: usize = 1 << 20;
+
 impl Log {
+    /// Maximum number of segments that one commit writes before it waits for the replica.
+    pub const MAX_SEGMENTS_PER_COMMIT: u32 = 4;
+
     /// Like [`Log::commit`], but defers syncs as [`Log::run`] does, without a time limit. Also returns `true` if it has only
     /// written a batch. For simulations, which have no threads.
     ///
@@ -39,7 +45,6 @@ impl Log {
         if !committer.awaits_replica {
             self.write_next(&mut committer)?;
         }
-        let position = committer.writer.position();
         if may_defer
             && !committer.awaits_replica
             && let Some(first) = committer.written.as_ref().map(Batch::first_position)
@@ -49,6 +54,10 @@ impl Log {
             self.release(committer.written.take());
             return Ok(CommitOutcome::Deferred);
         }
+        if !committer.awaits_replica && committer.writer.replicator.is_set() {
+            self.write_small_segments(&mut committer)?;
+        }
+        let position = committer.writer.position();
         // Deferred batches are also committed on a full disk, because compaction may wait for them to free space.
         let is_committed = position > self.committed().0 && self.commit_written(&mut committer)?;
         Ok(if committer.pending_write.is_some() {
@@ -58,6 +67,20 @@ impl Log {
         } else {
             CommitOutcome::Nothing
         })
+    }
+
+    /// Adds waiting segments to a commit. Otherwise, each attachment would cost two round trips to the replica.
+    fn write_small_segments(&self, committer: &mut Committer) -> Result<(), CommitError> {
+        for _ in 1..Self::MAX_SEGMENTS_PER_COMMIT {
+            let bytes = self.queue.lock().next_closed_bytes();
+            let is_small = bytes.is_some_and(|bytes| bytes <= MAX_JOINING_BYTES);
+            if !is_small || committer.pending_write.is_some() {
+                break;
+            }
+            self.release(committer.written.take());
+            self.write_next(committer)?;
+        }
+        Ok(())
     }
 
     /// Writes the next batch, if there is one and the disk has room for it.

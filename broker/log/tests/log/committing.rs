@@ -259,6 +259,34 @@ impl Replicator for SwitchedReplicator {
 }
 
 #[test]
+fn small_attachments_share_their_round_trips_to_the_replica() {
+    for (bytes, expected) in [(100, 3), (1 << 20, 6)] {
+        let disk = MemoryDisk::default();
+        let (log, _) = open(disk.clone(), options()).unwrap();
+        let replicator = Arc::new(SwitchedReplicator::default());
+        log.set_replicator(replicator.clone());
+        log.append(b"first", Urgency::Now);
+        for _ in 0..4 {
+            log.attach(&vec![1; bytes]);
+            log.append(b"record", Urgency::Now);
+        }
+        let mut round_trips = 0;
+        while log.committed() < log.appended() {
+            let before = log.committed();
+            replicator.0.store(false, Ordering::Relaxed);
+            assert!(!log.commit().unwrap());
+            assert_eq!(log.committed(), before);
+            replicator.0.store(true, Ordering::Relaxed);
+            assert!(log.commit().unwrap());
+            round_trips += 1;
+        }
+        assert_eq!(round_trips, expected, "attachments of {bytes} bytes");
+        assert_eq!(log.buffered_bytes(), 0);
+        assert_eq!(open(disk, options()).unwrap().1.len(), 5);
+    }
+}
+
+#[test]
 fn segments_can_be_dropped_while_a_batch_awaits_replication() {
     let (disk, _) = written_log(20, 500);
     let (log, _) = open(disk.clone(), options()).unwrap();

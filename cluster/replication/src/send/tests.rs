@@ -295,3 +295,26 @@ async fn a_needed_replica_takes_only_its_share_of_a_full_disk() {
         assert_eq!(received.is_ok(), compacts);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_gets_time_for_each_segment_of_a_commit() {
+    for (segments, batches) in [(1, 1), (3, 3), (9, Log::MAX_SEGMENTS_PER_COMMIT)] {
+        let (log, _) = open(&MemoryDisk::default());
+        let replication = Replication::default();
+        let (mut sending, _) = align(&log, &replication, &MemoryDisk::default()).await;
+        sending.catch_up().await.expect("the follower responds");
+        let (near, _silent_follower) = tokio::io::duplex(1 << 20);
+        sending.stream = near;
+        for _ in 0..segments {
+            log.attach(b"page");
+        }
+        log.commit_all().expect("it is written");
+        let start = tokio::time::Instant::now();
+        let Err(error) = sending.send_written(log.end()).await else {
+            panic!("the follower has not responded");
+        };
+        assert_eq!(error.kind(), io::ErrorKind::TimedOut);
+        let timeouts = start.elapsed().as_millis() / BATCH_TIMEOUT.as_millis();
+        assert_eq!(timeouts, u128::from(batches));
+    }
+}
