@@ -24,6 +24,10 @@ pub struct Checker {
     messages: Vec<Published>,
     /// Recently acknowledged QoS 1 messages with the time of their acknowledgement, oldest first.
     recently_acknowledged: Vec<(SimTime, u64)>,
+    /// Time of the last check for late messages.
+    delivery_checked_at: SimTime,
+    /// Number of messages that were published before the last fault ended.
+    published_before_repair: u64,
     sessions: Vec<Session>,
     /// Last time at which at least half of the nodes were down, in a cluster of more than three. Nodes may then serve
     /// clients without having all retained messages.

@@ -397,7 +397,9 @@ impl Run {
         let since = machines.max().max(Some(world.cluster.connected_since));
         let since = since.unwrap_or(SimTime::MAX);
         self.clients.check_delivery(world, since)?;
-        world.checker.forget_delivered(world.cluster.now);
+        world
+            .checker
+            .finish_delivery_check(since, world.cluster.now);
         self.clients.check_owners(world)?;
         if let Err(violation) = world.full_disks.check_reports(&world.cluster) {
             world.violations.add(violation);

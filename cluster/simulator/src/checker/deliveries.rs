@@ -16,7 +16,8 @@ const MAX_DELIVERY_TIME: Duration = Duration::from_secs(5);
 
 impl Checker {
     /// Checks that messages acknowledged a while ago have arrived at a non-persistent session. Messages from before
-    /// `since` are ignored, because a node or the network had a fault until then.
+    /// `since` are ignored, because a node or the network had a fault until then. Later ones wait behind these, so their
+    /// time starts when the session has caught up.
     ///
     /// # Errors
     /// A message is missing. The error names the first one.
@@ -27,10 +28,12 @@ impl Checker {
         now: SimTime,
     ) -> Result<(), Violation> {
         let session = &self.sessions[index];
+        let period = self.delivery_checked_at..now;
+        let deadline = |at: SimTime| at.max(session.caught_up_at) + MAX_DELIVERY_TIME;
         let due = self
             .recently_acknowledged
             .iter()
-            .filter(|(at, _)| *at >= since && now - *at > MAX_DELIVERY_TIME);
+            .filter(|(at, _)| *at >= since && period.contains(&deadline(*at)));
         for (_, number) in due {
             let message = &self.messages[*number as usize];
             if session.missing_qos(*number, message) > Some(Qos::AtMostOnce) {
@@ -43,10 +46,16 @@ impl Checker {
         Ok(())
     }
 
-    /// Discards the messages that [`Checker::check_delivery`] has checked.
-    pub fn forget_delivered(&mut self, now: SimTime) {
+    /// Discards the messages that [`Checker::check_delivery`] has checked for all sessions, with the same times.
+    pub fn finish_delivery_check(&mut self, since: SimTime, now: SimTime) {
+        if since >= self.delivery_checked_at {
+            self.published_before_repair = self.messages.len() as u64;
+        }
+        self.delivery_checked_at = now;
+        let times = self.sessions.iter().map(|session| session.caught_up_at);
+        let caught_up_at = times.max().unwrap_or_default();
         self.recently_acknowledged
-            .retain(|(at, _)| now - *at <= MAX_DELIVERY_TIME);
+            .retain(|(at, _)| now - caught_up_at.max(*at) <= MAX_DELIVERY_TIME);
     }
 
     /// Records a message that a client received.
@@ -81,6 +90,9 @@ impl Checker {
             };
         }
         self.counts.add("messages delivered");
+        if number < self.published_before_repair && !session.received.contains(&number) {
+            session.caught_up_at = now;
+        }
         if message.is_rolled_back || session.rolled_back.contains(&number) {
             session.received.insert(number);
             return Ok(());

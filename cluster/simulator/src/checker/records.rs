@@ -53,6 +53,8 @@ pub struct Session {
     pub is_persistent: bool,
     pub subscriptions: BTreeMap<&'static str, Subscription>,
     pub received: BTreeSet<u64>,
+    /// When the session last received a new message that a fault may have held back.
+    pub caught_up_at: SimTime,
     /// Numbers of the messages received with the RETAIN flag.
     pub retained: BTreeSet<u64>,
     /// Number of the newest message received for each publisher, topic and QoS.

@@ -57,6 +57,29 @@ fn an_outdated_replica_excuses_only_its_own_clients() {
 }
 
 #[test]
+fn only_the_backlog_of_a_fault_extends_the_time_for_a_delivery() {
+    for (repaired_at, expected) in [(NOW, 19), (SimTime::ZERO, 16)] {
+        let mut checker = subscribed_to("a");
+        checker.finish_delivery_check(SimTime::ZERO, NOW / 2);
+        let older = publish(&mut checker);
+        checker.finish_delivery_check(repaired_at, NOW);
+        let missing = checker.publishing(PUBLISHER, "a", Qos::AtLeastOnce, Retain::No);
+        checker.acknowledged(missing, NOW);
+        let reported_at = (11..30).find(|second| {
+            let now = SimTime::from_secs(*second);
+            if *second == 13 {
+                let received = checker.received(SUBSCRIBER, older, Qos::ExactlyOnce, false, now);
+                assert!(received.is_ok());
+            }
+            let result = checker.check_delivery(SUBSCRIBER, repaired_at, now);
+            checker.finish_delivery_check(repaired_at, now);
+            result.is_err()
+        });
+        assert_eq!(reported_at, Some(expected));
+    }
+}
+
+#[test]
 fn a_full_disk_excuses_only_the_order_of_messages_that_are_sent_again() {
     for (client, is_interrupted, is_excused) in [
         ("publisher", true, true),
