@@ -6,6 +6,8 @@
 
 mod order;
 mod records;
+#[cfg(test)]
+mod tests;
 mod wills;
 
 use std::collections::BTreeSet;

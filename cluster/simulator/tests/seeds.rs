@@ -34,6 +34,12 @@ const SEEDS_PER_PROCESS: usize = 10;
 const CHILD_SEEDS: &str = "DUNLIN_SIMULATOR_CHILD_SEEDS";
 
 /// Seeds that have had a violation. Changes to the broker alter the run of a seed, so each cause also needs its own test.
+///
+/// - 237: the will of a refused attempt waited on a stopped node, as the guarantees allow (`device_log/tests.rs`).
+/// - 1099, 1101, 1000244, 1000350: an outdated replica freed the packet ID of a QoS 2 message that another node then sent
+///   again, as the guarantees allow (`device_log/tests.rs`, `feed_log/stream.rs`).
+/// - 3713: the check for late messages ignored the backlog that a stuck disk had left (`checker/tests.rs`).
+/// - 1001261: each small backlog file cost two round trips to the replica, which delayed CONNACK (the log's `committing.rs`).
 const REGRESSIONS: [u64; 15] = [
     237, 1063, 1099, 1101, 3713, 4224, 5370, 5511, 1_000_244, 1_000_350, 1_001_261, 2_000_052,
     2_000_113, 2_010_562, 2_010_788,

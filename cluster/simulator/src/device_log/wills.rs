@@ -71,7 +71,7 @@ pub fn check(
             report(ViolationKind::WillTwice, "");
         }
         if let Some(online) = earlier_online(records, received, number)
-            && !will.may_be_late(received.times[online][0])
+            && !will.may_be_late(records.first_delivery(number), received.times[online][0])
         {
             let kind = if connection.is_accepted() {
                 ViolationKind::WillAfterReconnect
@@ -256,7 +256,7 @@ impl EndedConnection<'_> {
     }
 
     /// A will may arrive late if the node that has published it has an outage before it can deliver it.
-    fn may_be_late(&self, online_delivery: SimTime) -> bool {
+    fn may_be_late(&self, first_delivery: Option<SimTime>, online_delivery: SimTime) -> bool {
         // A stopping node closes its connections only after it has published their wills and moved its store.
         let mut stops = self
             .incidents
@@ -264,12 +264,15 @@ impl EndedConnection<'_> {
         let is_closed_by_stop = self.end.how == Ending::Closed
             && stops
                 .any(|it| it.kind == IncidentKind::Stopping && it.node == self.connection.owner);
+        // A relayed attempt can end on the node with the session long before the relaying node refuses the client.
+        let published_at = first_delivery.filter(|_| !self.connection.is_accepted());
         let mut outages = self.incidents.absences(self.end.at, online_delivery);
         is_closed_by_stop
             || outages.any(|outage| {
                 if self.connection.may_be_owned_by(outage.node) {
                     outage.kind == IncidentKind::Stopping
                         || self.end.may_have_published_by(outage.start)
+                        || published_at.is_some_and(|at| at <= outage.start)
                 } else {
                     self.has_lost_owner_by(online_delivery)
                 }

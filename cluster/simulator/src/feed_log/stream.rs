@@ -53,3 +53,36 @@ impl FeedLog {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use dunlin_codec::Qos;
+
+    use super::*;
+    use crate::session_stores::{Loss, Rollback};
+    use crate::time::SimTime;
+
+    #[test]
+    fn an_acknowledged_job_may_repeat_if_it_was_on_its_way_to_an_outdated_replica() {
+        for (client, since, is_excused) in [
+            ("$stream.jobs", 10, true),
+            ("$stream.jobs", 11, false),
+            ("publisher", 10, false),
+        ] {
+            let mut log = FeedLog::default();
+            let job = log.publishing("publisher", 0, Qos::ExactlyOnce, false);
+            log.acknowledged(job, SimTime::from_secs(10));
+            assert!(log.read(job, 0, true).is_ok());
+            log.roll_back(&Rollback {
+                loss: Loss::PacketIds,
+                since: SimTime::from_secs(since),
+                clients: [client.into()].into(),
+            });
+            assert_eq!(
+                log.read(job, 1, true).is_ok(),
+                is_excused,
+                "{client} {since}"
+            );
+        }
+    }
+}
