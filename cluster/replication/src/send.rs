@@ -121,8 +121,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
 
     /// Sends the log up to `written`, and waits until the follower has stored it.
     async fn send_written(&mut self, written: LogOffset) -> io::Result<()> {
-        // Each new segment has its own batch, which the follower syncs separately.
-        let segments = written.segment.saturating_sub(self.sent.segment);
+        // Each new segment has its own batch, which the follower syncs separately. It may still be busy with those sent earlier.
+        let segments = written.segment.saturating_sub(self.stored.segment);
         let batches = segments.clamp(1, Log::MAX_SEGMENTS_PER_COMMIT.into()) as u32;
         self.send_until(written).await?;
         self.has_end_mark = self.replication.has_end_marks();

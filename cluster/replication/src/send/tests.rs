@@ -298,7 +298,12 @@ async fn a_needed_replica_takes_only_its_share_of_a_full_disk() {
 
 #[tokio::test(start_paused = true)]
 async fn a_follower_gets_time_for_each_segment_of_a_commit() {
-    for (segments, batches) in [(1, 1), (3, 3), (9, Log::MAX_SEGMENTS_PER_COMMIT)] {
+    for (segments, are_deferred, batches) in [
+        (1, false, 1),
+        (3, false, 3),
+        (3, true, 3),
+        (9, false, Log::MAX_SEGMENTS_PER_COMMIT),
+    ] {
         let (log, _) = open(&MemoryDisk::default());
         let replication = Replication::default();
         let (mut sending, _) = align(&log, &replication, &MemoryDisk::default()).await;
@@ -309,6 +314,9 @@ async fn a_follower_gets_time_for_each_segment_of_a_commit() {
             log.attach(b"page");
         }
         log.commit_all().expect("it is written");
+        if are_deferred {
+            sending.send_until(log.end()).await.expect("it is sent");
+        }
         let start = tokio::time::Instant::now();
         let Err(error) = sending.send_written(log.end()).await else {
             panic!("the follower has not responded");
