@@ -127,6 +127,12 @@ pub async fn start(
         feeds,
         topic_history,
     } = start_core(&loaded, &startup, preload, data.is_unchecked).await?;
+    let start_store = || storage.start_threads(&router, &loaded);
+    let mut store_threads = StoreThreads::default();
+    if !checks_store {
+        // The node is already coming up, so other nodes wait for its commits while it compiles plugins.
+        store_threads = start_store().map_err(Error::StoreThreads)?;
+    }
     let scrubber = Scrubber::start(config, &storage, &cluster).map_err(Error::StoreThreads)?;
     let failover = Failover::start(&cluster, &router, &loaded);
     let disk = DiskWatch::start(config, cluster.disk_reporter()).map_err(Error::StoreThreads)?;
@@ -178,14 +184,11 @@ pub async fn start(
     let starting = remote_systems
         .borrow_mut()
         .apply(config, &plugins, prepared);
-    let mut store_threads = StoreThreads::default();
     let mut ready = Box::pin(async {
         if checks_store {
             cluster.come_up(&loaded, &storage, report_wait).await?;
+            store_threads = start_store().map_err(Error::StoreThreads)?;
         }
-        store_threads = storage
-            .start_threads(&router, &loaded)
-            .map_err(Error::StoreThreads)?;
         cluster.wait_until_ready(&loaded, report_wait).await?;
         startup.set_stage(StartupStage::Configuring);
         access.catch_up()?;
