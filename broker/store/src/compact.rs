@@ -30,6 +30,8 @@ const MIN_SEGMENTS: u64 = 2;
 const MAX_REMOVED_SEGMENTS: u64 = 32;
 /// Number of rewritten bytes after which the cleared segments are removed before further ones are rewritten.
 const MAX_REWRITTEN_BYTES: usize = 1024 * 1024;
+/// A full follower offers half of its reserve, which is an eighth of a small disk. That disk is at least as large as the log.
+const FOLLOWER_ROOM_DIVISOR: u64 = 16;
 
 impl DiskStore {
     /// Runs one step of compaction if the store is worth compacting. Returns whether the caller should run the next
@@ -50,7 +52,11 @@ impl DiskStore {
                 || !is_pinned
                     && next - oldest < MAX_REMOVED_SEGMENTS
                     && journal.compaction.rewritten_bytes < MAX_REWRITTEN_BYTES;
-            if may_continue && next < newest && self.is_worth_compacting(&journal, next) {
+            if may_continue
+                && next < newest
+                && self.is_worth_compacting(&journal, next)
+                && self.fits_on_followers(&journal, next)
+            {
                 if self.rewrite_live_data(&mut journal, next) == Step::Done {
                     journal.compaction.cleared_before = next + 1;
                 }
@@ -83,7 +89,8 @@ impl DiskStore {
         );
         let pins = self.pins.lock();
         // A backup must not fill the disk. It fails instead.
-        if pins.contain(segments.end - 1) && self.log.low_space_reason().is_none() {
+        let has_room = self.log.low_space_reason().is_none() && !self.log.has_full_follower();
+        if pins.contain(segments.end - 1) && has_room {
             return Ok(false);
         }
         self.log.drop_before(segments.end)?;
@@ -107,6 +114,21 @@ impl DiskStore {
         let (segments, bytes) = self.log.replayed_segments(from);
         let is_large = segments > MIN_SEGMENTS && bytes > journal.state.live_bytes * 2;
         (is_large || from < journal.compaction.forced_before) && !journal.state.is_behind_log()
+    }
+
+    /// Estimates how many bytes may be copied before their originals are removed. Returns `None` if no follower is full.
+    pub(crate) fn follower_room(&self) -> Option<u64> {
+        let is_limited = self.log.has_full_follower();
+        is_limited.then(|| self.log.bytes() / FOLLOWER_ROOM_DIVISOR)
+    }
+
+    /// Returns whether the followers have room for the live data of a segment. A refused write would stall all commits.
+    fn fits_on_followers(&self, journal: &Journal, segment: u64) -> bool {
+        self.follower_room().is_none_or(|room| {
+            let segment_bytes = self.log.segment_bytes(segment).unwrap_or(0);
+            let copied_bytes = journal.state.live_bytes.min(segment_bytes);
+            copied_bytes <= room.max(MAX_REWRITTEN_BYTES as u64)
+        })
     }
 
     /// Returns whether a damaged file waits for its repair, or for the compaction that replaces it.
@@ -268,5 +290,24 @@ mod tests {
         assert!(disk.log.segment_range().0 > before);
         disk.commit().unwrap();
         assert_eq!(open(&files.copy()).clock(), Some(reading));
+    }
+
+    #[test]
+    fn a_full_follower_postpones_compaction_until_little_is_copied() {
+        let disk = open(&MemoryDisk::default());
+        disk.log.set_full_follower(true);
+        let retain_and_compact = |topic: &str, bytes: usize| {
+            retain(&disk, topic, &vec![0; bytes]);
+            disk.commit().unwrap();
+            while disk.compact().unwrap() || disk.commit().unwrap() {}
+        };
+        retain_and_compact("a", 2 << 20);
+        for _ in 0..8 {
+            retain_and_compact("b", 1 << 20);
+        }
+        assert!((10 << 20..11 << 20).contains(&disk.log.bytes()));
+        retain_and_compact("a", 1);
+        retain_and_compact("b", 1);
+        assert!(disk.log.bytes() < 3 << 20);
     }
 }

@@ -85,6 +85,10 @@ impl Pager {
         page: Option<Page>,
         mut entries: Vec<PageEntry>,
     ) -> bool {
+        debug_assert!(
+            page.is_none() || entries.is_empty(),
+            "the tail would overtake the pages before it"
+        );
         let removal = Change::PageStored {
             session: bequest.session,
             replaced: 0..usize::from(page.is_some()),
@@ -124,6 +128,10 @@ impl Pager {
             return false;
         };
         if let Some(&page) = backlog.pages.front() {
+            debug_assert!(
+                journal.state.files.is_used(page.file),
+                "the file of a queued page could be removed"
+            );
             drop(journal);
             return self.load_page(session, page);
         }
@@ -143,6 +151,10 @@ impl Pager {
         let Some(content) = self.read(&page) else {
             return false;
         };
+        debug_assert!(
+            content.len() <= page.messages as usize,
+            "a page has more messages than its queue has counted"
+        );
         let mut journal = self.store.journal.lock();
         let loaded = journal.state.load_page(session.id, page, &content);
         (self.store).append(&mut journal, &[loaded], None, Urgency::Later);

@@ -21,6 +21,8 @@ const MAX_STEP_ITEMS: usize = 1024;
 const MAX_SPARSE_FILES: usize = 64;
 /// Upper bound for the bytes of a file that belong to no page.
 const FILE_OVERHEAD_BYTES: u64 = 256;
+/// Maximum size of the files that are moved or wait for their removal while a follower is full.
+const MAX_BYTES_WITH_FULL_FOLLOWER: u64 = 16 << 20;
 
 impl Pager {
     /// Starts or continues a sweep. Returns whether it has more to do.
@@ -42,8 +44,13 @@ impl Pager {
     }
 
     fn begin_sweep(&mut self, now: Now) {
+        debug_assert!(
+            self.sweep.expired.is_empty() && self.sweep.moved.is_empty(),
+            "the previous sweep has pages left"
+        );
         self.reader.close_files();
         self.store.reclaim_files();
+        let follower_room = self.follower_room();
         let journal = self.store.journal.lock();
         let files = &journal.state.files;
         let (used, has_expired): (Vec<_>, _) =
@@ -77,7 +84,10 @@ impl Pager {
             sparse.append(&mut small);
         }
         // The copies are written before the originals are removed, and must leave room for recording deliveries.
-        let fitting = log.free_bytes().unwrap_or(u64::MAX) / self.options.file_bytes as u64;
+        let own_room = log.free_bytes().unwrap_or(u64::MAX);
+        sweep.fits_full_follower = follower_room.is_some();
+        let fitting =
+            own_room.min(follower_room.unwrap_or(u64::MAX)) / self.options.file_bytes as u64;
         let count = fitting.min(MAX_SPARSE_FILES as u64) as usize;
         sweep.sparse = sparse.into_iter().take(count).collect();
         let evacuated = sweep
@@ -86,6 +96,21 @@ impl Pager {
             .filter(|file| damaged.contains_key(file));
         sweep.evacuated.extend(evacuated);
         sweep.search_from = (has_expired || !sweep.sparse.is_empty()).then_some(Unbounded);
+    }
+
+    /// Returns the size of the files that may be moved, or `None` if no follower is full.
+    fn follower_room(&self) -> Option<u64> {
+        let room = self
+            .store
+            .follower_room()?
+            .min(MAX_BYTES_WITH_FULL_FOLLOWER);
+        let journal = self.store.journal.lock();
+        // The follower still has the originals of earlier sweeps.
+        let unused = journal.state.files.unused();
+        let unused_bytes: u64 = unused
+            .filter_map(|file| self.store.log.segment_bytes(file))
+            .sum();
+        Some(room.saturating_sub(unused_bytes))
     }
 
     fn search(&mut self, from: Bound<SessionId>, now: Now) {
@@ -100,6 +125,10 @@ impl Pager {
                 .as_ref()
                 .is_some_and(|it| it.offsets.is_some());
             for page in session.backlog.iter().flat_map(|it| &it.pages) {
+                debug_assert!(
+                    journal.state.files.is_used(page.file),
+                    "the file of a queued page could be removed"
+                );
                 if page.expires <= now.wall && !has_offsets {
                     sweep.expired.push((id, *page));
                 } else if sweep.sparse.contains(&page.file) {
@@ -120,6 +149,7 @@ impl Pager {
             let Some((id, page)) = self.sweep.expired.pop() else {
                 return;
             };
+            debug_assert!(page.messages > 0, "a backlog has an empty page");
             if self.replace_pages(id, &[page], Vec::new(), None)
                 && let Some(session) = self.session(id)
             {
@@ -132,12 +162,22 @@ impl Pager {
     }
 
     fn move_pages(&mut self) {
+        if self.store.log.has_full_follower() && !self.sweep.fits_full_follower {
+            // The next sweep chooses fewer files.
+            self.sweep.moved.clear();
+            self.sweep.evacuated.clear();
+            return;
+        }
         let mut file = NewFile::default();
         for _ in 0..MAX_STEP_ITEMS {
             let is_full = self.is_full(&file);
             let Some((session, page)) = self.sweep.moved.pop_if(|_| !is_full) else {
                 break;
             };
+            debug_assert!(
+                self.sweep.sparse.contains(&page.file),
+                "no room was planned for the copy of this page"
+            );
             // If the page has left its backlog since the search, `write_file` ignores the copy.
             // A page that can't be read now stays where it is.
             self.add_page(&mut file, session, &[page], &[]);

@@ -15,6 +15,8 @@ pub(super) struct Sweep {
     pub candidates: BTreeMap<u64, u64>,
     /// Files whose pages are moved.
     pub sparse: BTreeSet<u64>,
+    /// Whether these files were chosen to fit on a full follower.
+    pub fits_full_follower: bool,
     /// Files beyond repair whose intact pages were moved already.
     pub evacuated: BTreeSet<u64>,
     /// Sessions that remain to be searched.

@@ -127,6 +127,28 @@ fn a_file_that_waits_for_the_disk_is_not_taken_for_damage() {
 }
 
 #[test]
+fn a_sweep_copies_nothing_that_a_full_follower_has_no_room_for() {
+    let options = PagerOptions {
+        memory_bytes: 0,
+        ..OPTIONS
+    };
+    let sessions = [("a", "a"), ("rare", "rare")];
+    let broker = Broker::with_sessions(MemoryDisk::default(), options, &sessions);
+    for number in 0..200 {
+        broker.publish(if number % 20 == 0 { "rare" } else { "a" }, number);
+    }
+    broker.store.log.set_full_follower(true);
+    broker.end("a");
+    let used = || Vec::from_iter(broker.store.journal.lock().state.files.used());
+    let before = used();
+    broker.settle();
+    assert_eq!(used(), before);
+    broker.store.log.set_full_follower(false);
+    broker.settle();
+    assert!(used().len() < before.len());
+}
+
+#[test]
 fn a_snapshot_keeps_the_files_that_the_sweep_replaces() {
     let disk = MemoryDisk::default();
     let broker = Broker::with_sessions(disk.clone(), OPTIONS, &[("a", "a"), ("moving", "rare")]);
