@@ -83,6 +83,7 @@ struct Peer {
     absent_since: Option<Instant>,
     /// Whether the last stream has failed, and no later one has caught up.
     has_failed: bool,
+    is_disk_full: bool,
     caught_up_at: Option<Instant>,
     /// Pause after the next failure.
     pause: Duration,
@@ -113,8 +114,14 @@ impl Followers {
     pub fn record(&mut self, node: NodeId, event: StreamEvent, now: Instant) {
         let peer = self.peers.entry(node).or_default();
         match event {
+            // A full node may respond each time, and then refuse the data again.
+            StreamEvent::Responded if peer.is_disk_full && peer.has_failed => {}
             StreamEvent::Responded => peer.absent_since = None,
-            StreamEvent::CaughtUp => (peer.caught_up_at, peer.has_failed) = (Some(now), false),
+            StreamEvent::CaughtUp => {
+                peer.caught_up_at = Some(now);
+                peer.has_failed = false;
+                peer.absent_since = None;
+            }
             StreamEvent::Failed => {
                 if peer
                     .caught_up_at
@@ -170,12 +177,12 @@ impl Followers {
         let (mut present, mut awaited) = (Vec::new(), 0);
         let patience = self.patience(situation, needed);
         let lacks_room = view.lacks_room_for_copies(view.me, needed + 1);
-        let connected = store
+        let usable = store
             .followers
             .iter()
-            .filter(|node| situation.connected.contains(*node));
+            .filter(|node| situation.connected.contains(*node) && self.working(&[**node]) == 1);
         // Without enough followers, consumers could never free any space.
-        let tries_full_disks = lacks_room && connected.count() < needed;
+        let tries_full_disks = lacks_room && usable.count() < needed;
         for &node in &ranked {
             let peer = self.peers.entry(node).or_default();
             let is_named = store.followers.contains(&node);
@@ -186,7 +193,8 @@ impl Followers {
             let is_ready = state
                 .member(node)
                 .is_ok_and(|it| it.status == MemberStatus::Ready);
-            let is_full = view.is_disk_full(node) && !tries_full_disks;
+            peer.is_disk_full = view.is_disk_full(node);
+            let is_full = peer.is_disk_full && !tries_full_disks;
             let is_reachable =
                 situation.connected.contains(&node) && (is_ready || returning == Some(node));
             if !is_reachable && !is_named {

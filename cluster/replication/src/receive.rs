@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use crate::frame::{
     Extent, LogBytes, PIECE_BYTES, ReplicationRequest, ReplicationResponse, read_frame, write_frame,
 };
-use crate::space::{ReserveShare, ReserveUse};
+use crate::space::{Allowance, ReserveShare, ReserveUse};
 
 /// Listener name of streams over which another node replicates its log to this one.
 pub const REPLICATION_LISTENER: &str = "$copy";
@@ -171,6 +171,7 @@ impl ReplicaStreams {
         let extents = extents.map(|(segment, bytes)| Extent { segment, bytes });
         let extents = extents.collect();
         respond(&mut stream, &ReplicationResponse::Segments { extents }).await;
+        let mut allowance: Option<Allowance> = None;
         while let Ok(request) = read_frame(&mut stream).await {
             let needed_bytes = match &request {
                 ReplicationRequest::Write { bytes, .. } => Some(bytes.0.len() as u64),
@@ -179,12 +180,16 @@ impl ReplicaStreams {
             };
             if let Some(bytes) = needed_bytes {
                 let free_bytes = disk.free_bytes()?;
+                let take = |allowance: &Allowance| {
+                    self.reserve_use.take(store, bytes, free_bytes, allowance)
+                };
+                allowance.take_if(|allowance| !allowance.covers(bytes));
                 if free_bytes >= reserve {
                     self.reserve_use.reset();
-                } else {
-                    let available_bytes = free_bytes + disk.held_back_bytes();
-                    let share = share(store).await;
-                    if !self.reserve_use.take(bytes, available_bytes, share) {
+                } else if !allowance.as_ref().is_some_and(take) {
+                    // Only current limits may refuse a write.
+                    let current = Allowance::new(share(store).await, disk.held_back_bytes());
+                    if !take(allowance.insert(current)) {
                         respond(&mut stream, &ReplicationResponse::NoRoom {}).await;
                         return Err(io::Error::other(
                             "less free disk space than limits.disk_reserve",
@@ -206,9 +211,9 @@ impl ReplicaStreams {
                 }
                 ReplicationRequest::Truncate { segment, bytes } => {
                     self.truncations.fetch_add(1, Ordering::SeqCst);
-                    let truncated = self
-                        .reserve_use
-                        .release(&mut replica, |replica| replica.truncate(segment, bytes));
+                    let truncated = self.reserve_use.release(store, &mut replica, |replica| {
+                        replica.truncate(segment, bytes)
+                    });
                     self.truncations.fetch_add(1, Ordering::SeqCst);
                     truncated?;
                 }
@@ -217,12 +222,14 @@ impl ReplicaStreams {
                     offset,
                     bytes,
                 } => replica.write(segment, offset, &bytes.0)?,
-                ReplicationRequest::DropBefore { segment } => self
-                    .reserve_use
-                    .release(&mut replica, |replica| replica.drop_before(segment))?,
-                ReplicationRequest::Remove { segment } => self
-                    .reserve_use
-                    .release(&mut replica, |replica| replica.remove(segment))?,
+                ReplicationRequest::DropBefore { segment } => {
+                    self.reserve_use
+                        .release(store, &mut replica, |replica| replica.drop_before(segment))?
+                }
+                ReplicationRequest::Remove { segment } => {
+                    self.reserve_use
+                        .release(store, &mut replica, |replica| replica.remove(segment))?
+                }
                 ReplicationRequest::Read { segment, offset } => {
                     let bytes = replica.read(segment, offset, PIECE_BYTES as u64);
                     // The owner reports that the copy is unusable.

@@ -185,3 +185,20 @@ fn a_full_disk_gets_a_new_replica_only_as_the_last_resort() {
         assert_eq!(owner.plan(0), expected);
     }
 }
+
+#[test]
+fn a_follower_without_room_is_replaced_by_another_full_node() {
+    let mut owner = Owner::new(2, 1 << 30);
+    for node in [2, 3] {
+        let condition = owner.view.conditions.entry(id(node)).or_default();
+        condition.is_disk_full = true;
+    }
+    assert_eq!(owner.plan(0), [2]);
+    for second in [0, 2] {
+        owner.record(2, &[StreamEvent::Failed, StreamEvent::Responded], second);
+    }
+    assert_eq!(owner.plan(3), [2, 3]);
+    owner.record(3, &RETURN, 4);
+    assert_eq!(owner.plan(4), [3]);
+    assert_eq!(owner.store.followers, [id(3)]);
+}
