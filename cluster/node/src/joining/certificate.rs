@@ -22,6 +22,8 @@ const CLOCK_COMPARISON_TIME: Duration = Duration::from_secs(12);
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// Longest pause between renewals whose certificates are due again at once, because their issuer has another time.
 const MAX_RENEWAL_PAUSE: Duration = Duration::from_secs(3_600);
+/// Longest pause between renewals while another node refuses each new certificate.
+const MAX_REFUSAL_PAUSE: Duration = Duration::from_secs(300);
 
 /// Keeps the node's certificate valid and its trusted authorities up to date, while the node is
 /// running.
@@ -38,6 +40,8 @@ pub(crate) async fn keep_valid(
     let mut due_since = None;
     let mut pause = CLOCK_COMPARISON_TIME;
     let mut shown = None;
+    let mut refusals = RefusalBackoff::default();
+    let mut renewed_at: Option<Instant> = None;
     loop {
         let (identity, trust) = (authority.identity(), authority.trust());
         let issuer = authority.authority();
@@ -59,11 +63,14 @@ pub(crate) async fn keep_valid(
             pause = CLOCK_COMPARISON_TIME;
         }
         let is_refused = issuer.is_none() && is_refused_as_expired(&quic);
+        let is_refused = refusals.needs_renewal(is_refused, Instant::now());
         let may_renew = match due_since {
+            _ if renewed_at.is_some_and(|at| at.elapsed() < CHECK_INTERVAL) => false,
             Some(since) => is_refused || since.elapsed() >= pause || is_alone(&metadata).await,
             None => is_refused,
         };
-        let next = if *identity.trust() != trust {
+        let has_new_trust = *identity.trust() != trust;
+        let next = if has_new_trust {
             // New trusted authorities must be installed before the certificate is renewed, because
             // other nodes may already have certificates of the newest authority.
             Ok(Identity::clone(&identity).with_trust(trust.clone()))
@@ -80,16 +87,13 @@ pub(crate) async fn keep_valid(
         };
         let kept = next.and_then(|next| install(next).map_err(|error| error.to_string()));
         let Err(error) = kept else {
-            if may_renew {
+            if may_renew && !has_new_trust {
                 due_since = None;
                 pause = MAX_RENEWAL_PAUSE.min(2 * pause);
-                // A refusal remains the last error of a link until its next attempt.
-                sleep(if is_refused {
-                    RETRY_INTERVAL
-                } else {
-                    CHECK_INTERVAL
-                })
-                .await;
+                renewed_at = Some(Instant::now());
+                if is_refused {
+                    refusals.record_renewal(Instant::now());
+                }
             }
             continue;
         };
@@ -106,6 +110,28 @@ pub(crate) async fn keep_valid(
             () = sleep(RETRY_INTERVAL) => {}
             () = authority.changed() => {}
         }
+    }
+}
+
+/// Time of the last renewal that a refusal has caused, and the pause after it. A refusal remains the last error of a link until
+/// its next attempt, and no renewal helps if the other node's clock is wrong.
+#[derive(Default)]
+struct RefusalBackoff(Option<(Instant, Duration)>);
+
+impl RefusalBackoff {
+    fn needs_renewal(&mut self, is_refused: bool, now: Instant) -> bool {
+        if self.0.is_some_and(|(at, pause)| now < at + pause) {
+            return false;
+        }
+        if !is_refused {
+            self.0 = None;
+        }
+        is_refused
+    }
+
+    fn record_renewal(&mut self, now: Instant) {
+        let pause = self.0.map_or(RETRY_INTERVAL, |(_, pause)| 2 * pause);
+        self.0 = Some((now, pause.min(MAX_REFUSAL_PAUSE)));
     }
 }
 
@@ -163,4 +189,24 @@ async fn addresses(metadata: &MetadataHandle) -> Vec<String> {
     members
         .flat_map(|member| member.node.addresses.clone())
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn renewals_slow_down_until_the_refusals_end() {
+        let start = Instant::now();
+        let mut backoff = RefusalBackoff::default();
+        let mut renewals = Vec::new();
+        for second in 0..1020 {
+            let now = start + Duration::from_secs(second);
+            if backoff.needs_renewal(!(700..1000).contains(&second), now) {
+                backoff.record_renewal(now);
+                renewals.push(second);
+            }
+        }
+        assert_eq!(renewals, [0, 10, 30, 70, 150, 310, 610, 1000, 1010]);
+    }
 }

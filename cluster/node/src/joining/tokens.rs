@@ -17,7 +17,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use dunlin_meta::{ClusterState, Command, NodeId, Proposal, TokenHash, UnixTime};
+use dunlin_meta::{ClusterState, Command, NodeId, Proposal, Refusal, TokenHash, UnixTime};
 use dunlin_peer::{JoinToken, MAX_CLOCK_SKEW};
 use sha2::{Digest, Sha256};
 
@@ -43,10 +43,28 @@ pub(crate) async fn add_token(
     now: UnixTime,
 ) -> Result<(), ProposeError> {
     let token = TokenHash(token.hash());
+    let expires = UnixTime(now.0 + TOKEN_LIFETIME.as_secs());
+    match add_seats(metadata, token, nodes, KEEP_OTHERS, expires).await {
+        // Nodes that restart every day never revoke a token for its age, so only the dates can make room.
+        Err(ProposeError::Refused(Refusal::LimitReached)) => {
+            add_seats(metadata, token, nodes, now, expires).await
+        }
+        result => result,
+    }
+}
+
+/// Adds the seats of a token, and deletes the tokens that have expired at `now`.
+async fn add_seats(
+    metadata: &MetadataHandle,
+    token: TokenHash,
+    nodes: u16,
+    now: UnixTime,
+    expires: UnixTime,
+) -> Result<(), ProposeError> {
     let add = |number| Command::AddToken {
         token: seat(token, number),
         now,
-        expires: UnixTime(now.0 + TOKEN_LIFETIME.as_secs()),
+        expires,
     };
     for number in (1..nodes).rev() {
         // Errors are ignored here: if the metadata log has no space for this hash, adding the last
@@ -201,9 +219,10 @@ fn derive(purpose: &str, token: TokenHash, number: u64) -> TokenHash {
 mod tests {
     use std::num::NonZeroU64;
 
-    use dunlin_meta::{ClusterIdentity, Epoch, NodeInfo, Refusal, Versions};
+    use dunlin_meta::{ClusterIdentity, Epoch, NodeInfo, Versions};
 
     use super::*;
+    use crate::metadata::handle::MetadataEvent;
 
     const TOKEN: TokenHash = TokenHash([1; 32]);
     const NOW: UnixTime = UnixTime(1_000);
@@ -356,6 +375,29 @@ mod tests {
             expires: UnixTime(30 * TOKEN_LIFETIME.as_secs()),
         }]);
         assert_eq!(look_up(&log.0, TOKEN, NOW), Err(TokenError::Invalid));
+    }
+
+    #[tokio::test]
+    async fn a_new_token_deletes_others_only_if_the_log_is_full() {
+        for (seats, is_kept) in [(1, true), (1_000, false)] {
+            let (sender, events) = std::sync::mpsc::channel();
+            let applying = std::thread::spawn(move || {
+                let mut log = Log::with_token(seats);
+                while let Ok(MetadataEvent::Command(command, Some(reply))) = events.recv() {
+                    let refused = log.write(vec![command]).pop();
+                    let result = refused.map_or(Ok(()), |(_, refusal)| Err(refusal));
+                    reply.send(result).expect("the caller waits");
+                }
+                look_up(&log.0, TOKEN, NOW).is_ok()
+            });
+            let metadata = MetadataHandle::new(sender);
+            let token = JoinToken::new(dunlin_peer::ClusterId(1), [0; 32]).expect("a token");
+            add_token(&metadata, &token, 1, UnixTime(1 << 31))
+                .await
+                .expect("there is room");
+            drop(metadata);
+            assert_eq!(applying.join().expect("no panic"), is_kept);
+        }
     }
 
     #[test]
