@@ -27,6 +27,8 @@ pub struct ProtectedFile {
     pub path: PathBuf,
     /// Checks content that the copy doesn't confirm.
     pub validate: fn(&[u8]) -> io::Result<()>,
+    /// Returns whether the first content is an earlier state of the second one.
+    pub is_older: fn(&[u8], &[u8]) -> bool,
 }
 
 /// Result of comparing a file with its copy.
@@ -59,7 +61,7 @@ impl ProtectedFile {
         if is_copy_intact
             && !file
                 .as_ref()
-                .is_some_and(|file| is_replacement(file, copied))
+                .is_some_and(|file| is_replacement(file, copied) && !(self.is_older)(file, copied))
         {
             return Ok(Verified {
                 damaged: (file.as_deref() != Some(copied)).then(|| self.path.clone()),
@@ -119,7 +121,7 @@ impl ProtectedFile {
         if let Some(damaged) = &verified.damaged {
             tracing::warn!(
                 path = %damaged.display(),
-                "a file is damaged or missing, using its intact copy: check the disk. To edit or delete such a file, \
+                "a file is damaged, outdated or missing, using its intact copy: check the disk. To edit or delete such a file, \
                  delete the one that ends in .copy"
             );
         }
@@ -202,6 +204,7 @@ mod tests {
         ProtectedFile {
             path,
             validate: |bytes| Ok(serde_json::from_slice::<Vec<String>>(bytes).map(drop)?),
+            is_older: |_, _| false,
         }
     }
 

@@ -14,11 +14,12 @@ use dunlin_connection::{Ban, BanGate, BanTarget, MAX_BANS, MissingBans};
 use dunlin_router::{Session, is_feed_client_id};
 use dunlin_subsystems::clients::bans::{from_record, to_record};
 use dunlin_subsystems::clients::sessions;
+use dunlin_subsystems::storage::Storage;
 use dunlin_time::ClockReading;
 use hyper::StatusCode;
 use serde::de::DeserializeOwned;
 use tokio::task::spawn_local;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::call::Call;
 use crate::context::Admin;
@@ -49,6 +50,10 @@ const ALL: &str = "all";
 const SYNC_INTERVAL: Duration = Duration::from_secs(10);
 /// Interval at which a node without a ban list asks the other nodes.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+/// Time for which a change waits for the ban list of a node that has just started.
+const LIST_TIMEOUT: Duration = Duration::from_secs(1);
+/// Cluster version from which each node with a disk stores a ban list, even an empty one.
+const STORED_LIST_VERSION: u16 = 5;
 
 async fn list(call: &Call) -> Answer<Bans> {
     let clock = call.admin.router.read_clock();
@@ -162,6 +167,13 @@ async fn has_cluster_no_list(admin: &Admin, replies: &[NodeReply]) -> bool {
     // Names needn't be unique, so only the numbers are compared.
     let is_node = |name: &str| others.iter().any(|node| node.name == name);
     let replied = replies.iter().filter(|reply| is_node(&reply.node)).count();
+    let Some(status) = admin.cluster.brief_status().await else {
+        return false;
+    };
+    if status.cluster_version >= STORED_LIST_VERSION && matches!(admin.storage, Storage::Disk(_)) {
+        // The nodes that have replied may have lost their files, so an absent one may have the only list.
+        return replied >= others.len();
+    }
     let links = nodes.own.round_trips.iter();
     let linked = links.filter(|link| is_node(&link.node)).count();
     let running = others
@@ -173,13 +185,21 @@ async fn has_cluster_no_list(admin: &Admin, replies: &[NodeReply]) -> bool {
             )
         })
         .count();
-    // A start can take long, and a minority of the nodes must not block a new or updated cluster.
+    // A start can take long, and a minority of the nodes must not block an updated cluster, or one without disks.
     replied >= running && 2 * replied >= linked
+}
+
+/// Refuses a change while this node has no ban list, because it couldn't store the change.
+async fn require_list(admin: &Admin) -> Answer<()> {
+    let opened = admin.admissions.bans().gate().wait_until_open();
+    let waited = timeout(LIST_TIMEOUT, opened).await;
+    waited.map_err(|_| reply::conflict(BanGate::REASON))
 }
 
 async fn add(call: &Call, request: Request) -> Answer<BanSet> {
     let who = BanTarget::parse(&request.kind, &request.value).map_err(reply::bad_request)?;
     let admin = &call.admin;
+    require_list(admin).await?;
     let clock = admin.router.read_clock();
     let now = clock.wall;
     let seconds = request
@@ -252,6 +272,7 @@ async fn disconnect(admin: &Admin, who: &BanTarget) {
 }
 
 async fn lift(call: &Call) -> Answer<Nothing> {
+    require_list(&call.admin).await?;
     let (kind, value) = (call.text("kind"), call.text("value"));
     let who = BanTarget::parse(kind.unwrap_or_default(), value.unwrap_or_default());
     let (bans, now) = (call.admin.admissions.bans(), call.admin.router.now().wall);

@@ -28,15 +28,22 @@ fn expect_stored_ban(node: &Daemon) {
     });
 }
 
-/// Deletes the ban list of the first node, and has `lose` change the second one, while the third one is down.
-fn expect_wait_for_third_node(lose: fn(&Daemon)) {
+/// Changes the files of the first two nodes while the third one is down.
+fn expect_wait_for_third_node(change_first: fn(&Daemon), change_second: fn(&Daemon)) {
     let mut nodes = three_nodes_with(&format!("{NO_FAILOVER}cluster.name = \"n{{node}}\"\n"));
     let ban = r#"{"kind": "client", "value": "pump"}"#;
     assert_eq!(nodes[0].http("POST", "/api/v1/bans", ban).0, 200);
     nodes.iter().for_each(expect_stored_ban);
+    for node in &nodes {
+        WAIT.until("the cluster has version 5", || {
+            let (_, text) = node.http("GET", "/api/v1/cluster", "");
+            let status: serde_json::Value = serde_json::from_str(&text).expect("JSON");
+            status["cluster_version"].as_u64() >= Some(5)
+        });
+    }
     nodes.iter_mut().for_each(Daemon::crash);
-    delete_list(&nodes[0]);
-    lose(&nodes[1]);
+    change_first(&nodes[0]);
+    change_second(&nodes[1]);
     nodes[..2].iter_mut().for_each(Daemon::launch_again);
     for node in &mut nodes[..2] {
         node.expect_start();
@@ -44,6 +51,7 @@ fn expect_wait_for_third_node(lose: fn(&Daemon)) {
         let (status, text) = node.http("GET", "/readyz", "");
         assert!(status == 503 && text.contains("bans"), "{status} {text}");
     }
+    assert_eq!(nodes[0].http("POST", "/api/v1/bans", ban).0, 409);
     assert!(!nodes[0].file(FILES[0]).exists());
     nodes[2].start_again();
     for node in &nodes {
@@ -55,6 +63,11 @@ fn expect_wait_for_third_node(lose: fn(&Daemon)) {
     }
 }
 
+fn delete_list_and_mark(node: &Daemon) {
+    delete_list(node);
+    fs::remove_file(node.file(MARK)).expect("a file");
+}
+
 fn delete_list(node: &Daemon) {
     for file in FILES {
         fs::remove_file(node.file(file)).expect("a file");
@@ -63,7 +76,7 @@ fn delete_list(node: &Daemon) {
 
 #[test]
 fn nodes_with_deleted_or_damaged_bans_wait_for_an_intact_list() {
-    expect_wait_for_third_node(|node| {
+    expect_wait_for_third_node(delete_list, |node| {
         for file in FILES {
             node.write(file, "damaged");
         }
@@ -72,8 +85,10 @@ fn nodes_with_deleted_or_damaged_bans_wait_for_an_intact_list() {
 
 #[test]
 fn a_node_that_never_had_bans_does_not_replace_a_lost_list() {
-    expect_wait_for_third_node(|node| {
-        delete_list(node);
-        fs::remove_file(node.file(MARK)).expect("a file");
-    });
+    expect_wait_for_third_node(delete_list, delete_list_and_mark);
+}
+
+#[test]
+fn a_majority_without_any_trace_of_bans_waits_for_the_last_node() {
+    expect_wait_for_third_node(delete_list_and_mark, delete_list_and_mark);
 }

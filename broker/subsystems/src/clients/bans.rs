@@ -41,7 +41,17 @@ pub fn protected(path: &Path) -> ProtectedFile {
     ProtectedFile {
         path: path.to_owned(),
         validate: |bytes| decode(bytes).map(drop),
+        is_older: |file, copy| match (decode(file), decode(copy)) {
+            (Ok(file), Ok(copy)) => latest_version(&file) < latest_version(&copy),
+            _ => false,
+        },
     }
+}
+
+fn latest_version(bans: &[BanRecord]) -> Option<u64> {
+    bans.iter()
+        .map(|ban| ban.version.unwrap_or(ban.since_at))
+        .max()
 }
 
 /// Returns a ban as it is stored in `bans.json` and returned by the API.
@@ -92,7 +102,12 @@ pub fn restore(
     let path = path(&config.data_dir);
     let entries = if !has_cluster || protected(&path).exists() {
         read(&path)
-    } else if config.data_dir.join(STORED_MARK).exists() {
+    } else if config
+        .data_dir
+        .join(STORED_MARK)
+        .try_exists()
+        .unwrap_or(true)
+    {
         Err(io::Error::other("the file and its copy are missing"))
     } else {
         return Ok(Some(path));
@@ -136,6 +151,7 @@ pub async fn save_on_change(path: PathBuf, admissions: Arc<Admissions>, router: 
     if !has_cluster {
         admissions.bans().changed().await;
     }
+    let mut has_failed = false;
     loop {
         let entries = records(&admissions, router.now().wall);
         let target = path.clone();
@@ -148,15 +164,20 @@ pub async fn save_on_change(path: PathBuf, admissions: Arc<Admissions>, router: 
             io::Result::Ok(())
         };
         let written = spawn_blocking(store).await;
-        if let Ok(Err(error)) = written {
+        if let Ok(Err(error)) = &written
+            && !has_failed
+        {
             tracing::warn!(
                 path = %path.display(),
                 %error,
                 "cannot write ban list, recent changes are lost at a restart unless a later write succeeds"
             );
         }
+        has_failed = !matches!(written, Ok(Ok(())));
         sleep(WRITE_INTERVAL).await;
-        admissions.bans().changed().await;
+        if !has_failed {
+            admissions.bans().changed().await;
+        }
     }
 }
 

@@ -31,6 +31,12 @@ pub fn protected(path: &Path) -> ProtectedFile {
     ProtectedFile {
         path: path.to_owned(),
         validate: |bytes| decode(bytes).map(drop),
+        is_older: |file, copy| match (decode(file), decode(copy)) {
+            (Ok(file), Ok(copy)) => {
+                file.head.origin == copy.head.origin && file.version < copy.version
+            }
+            _ => false,
+        },
     }
 }
 
@@ -145,5 +151,20 @@ mod tests {
             let error = read(file.path()).err().expect("an error");
             assert_eq!(error.to_string(), expected);
         }
+    }
+
+    #[test]
+    fn an_older_file_is_damage_unless_its_copy_is_deleted() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = path(directory.path());
+        let mut newer = example();
+        newer.version += 1;
+        newer.users = Document::default().users;
+        write(&path, &newer).expect("it is written");
+        fs::write(&path, FORMAT_1).expect("it is written");
+        assert!(load(&path).expect("a copy") == newer);
+        fs::rename(path.with_extension("json.damaged"), &path).expect("it was kept");
+        fs::remove_file(path.with_extension("json.copy")).expect("a copy");
+        assert!(load(&path).expect("a file") == example());
     }
 }

@@ -102,3 +102,12 @@ fn records_of_earlier_and_later_releases_are_read() {
     let read: Vec<_> = read.filter_map(from_record).map(|(who, _)| who).collect();
     assert_eq!(read, [BanTarget::Client("pump".into())]);
 }
+
+#[test]
+fn an_older_file_lifts_no_ban() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("bans.json");
+    protected_file::write(&path, FILE.as_bytes()).expect("it is written");
+    fs::write(&path, "[]").expect("it is written");
+    assert_eq!(read(&path).expect("a copy").len(), bans().len());
+}
