@@ -77,6 +77,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'_, S> {
                 return Ok(false);
             }
         }
+        // The local file may have been damaged during the comparison, and repaired by a scrub before it was verified.
+        for &(segment, bytes) in &cuts {
+            let different = LogReplica::HEADER_BYTES.max(bytes + 1);
+            let compared = own.iter().find(|(number, _)| *number == segment);
+            let common = compared.map_or(0, |(_, length)| has(segment).min(*length));
+            if different <= common && self.is_same(segment, different).await? {
+                return Ok(false);
+            }
+        }
         for (segment, bytes) in incomplete {
             self.complete(segment, has(segment), bytes).await?;
         }

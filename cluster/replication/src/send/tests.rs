@@ -326,3 +326,33 @@ async fn a_follower_gets_time_for_each_segment_of_a_commit() {
         assert_eq!(timeouts, u128::from(batches));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_repair_during_the_comparison_never_shortens_a_replica() {
+    for at in [20, 500] {
+        for turns in 0..30 {
+            let own = MemoryDisk::default();
+            let (log, _) = open(&own);
+            log.append(&[7; 1000], Urgency::Now);
+            log.commit().expect("it is written");
+            let replica_disk = own.copy();
+            let file = dunlin_log::Disk::open(&own, &segment_name(1)).expect("the file");
+            let mut intact = [0];
+            file.read_at(at, &mut intact).expect("it is read");
+            file.write_at(at, &[!intact[0]]).expect("it is written");
+            let replication = Arc::new(Replication::default());
+            log.set_replicator(replication.clone());
+            let repair = async {
+                for _ in 0..turns {
+                    tokio::task::yield_now().await;
+                }
+                file.write_at(at, &intact).expect("it is written");
+                log.repairs()
+                    .record(1, RepairState::Repaired)
+                    .expect("it is recorded");
+            };
+            let ((sending, _), ()) = tokio::join!(align(&log, &replication, &replica_disk), repair);
+            assert_eq!(sending.missing_bytes(), 0, "byte {at}, after {turns} turns");
+        }
+    }
+}
