@@ -98,8 +98,15 @@ impl DiskDamage {
         if is_running {
             checker.counts.add("damaged logs of running machines");
         }
-        let other = rng.pick(&holders(cluster, log));
-        if are_equal && kind.is_local() && log != LogId::Metadata && other != machine {
+        let holders = holders(cluster, log);
+        let other = rng.pick(&holders);
+        // An outdated replica may lack what the second copy loses.
+        if are_equal
+            && holders.contains(&machine)
+            && kind.is_local()
+            && log != LogId::Metadata
+            && other != machine
+        {
             let second = Place::random(&copy_on(cluster, other, log)?, rng)?;
             if second.is_apart_from(&place) {
                 damage(cluster, (other, log), &second, second.damage(kind, rng));
