@@ -128,6 +128,7 @@ impl Metadata {
     /// started. The node restarts when it gets the store back.
     pub fn stay_down(&mut self) {
         self.member.proposals.is_failed_over = true;
+        self.member.effects.routing.links.set_lacks_store(true);
     }
 
     /// Runs the metadata thread until the node is stopped. After an error, the process must exit.
@@ -350,7 +351,7 @@ impl Metadata {
                 // The caller may have stopped waiting, so errors are ignored.
                 let _ = reply.send(self.roster.repair());
             }
-            MetadataEvent::ComeUp => self.member.proposals.checks_store = false,
+            MetadataEvent::ComeUp => self.come_up(),
             MetadataEvent::Stop => self.shut_down(now),
         }
     }

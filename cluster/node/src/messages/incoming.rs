@@ -129,7 +129,7 @@ impl Incoming {
         // The batch was sent before this node was last marked as down. The sender has queued
         // unconfirmed messages for persistent sessions, so accepting them here would cause
         // duplicates.
-        if header.receiver_epoch < self.routing.links.own_epoch() {
+        if !self.routing.links.accepts(header.receiver_epoch) {
             return Ok(());
         }
         // A node that was cut off repeats its unconfirmed batches before it learns of its failover. Their publishers have

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use arc_swap::{ArcSwap, Guard};
 use dunlin_meta::{Epoch, NodeId};
@@ -17,6 +17,8 @@ pub(crate) struct Links {
     /// Epoch of this node (the period since it was marked as up), or 0 before the first one. Higher
     /// than any earlier epoch if the metadata log has only marked earlier processes as up.
     own_epoch: AtomicU64,
+    /// Whether this process has no session store, or one that may be incomplete.
+    lacks_store: AtomicBool,
     by_node: ArcSwap<BTreeMap<NodeId, Arc<Link>>>,
     pub reconnects: Reconnects,
 }
@@ -34,6 +36,16 @@ impl Links {
             self.own_epoch()
         );
         self.own_epoch.store(epoch.0, Ordering::Relaxed);
+    }
+
+    /// Returns whether this process may deliver and confirm a batch that was sent to an epoch of this node.
+    pub fn accepts(&self, receiver_epoch: Epoch) -> bool {
+        // With a damaged metadata log, a process that checks its store doesn't know the epochs of earlier processes.
+        !self.lacks_store.load(Ordering::Acquire) && receiver_epoch >= self.own_epoch()
+    }
+
+    pub fn set_lacks_store(&self, lacks_store: bool) {
+        self.lacks_store.store(lacks_store, Ordering::Release);
     }
 
     /// Returns the links to all other members.

@@ -111,6 +111,7 @@ impl NodeBuilder {
             self.clock,
             claims.queued.clone(),
         ));
+        routing.links.set_lacks_store(self.checks_store);
         let (incoming, confirmations) = Incoming::new(
             me,
             router.clone(),
@@ -235,5 +236,85 @@ impl NodeBuilder {
             metadata,
             confirmations: Box::pin(confirmations),
         })
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use std::path::PathBuf;
+    use std::time::SystemTime;
+
+    use dunlin_log::MemoryDisk;
+    use dunlin_meta::{Epoch, Versions};
+    use dunlin_peer::{Authority, Channel, ClusterId, Identity};
+    use dunlin_router::ports::NoStore;
+
+    use super::*;
+    use crate::frames::messages::{BatchHeader, encode_confirmed};
+    use crate::testing::{MockTransport, id as node};
+
+    /// Returns the dependencies of a node that creates a cluster.
+    pub fn node_builder(
+        router: &Arc<Router>,
+        clock: Clock,
+        transport: &Arc<MockTransport>,
+    ) -> NodeBuilder {
+        let authority = Authority::generate(ClusterId(1), SystemTime::now()).expect("an authority");
+        let identity =
+            Identity::generate(&authority, node(1), SystemTime::now()).expect("a valid identity");
+        let authority = NodeCredentials::new(PathBuf::new(), identity, Some(authority));
+        NodeBuilder {
+            checks_store: false,
+            info: NodeInfo {
+                id: node(1),
+                name: "one".into(),
+                addresses: Vec::new(),
+                zone: String::new(),
+                versions: Versions::SUPPORTED,
+            },
+            process: 1,
+            new_cluster: ClusterIdentity {
+                id: 1,
+                client_id_key: [1; 16],
+            },
+            known_members: Vec::new(),
+            lease: Duration::from_secs(5),
+            credentials: Arc::new(authority),
+            threads: 1,
+            router: router.clone(),
+            clock,
+            transport: transport.clone(),
+        }
+    }
+
+    /// The sender would acknowledge messages that no session has got.
+    #[tokio::test(start_paused = true)]
+    async fn a_node_confirms_no_batch_while_it_checks_its_store() {
+        for checks_store in [false, true] {
+            let clock = Clock::start();
+            let transport = Arc::new(MockTransport::default());
+            let router = Router::new(Default::default(), clock, Arc::new(NoStore), Arc::default());
+            let builder = NodeBuilder {
+                checks_store,
+                ..node_builder(&router, clock, &transport)
+            };
+            let inbox = TransportInbox::new();
+            let receiver = inbox.receiver();
+            let log = SavedLog::open(Arc::new(MemoryDisk::default()), 1).expect("an empty disk");
+            let parts = builder.build(inbox, log).expect("a complete node");
+
+            let header = BatchHeader {
+                epoch: Epoch(14),
+                receiver_epoch: Epoch(12),
+                thread: 2,
+                number: 1,
+            };
+            let mut batch = Vec::new();
+            header.put(&mut batch);
+            receiver.frame_received(node(2), Channel::Messages, batch.into());
+            let _ = tokio::time::timeout(Duration::from_secs(1), parts.confirmations).await;
+            let confirmation = (node(2), encode_confirmed(Epoch(14), 2, 1).into());
+            assert_eq!(transport.take().contains(&confirmation), !checks_store);
+        }
     }
 }

@@ -29,6 +29,12 @@ impl Metadata {
         }
     }
 
+    /// Ends the check of the store.
+    pub(super) fn come_up(&mut self) {
+        self.member.proposals.checks_store = false;
+        self.member.effects.routing.links.set_lacks_store(false);
+    }
+
     fn end_of_previous_epoch(&self) -> Option<Proposal> {
         let node = self.member.node_id();
         let member = self.state().member(node).ok()?;

@@ -1,10 +1,5 @@
-use std::path::PathBuf;
-use std::time::SystemTime;
-
 use dunlin_log::{MemoryDisk, Options};
-use dunlin_meta::{ClusterIdentity, NodeInfo, Versions};
 use dunlin_metrics::Registry;
-use dunlin_peer::{Authority, ClusterId, Identity};
 use dunlin_router::{AttachRequest, DetachRequest, Session};
 use dunlin_session::SessionState;
 use dunlin_store::DiskStore as Store;
@@ -13,9 +8,8 @@ use tokio::join;
 
 use super::*;
 use crate::clients::attaching::EvictionRequest;
-use crate::joining::authority::NodeCredentials;
 use crate::metadata::saved_log::SavedLog;
-use crate::node::builder::NodeBuilder;
+use crate::node::builder::tests::node_builder;
 use crate::node::inbox::TransportInbox;
 use crate::testing::{MockTransport, id as node};
 
@@ -35,32 +29,7 @@ impl Broker {
         let (store, metrics) = (Arc::new(store), Arc::new(Registry::default()));
         let (clock, transport) = (Clock::start(), Arc::new(MockTransport::default()));
         let router = Router::new(Default::default(), clock, store.clone(), metrics.clone());
-        let authority = Authority::generate(ClusterId(1), SystemTime::now()).expect("an authority");
-        let identity =
-            Identity::generate(&authority, node(1), SystemTime::now()).expect("a valid identity");
-        let authority = NodeCredentials::new(PathBuf::new(), identity, Some(authority));
-        let wiring = NodeBuilder {
-            checks_store: false,
-            info: NodeInfo {
-                id: node(1),
-                name: "one".into(),
-                addresses: Vec::new(),
-                zone: String::new(),
-                versions: Versions::SUPPORTED,
-            },
-            process: 1,
-            new_cluster: ClusterIdentity {
-                id: 1,
-                client_id_key: [1; 16],
-            },
-            known_members: Vec::new(),
-            lease: Duration::from_secs(5),
-            credentials: Arc::new(authority),
-            threads: 1,
-            router: router.clone(),
-            clock,
-            transport: transport.clone(),
-        };
+        let wiring = node_builder(&router, clock, &transport);
         let log = SavedLog::open(Arc::new(MemoryDisk::default()), 1).expect("an empty disk");
         let parts = wiring
             .build(TransportInbox::new(), log)
