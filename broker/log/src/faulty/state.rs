@@ -196,7 +196,10 @@ impl File {
 
     pub fn change(&mut self, change: FileChange) {
         self.unreadable.remove(match &change {
-            FileChange::Write { offset, bytes } => *offset..offset + bytes.len() as u64,
+            // No disk stores an append without writing the start of its sector again.
+            FileChange::Write { offset, bytes } => {
+                offset - offset % SECTOR_BYTES..offset + bytes.len() as u64
+            }
             FileChange::Length(bytes) => *bytes..u64::MAX,
         });
         change.apply(&mut self.content);

@@ -216,3 +216,13 @@ fn unreadable_bytes_stay_so_until_they_are_written() {
     }
     assert_eq!(file.read_at(0, &mut [0; 1024]).unwrap(), 1024);
 }
+
+#[test]
+fn an_append_replaces_only_its_own_bad_sector() {
+    let disk = half_synced(1);
+    disk.damage("file", &FileDamage::Unreadable(0..700));
+    let file = disk.open("file").unwrap();
+    file.write_at(700, &[3; 100]).unwrap();
+    assert_eq!(file.read_at(512, &mut [0; 512]).unwrap(), 512);
+    assert!(file.read_at(511, &mut [0; 1]).is_err());
+}
