@@ -2,10 +2,8 @@
 
 use std::io;
 
-use crate::disk::{Disk, DiskFile, is_unreadable, read_exact_at};
+use crate::disk::{Disk, DiskFile, is_unreadable, read_exact_at, read_readable};
 use crate::format::{Frame, HEADER_BYTES, LENGTH_BYTES, SegmentHeader, SegmentKind, file_name};
-
-use crate::disk::{BLOCK_BYTES, read_readable};
 
 /// Content of a segment that [`Log::attach`](crate::Log::attach) has written.
 ///
@@ -67,11 +65,7 @@ fn read_around_damage(file: &dyn DiskFile, offset: u64, into: &mut [u8]) -> io::
         return Ok(());
     }
     into.fill(0);
-    // With reads that end where blocks do, a bad block takes nothing from its neighbours.
-    let boundary = offset.next_multiple_of(BLOCK_BYTES);
-    let (head, rest) = into.split_at_mut(into.len().min((boundary - offset) as usize));
-    read_readable(file, offset, head)?;
-    read_readable(file, boundary, rest)?;
+    read_readable(file, offset, into)?;
     Ok(())
 }
 

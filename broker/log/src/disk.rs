@@ -140,11 +140,13 @@ pub(crate) fn read_exact_at(
     Ok(())
 }
 
-/// Size of the units in which a disk becomes unreadable.
+/// Size of the smallest unit in which a disk becomes unreadable.
+const SECTOR_BYTES: u64 = 512;
+/// Size of the units that a file system can overwrite without reading them.
 pub(crate) const BLOCK_BYTES: u64 = 4096;
 
-/// Fills `into` with the bytes from `offset`, as far as the file has them. Unreadable blocks become zeros, and their offsets
-/// are returned.
+/// Fills `into` with the bytes from `offset`, as far as the file has them. Unreadable sectors become zeros, and the offsets
+/// of their blocks are returned.
 ///
 /// # Errors
 /// The disk failed in another way.
@@ -160,12 +162,17 @@ pub fn read_readable(
     };
     let mut unreadable = BTreeSet::new();
     if !try_read(offset, into)? {
-        let offsets = (offset..).step_by(BLOCK_BYTES as usize);
-        for (offset, block) in offsets.zip(into.chunks_mut(BLOCK_BYTES as usize)) {
-            if !try_read(offset, block)? {
-                block.fill(0);
-                unreadable.insert(offset);
+        // A repair overwrites whole blocks, and the neighbours of a bad sector may be the only copy of their data.
+        let mut done = 0;
+        while done < into.len() {
+            let at = offset + done as u64;
+            let rest_of_sector = (SECTOR_BYTES - at % SECTOR_BYTES) as usize;
+            let end = into.len().min(done + rest_of_sector);
+            if !try_read(at, &mut into[done..end])? {
+                into[done..end].fill(0);
+                unreadable.insert(at - at % BLOCK_BYTES);
             }
+            done = end;
         }
     }
     Ok(unreadable)

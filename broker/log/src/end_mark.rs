@@ -41,7 +41,9 @@ impl EndMark {
             file => file?,
         };
         let mut bytes = [0; LATEST_SLOT + SLOT_BYTES];
-        read_readable(&*file, 0, &mut bytes)?;
+        if !read_readable(&*file, 0, &mut bytes)?.is_empty() {
+            return Ok(None);
+        }
         let latest = Slot::decode(&bytes[LATEST_SLOT..]);
         let Some(slot) = latest.or_else(|| Slot::decode(&bytes)) else {
             return Ok(None);

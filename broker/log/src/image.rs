@@ -11,7 +11,7 @@ use crate::frames::{ValidFrame, find_frames};
 pub struct SegmentImage {
     pub(crate) number: u64,
     bytes: Vec<u8>,
-    /// Offsets of the blocks that the disk can't read. They are zeros in `bytes`.
+    /// Offsets of the blocks with sectors that the disk can't read. These sectors are zeros in `bytes`.
     unreadable: BTreeSet<u64>,
     /// Offsets of the blocks that differ from the file.
     changed: BTreeSet<u64>,
@@ -35,7 +35,7 @@ impl SegmentImage {
         }
     }
 
-    /// Reads a segment. A missing file counts as empty, and unreadable blocks as zeros.
+    /// Reads a segment. A missing file counts as empty, and unreadable sectors as zeros.
     ///
     /// # Errors
     /// The disk failed in another way.

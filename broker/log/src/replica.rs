@@ -98,7 +98,7 @@ impl LogReplica {
         Self::checksum_of(&*self.disk.open(&file_name(segment))?, bytes)
     }
 
-    /// Returns up to `bytes` of a segment from `offset`. Returns fewer only at the end of its file. Unreadable blocks are
+    /// Returns up to `bytes` of a segment from `offset`. Returns fewer only at the end of its file. Unreadable sectors are
     /// zeros.
     ///
     /// # Errors

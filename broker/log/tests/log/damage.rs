@@ -1,11 +1,40 @@
 //! Damage to synced data is reported with its location and with advice.
 
-use dunlin_log::{Durability, MemoryDisk, OpenError, Options, Urgency, inspect};
+use dunlin_log::{
+    Disk, Durability, FaultyDisk, FileDamage, LogPatcher, MemoryDisk, OpenError, Options,
+    SegmentImage, Urgency, inspect, read_readable,
+};
 use proptest::prelude::*;
 
 use super::{open, options, written_log};
 
 const FIRST: &str = "0000000000000001.log";
+
+#[test]
+fn a_repair_from_a_shorter_copy_keeps_the_neighbours_of_a_bad_sector() {
+    let (intact, expected) = written_log(40, 8192);
+    let shorter = SegmentImage::read_until(&intact, 1, 1500).unwrap();
+    for sector in [0..512, 512..1024] {
+        let disk = FaultyDisk::with_content(&intact, 1);
+        disk.damage(FIRST, &FileDamage::Unreadable(sector));
+        assert!(LogPatcher(&disk).patch(&shorter, false, u64::MAX).unwrap());
+        assert_eq!(open(disk, options()).unwrap().1, expected);
+    }
+}
+
+#[test]
+fn an_unaligned_read_loses_only_the_bad_sector() {
+    let disk = FaultyDisk::new(1);
+    let file = disk.create(FIRST).unwrap();
+    let mut content = [1; 9000];
+    file.write_at(0, &content).unwrap();
+    disk.damage(FIRST, &FileDamage::Unreadable(4608..5120));
+    content[4608..5120].fill(0);
+    let mut found = [2; 8900];
+    let blocks = read_readable(&*file, 100, &mut found).unwrap();
+    assert_eq!(Vec::from_iter(blocks), [4096]);
+    assert_eq!(found, content[100..]);
+}
 
 /// Changes every byte except those of the last batch, because damage there looks like a torn write.
 #[test]

@@ -20,7 +20,7 @@ pub(super) enum RepairResponse {
     Described {
         copy: CopyDescription,
     },
-    /// Has fewer bytes than requested only at the end of the file. Unreadable blocks are zeros.
+    /// Has fewer bytes than requested only at the end of the file. Unreadable sectors are zeros.
     Data {
         bytes: LogBytes,
     },
