@@ -12,6 +12,7 @@ pub(crate) mod lease;
 pub(crate) mod proposals;
 pub(crate) mod reachability;
 pub(crate) mod reports;
+pub(crate) mod revocations;
 pub(crate) mod roster;
 pub(crate) mod saved_log;
 pub(crate) mod slow_disks;

@@ -77,6 +77,38 @@ fn a_lost_leader_is_marked_as_down_after_one_lease_and_other_clients_stay() {
 }
 
 #[test]
+fn a_removal_waits_for_the_lease_of_a_node_that_does_not_respond() {
+    let nodes = led_by_first("cluster.lease = \"9s\"\n");
+    let path = removal_path(&nodes[2]);
+    let begin = Instant::now();
+    nodes[2].signal(Signal::STOP);
+    Wait::seconds(30).until("the node is unreachable", || {
+        let (_, status) = nodes[0].http("GET", "/api/v1/cluster", "");
+        status.contains("\"status\":\"unreachable\"") || status.contains("\"status\":\"down\"")
+    });
+    let (code, body) = nodes[0].http("POST", &path, "");
+    assert_eq!(code, 200, "{body}");
+    let waited = begin.elapsed();
+    assert!(waited > Duration::from_secs(8), "{waited:?}");
+}
+
+#[test]
+fn a_node_that_responds_releases_its_lease_for_its_removal() {
+    let nodes = led_by_first("cluster.lease = \"30s\"\n");
+    let begin = Instant::now();
+    let (code, body) = nodes[0].http("POST", &removal_path(&nodes[2]), "");
+    assert_eq!(code, 200, "{body}");
+    let waited = begin.elapsed();
+    assert!(waited < Duration::from_secs(30), "{waited:?}");
+}
+
+fn removal_path(node: &Daemon) -> String {
+    let status = own_status(node);
+    let name = status["name"].as_str().expect("a name");
+    format!("/api/v1/cluster/remove/{name}")
+}
+
+#[test]
 fn a_node_with_a_long_lease_survives_a_longer_pause() {
     let nodes = led_by_first("cluster.lease = \"20s\"\n");
     let mut client = nodes[2].client("patient");

@@ -211,7 +211,7 @@ impl Metadata {
         self.member.sync_retained(now);
         self.member.announce();
         if let Some(proposal) = self.member.proposals.next_to_send(now) {
-            self.propose(proposal);
+            self.propose(proposal, now);
             self.consensus.run(&mut self.member)?;
         }
         let (voters, _) = self.consensus.voters_and_learners();
@@ -251,6 +251,7 @@ impl Metadata {
                 .check(leader, others, lease, proposals, now);
         }
         self.request_lease();
+        self.send_revocations();
         let state = self.member.state_machine.state();
         self.peer_info.tick(state, now);
         self.conditions.tick(state, now);
@@ -407,10 +408,12 @@ impl Metadata {
 
     /// Appends a proposal to the metadata log if this node is the leader, and otherwise sends it to
     /// the leader.
-    fn propose(&mut self, proposal: Vec<u8>) {
+    fn propose(&mut self, proposal: Vec<u8>, now: Instant) {
         if self.consensus.is_leader() {
             let me = self.member.node_id();
-            self.leader_tasks.propose(proposal, &mut self.consensus, me);
+            let state = self.member.state_machine.state();
+            self.leader_tasks
+                .propose(proposal, &mut self.consensus, state, me, now);
         } else if let Some(leader) = self.consensus.leader() {
             self.channel
                 .send(leader, &ControlFrame::Propose { proposal });

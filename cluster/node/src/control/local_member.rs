@@ -258,8 +258,20 @@ impl LocalMember {
         self.router.serve_until(Monotonic::default());
     }
 
+    /// Disconnects all clients, because the leader is about to remove this node.
+    pub fn prepare_removal(&self) {
+        self.stop_serving();
+        if self.service.update(false) == Some(ServiceChange::Interrupted) {
+            tracing::info!(
+                "this node is being removed from the cluster, disconnecting all clients"
+            );
+            self.router
+                .close_connections(ReasonCode::UseAnotherServer, REMOVED_MESSAGE);
+        }
+    }
+
     /// Stops serving if another node refuses this one as removed. The links of a removed node often end before it gets the
-    /// entry with its removal, and other nodes serve its sessions without waiting for its lease.
+    /// entry with its removal, and a leader before release 0.4.0 doesn't wait for its lease.
     pub fn check_removal(&self) {
         // A failover instance hands over its clients before it is removed.
         let is_instance = self

@@ -114,6 +114,10 @@ pub(crate) enum ControlFrame {
     Disk { is_slow: bool, is_stalled: bool },
     /// Description of the unrepaired damage in the files of the sender. Empty if there is none.
     Damage { text: String },
+    /// Asks the receiver to end its lease, because the leader of `term` is about to remove it.
+    Revoke { term: u64, number: u64 },
+    /// Response to `Revoke`: the sender has stopped serving.
+    Released { term: u64, number: u64 },
 }
 
 /// Large frames that can be delayed: snapshots of the metadata, and retained messages.
@@ -174,6 +178,8 @@ wire_enum! {
         72 Campaign {} since 5
         81 Disk { is_slow is_stalled } since 5
         95 Damage { text } since 5
+        100 Revoke { term number } since 5
+        101 Released { term number } since 5
     }
     BulkFrame {
         1 SnapshotChunk { chunk }

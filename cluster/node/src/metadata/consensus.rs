@@ -185,6 +185,19 @@ impl Consensus {
         self.catch_up.is_complete(&self.raw)
     }
 
+    /// Returns whether an entry of the current term is applied, and thus all that earlier leaders have committed.
+    pub fn has_applied_current_term(&self) -> bool {
+        self.raw.raft.apply_to_current_term()
+    }
+
+    pub fn applied_index(&self) -> u64 {
+        self.raw.raft.raft_log.applied
+    }
+
+    pub fn last_index(&self) -> u64 {
+        self.raw.raft.raft_log.last_index()
+    }
+
     pub fn term(&self) -> u64 {
         self.raw.raft.term
     }

@@ -9,6 +9,7 @@ use crate::metadata::consensus::Consensus;
 use crate::metadata::expiry::{Expired, LeaseExpiry, down_timeout};
 use crate::metadata::lease::CONFIGURABLE_SINCE_VERSION;
 use crate::metadata::proposals::Proposals;
+use crate::metadata::revocations::{Revocations, members_to_revoke};
 use crate::metadata::slow_disks::SlowDisks;
 use crate::metadata::voters::choose_voters;
 
@@ -24,13 +25,16 @@ const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(300);
 #[derive(Default)]
 pub(crate) struct LeaderTasks {
     pub expiry: LeaseExpiry,
+    pub revocations: Revocations,
+    /// Log index of the last removal that this node has appended in its term.
+    removal_index: u64,
     /// Time since which this node has been the leader without a stall.
     leader_since: Option<Instant>,
     /// Time of the last call of `tick`.
     last_tick: Option<Instant>,
-    /// Voters that are being removed from the cluster, and the time since when.
+    /// Nodes that are being removed from the cluster, and the time since when.
     leaving: HashMap<NodeId, Instant>,
-    /// Proposals to remove nodes, which wait until these nodes are no longer voters.
+    /// Proposals to remove nodes, which wait until these nodes have neither votes nor leases.
     deferred: Vec<Vec<u8>>,
 }
 
@@ -43,36 +47,83 @@ impl LeaderTasks {
     pub fn note_election(&mut self, consensus: &Consensus) {
         if consensus.is_leader() && consensus.term() != self.expiry.term() {
             self.leader_since = None;
+            self.revocations.clear();
+            self.removal_index = 0;
             let voters = consensus.stable_voters().unwrap_or_default();
             self.expiry.elected(consensus.term(), voters);
         }
     }
 
     /// Appends a proposal to the log. If there are other voters, the removal of a voter is deferred
-    /// until it is no longer a voter, because its vote may be needed for this change.
-    pub fn propose(&mut self, proposal: Vec<u8>, consensus: &mut Consensus, me: NodeId) {
+    /// until it is no longer a voter, because its vote may be needed for this change. Each removal
+    /// then waits until the removed members have stopped serving.
+    pub fn propose(
+        &mut self,
+        proposal: Vec<u8>,
+        consensus: &mut Consensus,
+        state: &ClusterState,
+        me: NodeId,
+        now: Instant,
+    ) {
         // Every node must be able to decode each log entry, so proposals that this node cannot
         // decode are dropped.
         let Ok(decoded) = Proposal::decode(&proposal) else {
             return;
         };
+        let is_removal =
+            |command: &Command| matches!(command, Command::Remove { .. } | Command::Replace { .. });
+        if !commands(&decoded).iter().any(is_removal) {
+            consensus.propose(proposal);
+            return;
+        }
+        self.note_election(consensus);
         let voters: Vec<_> = removed(&decoded)
             .filter(|it| consensus.is_voter(*it))
             .collect();
         let successor = self.successor(consensus, &voters);
         match successor.filter(|_| !voters.is_empty()) {
-            None => drop(consensus.propose(proposal)),
+            None => {
+                let members: Vec<_> = commands(&decoded)
+                    .iter()
+                    .flat_map(|command| members_to_revoke(command, state))
+                    // The leader is the first to apply its own removal.
+                    .filter(|node| *node != me)
+                    .collect();
+                // A new leader may not know yet that a member has come up.
+                if consensus.has_applied_current_term()
+                    && self.revocations.revoke(&members, state, now)
+                {
+                    consensus.propose(proposal);
+                    self.removal_index = consensus.last_index();
+                } else {
+                    self.defer(proposal, members, now);
+                }
+            }
             // This leader itself is to be removed, so another voter must lead first. The proposing
             // node repeats its proposal for the new leader.
             Some(successor) if voters.contains(&me) => consensus.transfer_leadership(successor),
-            Some(_) => {
-                let since = self.last_tick.unwrap_or_else(Instant::now);
-                self.leaving
-                    .extend(voters.into_iter().map(|node| (node, since)));
-                if !self.deferred.contains(&proposal) {
-                    self.deferred.push(proposal);
-                }
-            }
+            Some(_) => self.defer(proposal, voters, now),
+        }
+    }
+
+    /// Appends the deferred removals that have nothing to wait for any more.
+    pub fn propose_deferred(
+        &mut self,
+        consensus: &mut Consensus,
+        state: &ClusterState,
+        me: NodeId,
+        now: Instant,
+    ) {
+        for proposal in std::mem::take(&mut self.deferred) {
+            self.propose(proposal, consensus, state, me, now);
+        }
+    }
+
+    fn defer(&mut self, proposal: Vec<u8>, leaving: Vec<NodeId>, now: Instant) {
+        self.leaving
+            .extend(leaving.into_iter().map(|node| (node, now)));
+        if !self.deferred.contains(&proposal) {
+            self.deferred.push(proposal);
         }
     }
 
@@ -126,8 +177,10 @@ impl LeaderTasks {
         let is_leaving = |node| self.leaving.contains_key(&node);
         choose_voters(consensus, state, me, is_leaving, is_lost);
         raise_version(state, proposals);
-        for proposal in std::mem::take(&mut self.deferred) {
-            self.propose(proposal, consensus, me);
+        self.propose_deferred(consensus, state, me, now);
+        // Members whose removal was refused may serve again.
+        if self.deferred.is_empty() && consensus.applied_index() >= self.removal_index {
+            self.revocations.clear();
         }
     }
 }
@@ -161,16 +214,21 @@ fn mark_down(
     }
 }
 
+fn commands(proposal: &Proposal) -> &[Command] {
+    match proposal {
+        Proposal::Batch { commands, .. } => commands,
+        _ => &[],
+    }
+}
+
 /// Returns the nodes that a proposal removes from the cluster with [`Command::Remove`].
 fn removed(proposal: &Proposal) -> impl Iterator<Item = NodeId> {
-    let commands = match proposal {
-        Proposal::Batch { commands, .. } => &commands[..],
-        _ => &[],
-    };
-    commands.iter().filter_map(|command| match command {
-        Command::Remove { node } => Some(*node),
-        _ => None,
-    })
+    commands(proposal)
+        .iter()
+        .filter_map(|command| match command {
+            Command::Remove { node } => Some(*node),
+            _ => None,
+        })
 }
 
 /// Raises the version of the metadata log that the cluster uses, once all members support a higher one. A single

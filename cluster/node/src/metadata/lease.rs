@@ -178,6 +178,12 @@ impl Lease {
         }
     }
 
+    /// Ends this node's lease. Only the grant of a later request begins a new one.
+    pub fn release(&mut self) {
+        self.start = None;
+        self.own_requests.clear();
+    }
+
     /// Records that the clock of another node has advanced by `missed` more than this node's
     /// monotonic clock. This machine may have been suspended for that long, so the time counts
     /// against the lease until a later request is granted.
@@ -283,6 +289,16 @@ mod tests {
             end if now.system_ms >= end.pause_at_ms => Paused,
             _ => Serving,
         }
+    }
+
+    #[test]
+    fn a_delayed_grant_does_not_renew_a_released_lease() {
+        let (mut lease, manual, clock) = granted();
+        manual.advance(MAX_RENEWAL_INTERVAL);
+        let at = lease.due(clock.sample()).expect("the second request");
+        lease.release();
+        lease.renew(at);
+        assert_eq!(state(&lease, clock), Expired);
     }
 
     #[test]

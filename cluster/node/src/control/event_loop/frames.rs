@@ -46,7 +46,7 @@ impl Metadata {
             ControlFrame::Campaign {} => self.consensus.campaign_as_learner(),
             ControlFrame::Propose { proposal } => {
                 if self.consensus.is_leader() {
-                    self.propose(proposal);
+                    self.propose(proposal, now);
                 }
             }
             ControlFrame::Applied { index, routes } => {
@@ -76,6 +76,10 @@ impl Metadata {
                 if proposals.is_up && epoch == proposals.epoch {
                     self.lease.renew(asked_at);
                 }
+            }
+            ControlFrame::Revoke { term, number } => self.release_lease(from, term, number),
+            ControlFrame::Released { term, number } => {
+                self.receive_release(from, term, number, now)
             }
             ControlFrame::Condition { condition } => self.conditions.record(from, condition),
             ControlFrame::Memory { memory } => drop(self.conditions.memory.insert(from, memory)),

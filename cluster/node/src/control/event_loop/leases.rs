@@ -1,4 +1,4 @@
-//! Requests for this node's lease, and grants of leases on the leader.
+//! Requests for this node's lease, and grants and revocations of leases on the leader.
 
 use std::time::{Duration, Instant};
 
@@ -59,7 +59,9 @@ impl Metadata {
         let state = self.member.state_machine.state();
         for round in std::mem::take(&mut self.member.confirmed_rounds) {
             for (node, epoch, asked_at) in self.lease.confirm_round(round) {
-                if !self.leader_tasks.expiry.may_renew(node, epoch, state) {
+                if !self.leader_tasks.expiry.may_renew(node, epoch, state)
+                    || self.leader_tasks.revocations.contains(node)
+                {
                     continue;
                 }
                 if node == me {
@@ -85,6 +87,42 @@ impl Metadata {
         {
             proposals.push(command, None);
         }
+    }
+
+    /// Asks the members that this leader is about to remove to end their leases, so that it needn't wait for the expiry.
+    pub(super) fn send_revocations(&self) {
+        if !self.consensus.is_leader() {
+            return;
+        }
+        let term = self.consensus.term();
+        for (node, number) in self.leader_tasks.revocations.unanswered(self.state()) {
+            let frame = ControlFrame::Revoke { term, number };
+            if frame.introduced_in() <= self.state().version() {
+                self.channel.send(node, &frame);
+            }
+        }
+    }
+
+    /// Ends this node's lease at the request of the leader of `term`, and confirms this.
+    pub(super) fn release_lease(&mut self, leader: NodeId, term: u64, number: u64) {
+        if term != self.consensus.term() {
+            return;
+        }
+        self.lease.release();
+        self.member.prepare_removal();
+        self.channel
+            .send(leader, &ControlFrame::Released { term, number });
+    }
+
+    pub(super) fn receive_release(&mut self, from: NodeId, term: u64, number: u64, now: Instant) {
+        if term != self.consensus.term() || !self.consensus.is_leader() {
+            return;
+        }
+        let me = self.member.node_id();
+        let state = self.member.state_machine.state();
+        self.leader_tasks.revocations.record_release(from, number);
+        self.leader_tasks
+            .propose_deferred(&mut self.consensus, state, me, now);
     }
 
     /// Tells a new leader when this node has last heard from an earlier one. Without the report, the leader waits for

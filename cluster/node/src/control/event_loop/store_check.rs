@@ -25,7 +25,7 @@ impl Metadata {
         self.epoch_end_due = None;
         // The leader hears from this process, so the lease of the previous one would never expire.
         if let Some(proposal) = self.end_of_previous_epoch() {
-            self.propose(proposal.encode());
+            self.propose(proposal.encode(), now);
         }
     }
 

@@ -8,7 +8,7 @@ use dunlin_meta::{Command, StoreId};
 use super::workload::Workload;
 use crate::bug::Bug;
 use crate::cluster::{Cluster, Damage};
-use crate::incidents::{GRACE_TIME, MachineIndex};
+use crate::incidents::{GRACE_TIME, IncidentKind, MachineIndex};
 use crate::rng::Rng;
 use crate::run::world::World;
 use crate::violation::{Violation, ViolationKind};
@@ -115,7 +115,13 @@ fn check_copies(cluster: &Cluster, machine: MachineIndex, store: StoreId) -> Res
     let mut incidents = cluster
         .incidents
         .during(cluster.now.saturating_sub(GRACE_TIME), cluster.now);
-    let is_disturbed = incidents.any(|incident| incident.start < cluster.now);
+    let is_disturbed = incidents.any(|incident| {
+        // The node stops serving just before its removal.
+        let is_removal = incident.kind == IncidentKind::Outage
+            && cluster.nodes[incident.node].machine == machine
+            && incident.start > cluster.now.saturating_sub(GRACE_TIME);
+        incident.start < cluster.now && !is_removal
+    });
     let needed = if is_disturbed {
         1
     } else {
