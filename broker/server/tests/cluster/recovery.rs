@@ -48,7 +48,10 @@ fn recover(node: &Daemon, options: &[&str]) -> Command {
 
 /// Returns the crashed nodes of a cluster with three copies. `prepare` runs before the crash.
 fn with_three_copies(prepare: impl Fn(&Daemon)) -> [Daemon; 3] {
-    let mut nodes = three_nodes_with("cluster.name = \"n{node}\"\ncluster.copies = 3\n");
+    // With `min_copies`, a slow machine can't leave a replica outdated.
+    let mut nodes = three_nodes_with(
+        "cluster.name = \"n{node}\"\ncluster.copies = 3\ncluster.min_copies = 3\n",
+    );
     for node in &nodes {
         WAIT.until("two replicas", || {
             node.http("GET", "/metrics", "")
@@ -59,7 +62,14 @@ fn with_three_copies(prepare: impl Fn(&Daemon)) -> [Daemon; 3] {
     fill(&nodes);
     prepare(&nodes[0]);
     nodes.iter().for_each(|node| node.signal(Signal::STOP));
-    nodes.iter_mut().for_each(Daemon::crash);
+    for node in &mut nodes {
+        node.crash();
+        let settings = fs::read_to_string(node.file("dunlin.toml")).expect("a file");
+        node.write(
+            "dunlin.toml",
+            &settings.replace("cluster.min_copies = 3\n", ""),
+        );
+    }
     nodes
 }
 
@@ -123,7 +133,11 @@ fn an_intact_replica_is_preferred_to_a_damaged_original() {
     fs::write(&path, &content[..at as usize]).expect("a shorter file");
     let alone = output(recover(&first, &[]));
     assert!(alone.contains("damaged, so it lacks"), "{alone}");
-    assert_eq!(preview(), intact);
+    let from_replica = format!("n0: from {other}/copies/1");
+    assert_eq!(
+        preview(),
+        intact.replace("n0: from dunlin-data", &from_replica)
+    );
 
     fs::write(&path, content).expect("a file");
     damage_message(&own, FileKind::Records, 5);
