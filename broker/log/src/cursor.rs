@@ -30,9 +30,14 @@ impl LogCursor {
                 None => return Ok(()),
             },
         };
-        for number in first..=first.max(existing.last().copied().unwrap_or(0)) {
+        let newest = first.max(existing.last().copied().unwrap_or(0));
+        for number in first..=newest {
             let file = open(disk, number)?;
             let Some(mut segment) = Segment::open(number, &*file)? else {
+                // A header is synced before the next segment is created.
+                if number < newest {
+                    return Err(damaged(number, 0, "the segment header is invalid"));
+                }
                 break;
             };
             let start = match self.at {
@@ -153,6 +158,18 @@ mod tests {
             drop(log);
             assert_eq!(open_after(&disk, &cursor, &mut read).is_ok(), is_read);
             assert_eq!(read.len(), if is_read { 20 } else { 2 });
+        }
+    }
+
+    #[test]
+    fn only_the_newest_segment_may_have_an_incomplete_header() {
+        let (intact, log) = log_with(20);
+        let (oldest, newest) = log.segment_range();
+        for number in oldest..=newest {
+            let disk = intact.copy();
+            open(&disk, number).unwrap().set_len(15).unwrap();
+            let read = LogCursor::default().advance(&disk, &mut |_, _| Ok(()));
+            assert_eq!(read.is_ok(), number == newest, "segment {number}");
         }
     }
 
