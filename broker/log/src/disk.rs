@@ -141,12 +141,12 @@ pub(crate) fn read_exact_at(
 }
 
 /// Size of the smallest unit in which a disk becomes unreadable.
-const SECTOR_BYTES: u64 = 512;
+pub(crate) const SECTOR_BYTES: u64 = 512;
 /// Size of the units that a file system can overwrite without reading them.
 pub(crate) const BLOCK_BYTES: u64 = 4096;
 
-/// Fills `into` with the bytes from `offset`, as far as the file has them. Unreadable sectors become zeros, and the offsets
-/// of their blocks are returned.
+/// Fills `into` with the bytes from `offset`, as far as the file has them. Unreadable sectors become zeros, and their offsets
+/// are returned.
 ///
 /// # Errors
 /// The disk failed in another way.
@@ -170,7 +170,7 @@ pub fn read_readable(
             let end = into.len().min(done + rest_of_sector);
             if !try_read(at, &mut into[done..end])? {
                 into[done..end].fill(0);
-                unreadable.insert(at - at % BLOCK_BYTES);
+                unreadable.insert(at - at % SECTOR_BYTES);
             }
             done = end;
         }

@@ -3,15 +3,18 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use crate::disk::{BLOCK_BYTES, Disk, SyncPoint, open_or_create, read_readable};
+use crate::disk::{BLOCK_BYTES, Disk, SECTOR_BYTES, SyncPoint, open_or_create, read_readable};
 use crate::format::{Frame, HEADER_BYTES, SegmentHeader, VALID_NUMBERS, file_name, segment_of};
 use crate::frames::{ValidFrame, find_frames};
+
+/// Replaces unreadable bytes in a file. Zeros would look like preallocated space, and hide the loss of a log's end.
+const LOST_BYTE: u8 = 0xff;
 
 /// Content of a segment's file.
 pub struct SegmentImage {
     pub(crate) number: u64,
     bytes: Vec<u8>,
-    /// Offsets of the blocks with sectors that the disk can't read. These sectors are zeros in `bytes`.
+    /// Offsets of the sectors that the disk can't read.
     unreadable: BTreeSet<u64>,
     /// Offsets of the blocks that differ from the file.
     changed: BTreeSet<u64>,
@@ -55,6 +58,22 @@ impl SegmentImage {
         };
         image.bytes = vec![0; file.len()?.min(limit) as usize];
         image.unreadable = read_readable(&*file, 0, &mut image.bytes)?;
+        Ok(image)
+    }
+
+    /// Reads the first `limit` bytes of a segment in order to save them again. Unreadable sectors become invalid data.
+    pub(crate) fn read_for_repair(disk: &dyn Disk, number: u64, limit: u64) -> io::Result<Self> {
+        let mut image = Self::read_until(disk, number, limit)?;
+        if image.unreadable.is_empty() {
+            return Ok(image);
+        }
+        // Up to here, checksums show that the zeros are right.
+        let valid = image.valid_part().map_or(0, |valid| valid.bytes);
+        for &sector in &image.unreadable {
+            let end = image.len().min(sector + SECTOR_BYTES);
+            let start = valid.clamp(sector, end);
+            image.bytes[start as usize..end as usize].fill(LOST_BYTE);
+        }
         Ok(image)
     }
 
@@ -125,7 +144,7 @@ impl SegmentImage {
         let is_readable = self
             .unreadable
             .last()
-            .is_none_or(|block| block + BLOCK_BYTES <= offset);
+            .is_none_or(|sector| sector + SECTOR_BYTES <= offset);
         let zeros = [0; BLOCK_BYTES as usize];
         let mut blocks = self.part(offset, u64::MAX).chunks(zeros.len());
         is_readable && blocks.all(|block| zeros.starts_with(block))
@@ -137,7 +156,8 @@ impl SegmentImage {
             let block = offset - offset % BLOCK_BYTES;
             let length = (block + BLOCK_BYTES - offset).min(bytes.len() as u64);
             let (piece, rest) = bytes.split_at(length as usize);
-            if self.unreadable.remove(&block) || self.part(offset, length) != piece {
+            let mut bad_sectors = self.unreadable.range(block..block + BLOCK_BYTES);
+            if bad_sectors.next().is_some() || self.part(offset, length) != piece {
                 self.changed.insert(block);
                 self.bytes
                     .resize(self.len().max(offset + length) as usize, 0);

@@ -21,7 +21,7 @@ impl LogPatcher<'_> {
         is_same_history: bool,
         limit: u64,
     ) -> io::Result<bool> {
-        let mut own = SegmentImage::read_until(self.0, other.number, limit)?;
+        let mut own = SegmentImage::read_for_repair(self.0, other.number, limit)?;
         let next = header_of(self.0, other.number + 1)?.map(|header| header.first);
         let comparison = Comparison::new(&own, other);
         let trusted = if is_same_history {

@@ -1,8 +1,8 @@
 //! Damage to synced data is reported with its location and with advice.
 
 use dunlin_log::{
-    Disk, Durability, FaultyDisk, FileDamage, LogPatcher, MemoryDisk, OpenError, Options,
-    SegmentImage, Urgency, inspect, read_readable,
+    Disk, Durability, EndState, FaultyDisk, FileDamage, LogEnd, LogPatcher, MemoryDisk, OpenError,
+    Options, SegmentImage, Urgency, inspect, read_readable,
 };
 use proptest::prelude::*;
 
@@ -23,6 +23,23 @@ fn a_repair_from_a_shorter_copy_keeps_the_neighbours_of_a_bad_sector() {
 }
 
 #[test]
+fn a_repair_from_a_shorter_copy_does_not_hide_an_unreadable_end() {
+    let (intact, expected) = written_log(20, 8192);
+    let marked = LogEnd::examine(&written_log(2, 8192).0).unwrap().valid;
+    let disk = FaultyDisk::with_content(&intact, 1);
+    LogEnd::expect(&disk, marked).unwrap();
+    let disk = disk.rebooted(1);
+    assert_eq!(LogEnd::examine(&disk).unwrap().state, EndState::Complete);
+    disk.damage(FIRST, &FileDamage::Unreadable(512..2048));
+    for bytes in [1000, 1500, u64::MAX] {
+        assert_eq!(LogEnd::examine(&disk).unwrap().state, EndState::Unknown);
+        let other = SegmentImage::read_until(&intact, 1, bytes).unwrap();
+        assert!(LogPatcher(&disk).patch(&other, true, u64::MAX).unwrap());
+    }
+    assert_eq!(open(disk, options()).unwrap().1, expected);
+}
+
+#[test]
 fn an_unaligned_read_loses_only_the_bad_sector() {
     let disk = FaultyDisk::new(1);
     let file = disk.create(FIRST).unwrap();
@@ -31,8 +48,8 @@ fn an_unaligned_read_loses_only_the_bad_sector() {
     disk.damage(FIRST, &FileDamage::Unreadable(4608..5120));
     content[4608..5120].fill(0);
     let mut found = [2; 8900];
-    let blocks = read_readable(&*file, 100, &mut found).unwrap();
-    assert_eq!(Vec::from_iter(blocks), [4096]);
+    let sectors = read_readable(&*file, 100, &mut found).unwrap();
+    assert_eq!(Vec::from_iter(sectors), [4608]);
     assert_eq!(found, content[100..]);
 }
 
