@@ -168,6 +168,13 @@ impl SegmentImage {
         }
     }
 
+    /// Makes [`SegmentImage::save`] overwrite all unreadable sectors.
+    pub(crate) fn give_up_unreadable(&mut self) {
+        for sector in &self.unreadable {
+            self.changed.insert(sector - sector % BLOCK_BYTES);
+        }
+    }
+
     /// Writes the changed blocks to the file. Whole blocks are written, because only that replaces a bad sector. Returns
     /// whether there were any.
     pub(crate) fn save(self, disk: &dyn Disk) -> io::Result<bool> {

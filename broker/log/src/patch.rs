@@ -34,6 +34,14 @@ impl LogPatcher<'_> {
         own.save(self.0)
     }
 
+    /// Overwrites the unreadable sectors of a segment with invalid data, and returns whether there were any. The log must
+    /// not be in use.
+    pub fn give_up_unreadable(&self, segment: u64) -> io::Result<bool> {
+        let mut own = SegmentImage::read_for_repair(self.0, segment, u64::MAX)?;
+        own.give_up_unreadable();
+        own.save(self.0)
+    }
+
     /// Returns the offset from which this log contradicts a segment of another copy.
     pub fn find_fork(&self, other: &SegmentImage) -> io::Result<Option<LogOffset>> {
         let segment = other.number;

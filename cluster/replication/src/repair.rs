@@ -115,6 +115,27 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Repair<'a, S> {
         }
         Ok(())
     }
+
+    /// Turns unreadable sectors behind the end of all current copies into a torn write, so that the log can be opened.
+    /// After a power failure of all nodes, none may be able to confirm that end. All nodes must have answered, and the log
+    /// must not be in use.
+    pub fn give_up_unreadable_end(&mut self, damaged: &mut Vec<u64>) -> io::Result<()> {
+        let disk = self.local.disk;
+        let end = LogEnd::examine(disk)?.valid;
+        let current = self.sources.values().filter(|source| source.is_current);
+        let longest = current.map(|source| source.end).max().unwrap_or_default();
+        // Without another copy, these sectors may have acknowledged changes, and the read error may be temporary.
+        if longest.segment == 0 || longest > end || damaged.last() != Some(&end.segment) {
+            return Ok(());
+        }
+        if LogPatcher(disk).give_up_unreadable(end.segment)? {
+            self.local.changed.insert(end.segment);
+            if is_segment_intact(disk, end.segment)? {
+                damaged.pop();
+            }
+        }
+        Ok(())
+    }
 }
 
 struct LocalCopy<'a> {

@@ -4,8 +4,8 @@ use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use dunlin_log::{
-    Log, LogSalvage, MemoryDisk, Options, Precedence, Scrub, Urgency, inspect, segment_name,
-    segment_numbers,
+    FaultyDisk, FileDamage, Log, LogSalvage, MemoryDisk, Options, Precedence, Scrub, Urgency,
+    inspect, segment_name, segment_numbers,
 };
 use dunlin_meta::StoreId;
 
@@ -68,7 +68,7 @@ fn change(disk: &MemoryDisk, segment: u64, change: impl FnOnce(&mut Vec<u8>)) {
     disk.put(&segment_name(segment), file);
 }
 
-fn records(disk: &MemoryDisk) -> Vec<u8> {
+fn records(disk: &dyn Disk) -> Vec<u8> {
     let mut records = Vec::new();
     let mut replay = |_, record: &[u8]| {
         records.extend(record.first());
@@ -200,6 +200,36 @@ async fn damage_after_the_end_of_a_complete_copy_is_cut_off() {
     change(&own, 4, |file| file[48 + 4 * 652] ^= 1);
     assert!(repair(&own, &follower, true).await);
     assert_eq!(records(&own), records(&follower));
+}
+
+#[tokio::test]
+async fn an_unreadable_end_is_given_up_only_behind_a_current_copy() {
+    let longer = filled();
+    let follower = longer.copy();
+    let marked = LogEnd::examine(&follower).expect("a log").valid;
+    follower.remove(dunlin_log::END_MARK).expect("the file");
+    append(&longer, 14..15);
+    for is_current in [true, false] {
+        let own = FaultyDisk::with_content(&longer, 1);
+        LogEnd::expect(&own, marked).expect("it is written");
+        own.damage(&segment_name(4), &FileDamage::Unreadable(3072..3584));
+        let (near, far) = tokio::io::duplex(1 << 16);
+        let mut remaining = vec![4];
+        let repaired = async {
+            let store = StoreId::new(1).expect("not 0");
+            let mut repair = Repair::new(&own, true);
+            let source = RemoteCopy::open(near, store, is_current).await?;
+            repair.sources.insert(NodeId(NonZeroU64::MIN), source);
+            repair.give_up_unreadable_end(&mut remaining)
+        };
+        let other: Arc<dyn Disk> = Arc::new(follower.clone());
+        let served = serve_copy(far, async |_| Ok(Some(other)));
+        tokio::try_join!(repaired, served).expect("the disks work");
+        assert_eq!(remaining.is_empty(), is_current);
+        if is_current {
+            assert_eq!(records(&own), records(&follower));
+        }
+    }
 }
 
 #[tokio::test]
