@@ -10,7 +10,9 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use tokio::sync::Semaphore;
 
 use crate::endpoints::close_reason::{CloseReason, LinkError, explain_connection_error};
-use crate::endpoints::connection::{LARGE, REGISTRATION, WORKER, number_from_cid};
+use crate::endpoints::connection::{
+    HANDSHAKE_TIMEOUT, LARGE, REGISTRATION, WORKER, handshake_timeout, number_from_cid,
+};
 use crate::endpoints::tls;
 use crate::identity::verify::CertifiedNode;
 use crate::link::link_connection::LinkConnection;
@@ -26,6 +28,8 @@ const MAX_UNAUTHENTICATED: usize = 256;
 /// Above this number of unauthenticated connections, callers must first prove that they own their source address (QUIC
 /// Retry).
 const MAX_WITHOUT_RETRY: usize = MAX_UNAUTHENTICATED / 2;
+/// Number of unauthenticated connections that may take longer than [`HANDSHAKE_TIMEOUT`].
+const MAX_SLOW_HANDSHAKES: usize = MAX_UNAUTHENTICATED / 8;
 
 /// Maximum number of concurrent certificate requests per socket, counted separately for members and unknown callers.
 const MAX_CERTIFICATE_REQUESTS: usize = 16;
@@ -54,7 +58,7 @@ pub(crate) async fn accept(
         let (local, issuer, requests) = (local.clone(), issuer.clone(), requests.clone());
         tokio::spawn(async move {
             let address = incoming.remote_address();
-            let authenticated = authenticate(&local, incoming).await;
+            let authenticated = authenticate(&local, incoming, pending).await;
             drop(permit);
             let refused = match authenticated {
                 Ok(Accepted::Link) => return,
@@ -116,10 +120,19 @@ async fn answer(
 }
 
 /// Authenticates the caller. A connection of a link is passed to the task that maintains the link; other connections
-/// are returned.
-async fn authenticate(local: &LocalNode, incoming: Incoming) -> Result<Accepted, LinkError> {
+/// are returned. `pending` is the number of other unauthenticated connections.
+async fn authenticate(
+    local: &LocalNode,
+    incoming: Incoming,
+    pending: usize,
+) -> Result<Accepted, LinkError> {
     let number = number_from_cid(incoming.orig_dst_cid());
-    let connection = local.endpoints.accept(incoming, number).await;
+    let limit = if pending < MAX_SLOW_HANDSHAKES {
+        handshake_timeout(number)
+    } else {
+        HANDSHAKE_TIMEOUT
+    };
+    let connection = local.endpoints.accept(incoming, number, limit).await;
     let connection = connection.map_err(|error| match error {
         // If this crate's certificate verifier refused the peer's certificate, `reason` explains why.
         quinn::ConnectionError::TransportError(error) => error.reason,
@@ -144,7 +157,7 @@ async fn authenticate(local: &LocalNode, incoming: Incoming) -> Result<Accepted,
         CloseReason::CertificateExpired.close(&connection);
         return Err(format!("the certificate of node {node} has expired").into());
     }
-    let part = LinkConnection::accept(connection).await?;
+    let part = LinkConnection::accept(connection, number).await?;
     let peer = local
         .peer(node)
         .ok_or("peer was removed from the cluster")?;

@@ -25,8 +25,8 @@ use tokio::sync::{oneshot, watch};
 
 use crate::endpoints::addresses::ConnectError;
 use crate::endpoints::connection::{
-    CONNECTION_COUNT, CONTROL, HANDSHAKE_TIMEOUT, LARGE, MAX_CONNECTION_NUMBER, MAX_PAYLOAD_BYTES,
-    REGISTRATION, SocketCidGenerator, WORKER, random_cid, transport_config,
+    CONNECTION_COUNT, CONTROL, LARGE, MAX_CONNECTION_NUMBER, MAX_PAYLOAD_BYTES, REGISTRATION,
+    SocketCidGenerator, WORKER, handshake_timeout, random_cid, transport_config,
 };
 use crate::endpoints::quic_socket::QuicSocket;
 use crate::endpoints::tls::SERVER_NAME;
@@ -199,9 +199,10 @@ impl Endpoints {
         &self,
         incoming: Incoming,
         number: u8,
+        limit: Duration,
     ) -> Result<Connection, ConnectionError> {
         let config = self.server_configs[usize::from(number)].clone();
-        with_timeout(incoming.accept_with(config)?).await
+        with_timeout(limit, incoming.accept_with(config)?).await
     }
 }
 
@@ -251,7 +252,8 @@ pub(crate) async fn connect_to_worker(
     config.transport_config(transport_config(number));
     config.initial_dst_cid_provider(Arc::new(move || random_cid(number, worker)));
     let connecting = endpoint.connect_with(config, address, SERVER_NAME);
-    match with_timeout(connecting.map_err(ConnectError::failed)?).await {
+    let limit = handshake_timeout(number);
+    match with_timeout(limit, connecting.map_err(ConnectError::failed)?).await {
         Ok(connection) => Ok(connection),
         // The control connection has shown that the address and the packet size work.
         Err(ConnectionError::TimedOut) if !matches!(number, CONTROL | REGISTRATION) => {
@@ -269,8 +271,11 @@ pub(crate) async fn connect_to_worker(
     }
 }
 
-async fn with_timeout(connecting: quinn::Connecting) -> Result<Connection, ConnectionError> {
-    let connecting = tokio::time::timeout(HANDSHAKE_TIMEOUT, connecting);
+async fn with_timeout(
+    limit: Duration,
+    connecting: quinn::Connecting,
+) -> Result<Connection, ConnectionError> {
+    let connecting = tokio::time::timeout(limit, connecting);
     connecting.await.unwrap_or(Err(ConnectionError::TimedOut))
 }
 

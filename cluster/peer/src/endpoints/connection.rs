@@ -39,6 +39,8 @@ pub(crate) const MAX_CONNECTION_NUMBER: u8 = 0b111;
 /// Time limit for each step of establishing a link. It is long, because a new attempt would only add work for an overloaded
 /// node. [`IDLE_TIMEOUT`] detects a peer that doesn't respond at all.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(15);
+/// Time limit for the remaining connections of a link, while its control connection shows that the peer is running.
+pub(crate) const COMPLETION_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// A link ends if nothing was received from the peer on the control connection for this long.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
@@ -80,6 +82,15 @@ pub(crate) fn max_buffered_bytes(number: u8) -> usize {
         // Nodes that request a certificate may not be members yet, so they get little memory.
         REGISTRATION => 64 << 10,
         _ => 8 << 20,
+    }
+}
+
+/// Returns the time limit for the handshake or the hello of the connection with this number.
+pub(crate) fn handshake_timeout(number: u8) -> Duration {
+    if number != CONTROL && usize::from(number) < CONNECTION_COUNT {
+        COMPLETION_TIMEOUT
+    } else {
+        HANDSHAKE_TIMEOUT
     }
 }
 

@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
 use crate::endpoints::close_reason::{CloseReason, LinkError};
-use crate::endpoints::connection::{CONNECTION_COUNT, CONTROL, HANDSHAKE_TIMEOUT};
+use crate::endpoints::connection::{COMPLETION_TIMEOUT, CONNECTION_COUNT, CONTROL};
 use crate::link::dial::dial;
 use crate::link::link_connection::{LinkConnection, LinkConnections};
 use crate::link::local::{LocalNode, random_u64};
@@ -143,7 +143,7 @@ async fn accept_link(
         Ok::<_, LinkError>(Attempt::Finished(Ok(connections)))
     };
     let collected = tokio::select! {
-        collected = timeout(2 * HANDSHAKE_TIMEOUT, collect) => {
+        collected = timeout(COMPLETION_TIMEOUT, collect) => {
             collected.unwrap_or_else(|_| Err("peer did not complete the link".into()))
         }
         _ = control_connection.closed() => Err(LinkError::from_connection(&control_connection)),

@@ -7,7 +7,7 @@ use quinn::{Connection, RecvStream, SendStream};
 use tokio::time::timeout;
 
 use crate::endpoints::close_reason::{CloseReason, LinkError};
-use crate::endpoints::connection::HANDSHAKE_TIMEOUT;
+use crate::endpoints::connection::handshake_timeout;
 use crate::link::hello::{Hello, MAX_HELLO_BYTES};
 
 /// One of the QUIC connections that make up a link between two nodes.
@@ -33,7 +33,7 @@ pub(crate) fn unix_time_ms() -> u64 {
 impl LinkConnection {
     /// Sends a hello on a connection opened by this node, and waits for the peer's hello.
     pub async fn initiate(connection: Connection, hello: &Hello) -> Result<Self, LinkError> {
-        with_timeout(async {
+        with_timeout(hello.connection, async {
             let opened = connection.open_bi().await;
             let (mut send, receive) =
                 opened.map_err(|_| LinkError::from_connection(&connection))?;
@@ -45,8 +45,8 @@ impl LinkConnection {
     }
 
     /// Waits for the peer's hello on a connection that the peer opened.
-    pub async fn accept(connection: Connection) -> Result<Self, LinkError> {
-        with_timeout(async {
+    pub async fn accept(connection: Connection, number: u8) -> Result<Self, LinkError> {
+        with_timeout(number, async {
             let accepted = connection.accept_bi().await;
             let (send, receive) = accepted.map_err(|_| LinkError::from_connection(&connection))?;
             Self::read(connection, send, receive).await
@@ -100,7 +100,10 @@ impl LinkConnection {
     }
 }
 
-async fn with_timeout<T>(work: impl Future<Output = Result<T, LinkError>>) -> Result<T, LinkError> {
-    let work = timeout(HANDSHAKE_TIMEOUT, work).await;
+async fn with_timeout<T>(
+    number: u8,
+    work: impl Future<Output = Result<T, LinkError>>,
+) -> Result<T, LinkError> {
+    let work = timeout(handshake_timeout(number), work).await;
     work.unwrap_or_else(|_| Err("peer did not send a hello in time".into()))
 }
