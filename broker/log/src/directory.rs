@@ -3,13 +3,14 @@
 use std::fmt;
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io;
+use std::num::NonZeroU64;
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
 use std::time::UNIX_EPOCH;
 
 use parking_lot::Mutex;
-use rustix::fs::{Advice, FallocateFlags};
+use rustix::fs::{Advice, FallocateFlags, OFlags};
 use rustix::io::Errno;
 
 use crate::disk::{Disk, DiskFile, SyncPoint};
@@ -90,6 +91,8 @@ impl Directory {
             .mode(0o600);
         let path = self.path.join(name);
         let file = with_reserve(&path, || options.open(&path))?;
+        // Each read of a changed file would write its access time to the disk. Only the file's owner may turn that off.
+        let _ = rustix::fs::fcntl_setfl(&file, OFlags::NOATIME);
         Ok(Box::new(OpenFile {
             file,
             path: path.into(),
@@ -247,6 +250,12 @@ impl DiskFile for OpenFile {
     fn evict(&self) {
         // If the file system doesn't support this, the cached content is read.
         let _ = rustix::fs::fadvise(&self.file, 0, None, Advice::DontNeed);
+    }
+
+    fn evict_before(&self, offset: u64) {
+        if let Some(length) = NonZeroU64::new(offset) {
+            let _ = rustix::fs::fadvise(&self.file, 0, Some(length), Advice::DontNeed);
+        }
     }
 }
 

@@ -78,6 +78,9 @@ pub trait DiskFile: Send + Sync {
 
     /// Drops the cached content of the file, so that the next reads reach the device.
     fn evict(&self) {}
+
+    /// Like [`DiskFile::evict`] for the start of the file. Unsynced data after it is not written to the device.
+    fn evict_before(&self, _offset: u64) {}
 }
 
 /// Every place in which the log syncs data or file names to the disk. `tests/log/crashes.rs` shows that none of them

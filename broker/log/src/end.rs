@@ -78,6 +78,14 @@ impl LogEnd {
         Ok(end)
     }
 
+    /// Returns whether a log has a valid end mark. Reads no segment.
+    ///
+    /// # Errors
+    /// The disk failed.
+    pub fn is_marked(disk: &dyn Disk) -> io::Result<bool> {
+        Ok(EndMark::read(disk)?.is_some())
+    }
+
     /// Declares the present end of a log complete. Nothing may write to the log meanwhile.
     ///
     /// # Errors

@@ -99,7 +99,7 @@ pub use replica::LogReplica;
 pub use replicator::{LogOffset, Replicator};
 pub use reserve::{fill_reserve, is_reserve};
 pub use salvage::{DamagedPart, LogSalvage, Precedence, Salvaged, Successor};
-pub use scrub::{CheckedSegment, Scrub, damaged_segments, is_segment_intact};
+pub use scrub::{CheckedSegment, Scrub, damaged_segments, evict_committed, is_segment_intact};
 pub use stall::{DiskSample, DiskState, StallDetector};
 pub use stats::LogStats;
 pub use trim::trim_replica;

@@ -18,7 +18,8 @@ use rustix::mm::{Advice, MapFlags, ProtFlags, madvise, mmap, munmap};
 use rustix::param::page_size;
 
 const EXT4_MAGIC: FsWord = 0xef53;
-const MAPPING_BYTES: u64 = 1 << 20;
+/// Size of a mapping. It has room for all writes between two syncs.
+const MAPPING_BYTES: u64 = 256 << 10;
 /// Longest time for which a changed page stays unwritten with the default settings of Linux.
 const WRITEBACK_INTERVAL: Duration = Duration::from_secs(35);
 /// Limit for the prepared pages, which the next sync has to write.
@@ -132,6 +133,15 @@ impl Mapping {
         };
         // SAFETY: The range is mapped, and this advice only turns off reading ahead.
         unsafe { madvise(address, length, Advice::Random)? };
+        // Single pages replace the large folios of readers such as the scrub, and keep them from adding new ones.
+        fadvise(
+            file,
+            start + page_size() as u64,
+            None,
+            rustix::fs::Advice::DontNeed,
+        )?;
+        // SAFETY: The range is mapped, and this advice changes no content.
+        unsafe { madvise(address, length, Advice::LinuxPopulateRead)? };
         Ok(mapping)
     }
 
@@ -188,7 +198,7 @@ impl Drop for Mapping {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::{FileExt, MetadataExt};
+    use std::os::unix::fs::FileExt;
 
     use super::*;
 
@@ -222,15 +232,14 @@ mod tests {
     fn pages_are_prepared_once_for_each_change_of_the_modification_time() {
         let file = tempfile::tempfile().unwrap();
         file.set_len(MAPPING_BYTES).unwrap();
-        // In a sparse file, a page gets its space when it is prepared.
-        let prepared = || file.metadata().unwrap().blocks() * 512;
         let mapping = Mapping::new(&file, 0).unwrap();
-        let mapping = mapping.prepare(&file, 0, 64 << 10).unwrap();
-        let mapping = mapping.prepare(&file, 0, 128 << 10).unwrap();
-        assert_eq!(prepared(), 64 << 10);
+        let mapping = mapping.prepare(&file, 0, 4096).unwrap();
+        // From now on, each attempt to prepare pages fails.
+        file.set_len(0).unwrap();
+        file.set_modified(mapping.prepared_at.unwrap()).unwrap();
+        let mapping = mapping.prepare(&file, 0, 4096).unwrap();
         file.set_modified(SystemTime::UNIX_EPOCH).unwrap();
-        mapping.prepare(&file, 0, 128 << 10).unwrap();
-        assert_eq!(prepared(), 128 << 10);
+        assert!(mapping.prepare(&file, 0, 4096).is_err());
     }
 
     #[test]

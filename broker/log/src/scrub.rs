@@ -122,6 +122,27 @@ pub fn is_segment_intact(disk: &dyn Disk, segment: u64) -> io::Result<bool> {
     }
 }
 
+/// Drops the cached content of a segment with `bytes` of data, except for an end of more than a page whose sync is deferred.
+/// Linux would write that end early, with the pages that are prepared after it. A scrub after its sync reads it from the device.
+///
+/// # Errors
+/// The disk failed.
+pub fn evict_committed(
+    disk: &dyn Disk,
+    segment: u64,
+    file: &dyn DiskFile,
+    bytes: u64,
+) -> io::Result<()> {
+    let page_bytes = rustix::param::page_size() as u64;
+    match EndMark::read(disk)?.map(|mark| mark.end) {
+        Some(end) if end.segment == segment && bytes.saturating_sub(end.offset) > page_bytes => {
+            file.evict_before(end.offset - end.offset % page_bytes);
+        }
+        _ => file.evict(),
+    }
+    Ok(())
+}
+
 #[derive(Clone, Copy)]
 enum Expected {
     /// The log continues in a later segment. Has the position of the last batch, if it is known.

@@ -2,7 +2,7 @@
 
 use std::io::{self, ErrorKind};
 
-use dunlin_log::{CheckedSegment, Log, LogEnd, is_segment_intact};
+use dunlin_log::{CheckedSegment, Log, LogEnd, evict_committed, is_segment_intact};
 
 use crate::DiskStore;
 
@@ -40,7 +40,7 @@ pub fn scrub_file(store: &DiskStore, segment: u64) -> io::Result<Option<CheckedS
 /// Starts a new segment if the end mark is missing or unreadable, because each new segment rewrites the mark.
 fn restore_end_mark(log: &Log) -> io::Result<()> {
     // A new log, or one of release 0.3.0, gets its mark with the first commit.
-    if log.stats().batches > 0 && LogEnd::examine(&**log.disk())?.marked.is_none() {
+    if log.stats().batches > 0 && !LogEnd::is_marked(&**log.disk())? {
         log.start_segment();
         log.commit_now();
     }
@@ -52,9 +52,10 @@ fn verify(log: &Log, segment: u64, bytes: u64) -> io::Result<bool> {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(false),
         file => file?,
     };
-    file.evict();
+    let evict = || evict_committed(&**log.disk(), segment, &*file, bytes);
+    evict()?;
     let is_intact = file.len()? >= bytes && is_segment_intact(&**log.disk(), segment)?;
     // A scrub would otherwise displace the cached data that clients need.
-    file.evict();
+    evict()?;
     Ok(is_intact)
 }

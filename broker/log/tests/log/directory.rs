@@ -125,3 +125,18 @@ fn files_are_created_once_and_can_be_reopened() {
     disk.remove("x.log").unwrap();
     assert_eq!(disk.list().unwrap(), ["lock"]);
 }
+
+#[test]
+fn reads_leave_the_access_time_unchanged() {
+    let root = tempfile::tempdir().unwrap();
+    let directory = Directory::open(root.path()).unwrap();
+    let file = directory.create("file").unwrap();
+    file.write_at(0, b"data").unwrap();
+    let other = fs::File::open(root.path().join("file")).unwrap();
+    let accessed = std::time::UNIX_EPOCH;
+    other
+        .set_times(fs::FileTimes::new().set_accessed(accessed))
+        .unwrap();
+    assert_eq!(file.read_at(0, &mut [0; 4]).unwrap(), 4);
+    assert_eq!(other.metadata().unwrap().accessed().unwrap(), accessed);
+}
