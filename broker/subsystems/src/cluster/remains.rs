@@ -4,7 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use dunlin_log::{Directory, EndState, LogEnd, Scrub, trim_replica};
+use dunlin_log::{Directory, EndState, LogEnd, Scrub, damaged_segments, trim_replica};
 use dunlin_node::{
     ClusterState, FailoverDirectories, FailoverRecord, NodeId, Refusal, StoreId, complete_failback,
     replica_directory,
@@ -38,6 +38,32 @@ impl StoreCopy {
         trim_replica(&directory)
             .map_err(|error| io::Error::other(format!("the copy of {}: {error}", self.name)))
     }
+
+    /// Returns a value that is greater for better copies of a store.
+    fn rank(&self) -> (bool, Option<u64>, bool, bool, bool) {
+        let is_complete = self.is_current && !self.has_lost_end;
+        // An outdated replica can have more than a current copy that has lost its end.
+        let position = if is_complete {
+            None
+        } else {
+            self.last_position()
+        };
+        (
+            is_complete,
+            position,
+            self.is_current,
+            is_intact(&self.directory),
+            self.is_original,
+        )
+    }
+
+    /// Returns the position of the last batch, unless an interrupted catch-up has left a gap before it.
+    fn last_position(&self) -> Option<u64> {
+        let directory = Directory::open_unlocked(&self.directory).ok()?;
+        let end = LogEnd::examine(&directory).ok()?;
+        let is_usable = self.is_current || damaged_segments(&directory, &end).ok()?.is_empty();
+        is_usable.then_some(end.position)
+    }
 }
 
 /// Returns the best copy of each session store that the stopped nodes have in their data directories, starting with the
@@ -49,17 +75,9 @@ pub fn find(nodes: &[(NodeId, &Path)], state: &ClusterState) -> io::Result<Vec<S
     let mut best = Vec::<StoreCopy>::new();
     for &(node, data) in nodes {
         for copy in find_on_node(data, node, state)? {
-            let rank = |copy: &StoreCopy| {
-                (
-                    copy.is_current,
-                    !copy.has_lost_end,
-                    is_intact(&copy.directory),
-                    copy.is_original,
-                )
-            };
             let is_same = |it: &&mut StoreCopy| it.store.is_some() && it.store == copy.store;
             match best.iter_mut().find(is_same) {
-                Some(other) if rank(&copy) > rank(other) => *other = copy,
+                Some(other) if copy.rank() > other.rank() => *other = copy,
                 Some(_) => {}
                 None => best.push(copy),
             }
@@ -141,4 +159,40 @@ fn is_intact(path: &Path) -> bool {
         return false;
     };
     files.all(|file| file.is_ok_and(|file| file.is_intact))
+}
+
+#[cfg(test)]
+mod tests {
+    use dunlin_log::{Log, Options, Urgency};
+    use tempfile::TempDir;
+
+    use super::*;
+
+    fn rank(batches: usize, is_current: bool, has_lost_end: bool) -> impl Ord {
+        let directory = TempDir::new().expect("a directory");
+        let disk = Arc::new(Directory::open_unlocked(directory.path()).expect("it exists"));
+        let log = Log::open(disk, Options::default(), &mut |_, _| Ok(()), &mut |_| ())
+            .expect("an empty log");
+        for _ in 0..batches {
+            log.append(b"change", Urgency::Now);
+            log.commit().expect("it is written");
+        }
+        let copy = StoreCopy {
+            store: None,
+            name: String::new(),
+            directory: directory.path().into(),
+            is_current,
+            has_lost_end,
+            is_original: is_current,
+        };
+        copy.rank()
+    }
+
+    #[test]
+    fn an_outdated_replica_is_only_preferred_to_a_copy_that_has_lost_more() {
+        let outdated = rank(3, false, false);
+        assert!(rank(2, true, true) < outdated);
+        assert!(rank(3, true, true) > outdated);
+        assert!(rank(2, true, false) > outdated);
+    }
 }
