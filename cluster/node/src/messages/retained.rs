@@ -10,7 +10,7 @@
 //! The metadata log contains the state of each node. If two nodes have different messages for a
 //! topic, the newer one wins. Messages that only this node has are sent to the others.
 
-use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -42,6 +42,8 @@ pub(crate) struct RetainedSync {
     /// Epoch of this node in which the synchronization started. It restarts in each epoch.
     epoch: Epoch,
     source: Option<CopySource>,
+    /// The latest unanswered request of each node: the topic after which its page starts.
+    requests: BTreeMap<NodeId, String>,
     /// Nodes whose retained messages are completely copied.
     copied_nodes: BTreeSet<NodeId>,
     /// Nodes that have dropped a retained message for this node, so their messages must be copied
@@ -76,6 +78,7 @@ impl RetainedSync {
             transport,
             epoch: Epoch::default(),
             source: None,
+            requests: BTreeMap::new(),
             copied_nodes: BTreeSet::new(),
             missed: BTreeSet::new(),
             offers: VecDeque::new(),
@@ -88,7 +91,7 @@ impl RetainedSync {
 
     /// Continues the synchronization of retained messages. Returns a command to propose if this
     /// node's state has changed. `applied` is the index of the last log entry that each other node
-    /// has applied.
+    /// has applied. Must only be called while this process is up.
     pub fn poll(
         &mut self,
         state: &ClusterState,
@@ -96,6 +99,7 @@ impl RetainedSync {
         applied: &HashMap<NodeId, u64>,
         now: Instant,
     ) -> Option<Command> {
+        self.answer_requests();
         let member = state.member(me).ok()?;
         let known = state.store(member.store)?.retained;
         if self.epoch != member.epoch {
@@ -128,6 +132,19 @@ impl RetainedSync {
             self.propose_state(member.store, RetainedState::Ready)
         } else {
             None
+        }
+    }
+
+    fn answer_requests(&mut self) {
+        while let Some((node, after)) = self.requests.pop_first() {
+            let mut messages = Vec::new();
+            for message in &self.router.retained_after(&after, PAGE_BYTES) {
+                self.put(message, &mut messages);
+            }
+            let frame = encode(&BulkFrame::Retained { after, messages });
+            // If the response is lost, the requesting node starts again, with another node if
+            // possible.
+            let _: Result<(), SendError> = self.transport.send(node, Channel::Bulk, 0, frame);
         }
     }
 
@@ -276,14 +293,8 @@ impl RetainedSync {
     ) -> Result<(), DecodeError> {
         match frame {
             BulkFrame::RequestRetained { after } => {
-                let page = self.router.retained_after(&after, PAGE_BYTES);
-                let mut messages = Vec::new();
-                page.iter()
-                    .for_each(|message| self.put(message, &mut messages));
-                let frame = encode(&BulkFrame::Retained { after, messages });
-                // If the response is lost, the requesting node starts again, with another node if
-                // possible.
-                let _: Result<(), SendError> = self.transport.send(from, Channel::Bulk, 0, frame);
+                // Until this process is up, the other node takes it for the previous one, whose messages it may lack.
+                self.requests.insert(from, after);
             }
             BulkFrame::Retained { after, messages } => {
                 self.page(from, &after, &self.read(&messages)?, now)

@@ -20,6 +20,8 @@ use crate::clients::stored_sessions::StoredSessions;
 use crate::clients::wills::Wills;
 use crate::control::service::NodeState;
 use crate::frames::clients::{WillContent, WillFrame};
+use crate::frames::control::BulkFrame;
+use crate::frames::encode;
 use crate::messages::interests::InterestTable;
 use crate::messages::peers::Peers;
 use crate::messages::routing_table::RoutingTable;
@@ -434,4 +436,27 @@ fn wills_of_nodes_that_failed_earlier_are_not_published() {
         command(member, 3, Command::Down { node, epoch });
         assert_eq!(published.try_recv().is_ok(), is_up);
     }
+}
+
+/// A process that repairs its store has no retained messages, and an empty page would complete the other node's copy.
+#[test]
+fn a_request_for_retained_messages_waits_until_the_process_is_up() {
+    let mut member = three_nodes();
+    let transport = Arc::new(MockTransport::default());
+    member.retained_sync = RetainedSync::new(member.router.clone(), transport.clone());
+    member.proposals.down();
+    let now = Instant::now();
+    let request = BulkFrame::RequestRetained { after: "a".into() };
+    let received = member.retained_sync.receive(id(2), request, now);
+    received.expect("a valid frame");
+    member.sync_retained(now);
+    assert!(transport.take().is_empty());
+
+    up(&mut member, 1);
+    member.sync_retained(now);
+    let page = BulkFrame::Retained {
+        after: "a".into(),
+        messages: Vec::new(),
+    };
+    assert!(transport.take().contains(&(id(2), encode(&page))));
 }
