@@ -14,7 +14,6 @@ use dunlin_connection::{Ban, BanGate, BanTarget, MAX_BANS, MissingBans};
 use dunlin_router::{Session, is_feed_client_id};
 use dunlin_subsystems::clients::bans::{from_record, to_record};
 use dunlin_subsystems::clients::sessions;
-use dunlin_subsystems::storage::Storage;
 use dunlin_time::ClockReading;
 use hyper::StatusCode;
 use serde::de::DeserializeOwned;
@@ -52,8 +51,6 @@ const SYNC_INTERVAL: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// Time for which a change waits for the ban list of a node that has just started.
 const LIST_TIMEOUT: Duration = Duration::from_secs(1);
-/// Cluster version from which each node with a disk stores a ban list, even an empty one.
-const STORED_LIST_VERSION: u16 = 5;
 
 async fn list(call: &Call) -> Answer<Bans> {
     let clock = call.admin.router.read_clock();
@@ -167,13 +164,6 @@ async fn has_cluster_no_list(admin: &Admin, replies: &[NodeReply]) -> bool {
     // Names needn't be unique, so only the numbers are compared.
     let is_node = |name: &str| others.iter().any(|node| node.name == name);
     let replied = replies.iter().filter(|reply| is_node(&reply.node)).count();
-    let Some(status) = admin.cluster.brief_status().await else {
-        return false;
-    };
-    if status.cluster_version >= STORED_LIST_VERSION && matches!(admin.storage, Storage::Disk(_)) {
-        // The nodes that have replied may have lost their files, so an absent one may have the only list.
-        return replied >= others.len();
-    }
     let links = nodes.own.round_trips.iter();
     let linked = links.filter(|link| is_node(&link.node)).count();
     let running = others
@@ -185,7 +175,7 @@ async fn has_cluster_no_list(admin: &Admin, replies: &[NodeReply]) -> bool {
             )
         })
         .count();
-    // A start can take long, and a minority of the nodes must not block an updated cluster, or one without disks.
+    // A start can take long, and a minority of the nodes must not block a new or updated cluster.
     replied >= running && 2 * replied >= linked
 }
 

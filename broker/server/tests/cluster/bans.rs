@@ -10,6 +10,7 @@ use crate::nodes::{NO_FAILOVER, three_nodes_with};
 
 const FILES: [&str; 2] = ["dunlin-data/bans.json", "dunlin-data/bans.json.copy"];
 const MARK: &str = "dunlin-data/cluster/bans-stored";
+const BAN: &str = r#"{"kind": "client", "value": "pump"}"#;
 
 fn connect(node: &Daemon, client_id: &str) -> ReasonCode {
     let connect = Connect {
@@ -29,10 +30,9 @@ fn expect_stored_ban(node: &Daemon) {
 }
 
 /// Changes the files of the first two nodes while the third one is down.
-fn expect_wait_for_third_node(change_first: fn(&Daemon), change_second: fn(&Daemon)) {
+fn restart_two_nodes(change_first: fn(&Daemon), change_second: fn(&Daemon)) -> [Daemon; 3] {
     let mut nodes = three_nodes_with(&format!("{NO_FAILOVER}cluster.name = \"n{{node}}\"\n"));
-    let ban = r#"{"kind": "client", "value": "pump"}"#;
-    assert_eq!(nodes[0].http("POST", "/api/v1/bans", ban).0, 200);
+    assert_eq!(nodes[0].http("POST", "/api/v1/bans", BAN).0, 200);
     nodes.iter().for_each(expect_stored_ban);
     for node in &nodes {
         WAIT.until("the cluster has version 5", || {
@@ -45,13 +45,18 @@ fn expect_wait_for_third_node(change_first: fn(&Daemon), change_second: fn(&Daem
     change_first(&nodes[0]);
     change_second(&nodes[1]);
     nodes[..2].iter_mut().for_each(Daemon::launch_again);
+    nodes
+}
+
+fn expect_wait_for_third_node(change_first: fn(&Daemon), change_second: fn(&Daemon)) {
+    let mut nodes = restart_two_nodes(change_first, change_second);
     for node in &mut nodes[..2] {
         node.expect_start();
         assert_eq!(connect(node, "pump"), ReasonCode::ServerUnavailable);
         let (status, text) = node.http("GET", "/readyz", "");
         assert!(status == 503 && text.contains("bans"), "{status} {text}");
     }
-    assert_eq!(nodes[0].http("POST", "/api/v1/bans", ban).0, 409);
+    assert_eq!(nodes[0].http("POST", "/api/v1/bans", BAN).0, 409);
     assert!(!nodes[0].file(FILES[0]).exists());
     nodes[2].start_again();
     for node in &nodes {
@@ -89,6 +94,12 @@ fn a_node_that_never_had_bans_does_not_replace_a_lost_list() {
 }
 
 #[test]
-fn a_majority_without_any_trace_of_bans_waits_for_the_last_node() {
-    expect_wait_for_third_node(delete_list_and_mark, delete_list_and_mark);
+fn a_majority_that_never_had_bans_serves_without_the_last_node() {
+    let mut nodes = restart_two_nodes(delete_list_and_mark, delete_list_and_mark);
+    for node in &mut nodes[..2] {
+        node.expect_start();
+        WAIT.until("clients are admitted", || {
+            connect(node, "valve") == ReasonCode::Success
+        });
+    }
 }
