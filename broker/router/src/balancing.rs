@@ -60,6 +60,8 @@ struct Balancer {
     uneven: BTreeMap<NonZeroU32, bool>,
     /// Time of the next announcement of all shared subscriptions. `None` outside a cluster, and if there are none.
     announce_at: Option<Monotonic>,
+    /// Counts that other nodes need not get again before `announce_at`. At most one entry for each shared subscription.
+    announced: BTreeMap<NonZeroU32, MemberCounts>,
     exported: Exported,
     returns: Returns,
 }
@@ -77,6 +79,8 @@ impl Balancer {
         }
         for number in groups.uneven.take() {
             self.uneven.entry(number).or_default();
+            // If a member has left and returned, the counts are the same, but other nodes may avoid this one.
+            self.announced.remove(&number);
         }
         let (mut pause, mut members, mut changed) = (INTERVAL, 0, Vec::new());
         for (number, had_idle) in std::mem::take(&mut self.uneven) {
@@ -126,15 +130,20 @@ impl Balancer {
         let mut groups = changed;
         if self.announce_at.is_none_or(|at| at <= now) {
             groups = router.subscriptions.groups.all();
+            self.announced.clear();
             let interval = ANNOUNCE_INTERVAL * groups.len().div_ceil(1000) as u32;
             self.announce_at = (!groups.is_empty()).then_some(now + interval);
         }
         groups.retain(|group| has_remote_member(router, group));
         let mut counts: Vec<(&str, MemberCounts)> = Vec::new();
         for group in &groups {
-            counts.push((group.subscription(), group.counts()));
+            let local = group.counts();
+            // The checks continue for as long as all members here are offline or stalled, and must not cost a frame each.
+            if self.announced.insert(group.number(), local) != Some(local) {
+                counts.push((group.subscription(), local));
+            }
             // No event tells that a member on another node has connected, and can take the messages of those here.
-            if group.counts().ready == 0 && cluster.remote_counts(group.subscription()).ready > 0 {
+            if local.ready == 0 && cluster.remote_counts(group.subscription()).ready > 0 {
                 self.uneven.entry(group.number()).or_default();
             }
         }

@@ -83,6 +83,9 @@ struct OtherNodes {
     sent: Arc<Mutex<Vec<RemotePlan>>>,
     /// Confirmations that the nodes owe for all messages.
     acks: Arc<PendingAcks>,
+    /// Members that the nodes have in each shared subscription.
+    members: MemberCounts,
+    announced: Arc<Mutex<Vec<MemberCounts>>>,
 }
 
 impl OtherNodes {
@@ -166,10 +169,13 @@ impl Cluster for OtherNodes {
     }
 
     fn remote_counts(&self, _: &str) -> MemberCounts {
-        MemberCounts::default()
+        self.members
     }
 
-    fn announce_members(&self, _: &[(&str, MemberCounts)]) {}
+    fn announce_members(&self, groups: &[(&str, MemberCounts)]) {
+        let counts = groups.iter().map(|(_, counts)| *counts);
+        self.announced.lock().extend(counts);
+    }
 
     fn wake_on_barrier(&self, _: Barrier, _: &Waker) -> bool {
         false

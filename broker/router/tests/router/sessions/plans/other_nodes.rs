@@ -1,6 +1,7 @@
 //! Plans that involve other nodes of a cluster.
 
-use dunlin_router::{Obstacle, Sender, WaitLevel};
+use dunlin_router::{Obstacle, Sender, WaitLevel, balance_groups};
+use tokio::time::timeout;
 
 use super::*;
 
@@ -49,6 +50,42 @@ async fn members_on_other_nodes_get_messages_if_no_local_member_is_connected() {
     assert_eq!(sent, std::slice::from_ref(&other_nodes.subscribers));
     broker.detach(&member, 60);
     assert_eq!(broker.plan(publication("t", b"1")), elsewhere);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_offline_member_is_not_announced_with_each_check() {
+    let one_member = MemberCounts {
+        connected: 1,
+        ready: 1,
+    };
+    let other_nodes = OtherNodes {
+        subscribers: RemotePlan {
+            stores: Vec::new(),
+            groups: vec![GroupDelivery {
+                subscription: GROUP.into(),
+                destination: GroupDestination::Unavailable,
+            }],
+        },
+        members: one_member,
+        ..OtherNodes::default()
+    };
+    let (broker, _) = Broker::in_cluster(Settings::default(), &other_nodes);
+    let member = broker.subscriber("member", &[GROUP]).await;
+    broker.detach(&member, 60);
+    let start = broker.router.now().monotonic;
+    let mut balancer = std::pin::pin!(balance_groups(&broker.dispatch));
+    let many_checks = Duration::from_millis(200);
+    timeout(many_checks, &mut balancer).await.unwrap_err();
+    // The router's clock is not paused, so a slow run has periodic announcements.
+    let elapsed = broker.router.now().monotonic - start;
+    let periodic = elapsed.as_millis() as usize / 250;
+    let announced = other_nodes.announced.lock().clone();
+    assert_eq!(announced.first(), Some(&MemberCounts::default()));
+    assert!(announced.len() <= 1 + periodic, "{announced:?}");
+
+    let _attached = broker.attach("member", true).await.unwrap();
+    timeout(many_checks, &mut balancer).await.unwrap_err();
+    assert_eq!(other_nodes.announced.lock().last(), Some(&one_member));
 }
 
 #[tokio::test]
