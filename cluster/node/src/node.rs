@@ -5,6 +5,7 @@ mod disk;
 pub(crate) mod enrolment;
 pub(crate) mod inbox;
 mod port;
+mod replicas;
 pub(crate) mod scrub;
 mod start;
 pub(crate) mod streams;
@@ -17,15 +18,14 @@ use std::thread::JoinHandle;
 use std::time::{Duration, SystemTime};
 
 use dunlin_connection::SessionRequest;
-use dunlin_log::{Disk, DiskState};
+use dunlin_log::DiskState;
 use dunlin_meta::{AccessDocument, Command, Incarnation, NodeId, StoreId, UnixTime};
 use dunlin_peer::exit_notice::ExitSecret;
 use dunlin_peer::{JoinToken, LinkStream, PeerStatus, REMOVED_MESSAGE, Transport};
-use dunlin_replication::{ReplicaStreams, ReserveShare};
+use dunlin_replication::ReplicaStreams;
 use dunlin_router::{NODE_ISOLATED, Router};
 use dunlin_time::Monotonic;
 use parking_lot::Mutex;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 
@@ -258,27 +258,6 @@ impl Node {
     /// There is no link to the node.
     pub async fn open_bulk_stream(&self, node: NodeId) -> io::Result<LinkStream> {
         self.transport.open_bulk(node).await
-    }
-
-    /// Receives another node's log over a stream, see [`ReplicaStreams::receive`].
-    ///
-    /// # Errors
-    /// Fails like [`ReplicaStreams::receive`].
-    pub async fn receive_replica<D: Disk>(
-        &self,
-        stream: impl AsyncRead + AsyncWrite + Unpin,
-        reserve: u64,
-        min_copies: usize,
-        open: impl AsyncFnOnce(StoreId) -> io::Result<D>,
-    ) -> io::Result<()> {
-        let share = async |store| match self.view().await {
-            Some(view) => view.reserve_share(store, min_copies),
-            None => ReserveShare::Nothing,
-        };
-        let latest = async |store| Some(self.view().await?.state.store(store)?.incarnation);
-        self.replica_streams
-            .receive(stream, reserve, share, latest, open)
-            .await
     }
 
     /// Returns the streams over which other nodes replicate their logs to this one.

@@ -58,8 +58,8 @@ pub fn receive_replica(
     );
     let min_copies = config.cluster.min_copies.into();
     spawn_thread("follower", move || async move {
-        let open = async |store| match own_log {
-            _ if node.store_id() != Some(store) => open_replica(&data, store).await,
+        let open = async |store, is_own: bool| match own_log {
+            _ if !is_own => open_replica(&data, store).await,
             // The parent process holds the lock of the data directory.
             Some(path) => Directory::open_unlocked(path).map_err(io::Error::other),
             // A node that was only disconnected would get its store back, but never read the replica.

@@ -245,8 +245,9 @@ pub(crate) mod tests {
     use std::time::SystemTime;
 
     use dunlin_log::MemoryDisk;
-    use dunlin_meta::{Epoch, Versions};
+    use dunlin_meta::{Epoch, StoreId, Versions};
     use dunlin_peer::{Authority, Channel, ClusterId, Identity};
+    use dunlin_replication::{ReplicationRequest, write_frame};
     use dunlin_router::ports::NoStore;
 
     use super::*;
@@ -284,6 +285,46 @@ pub(crate) mod tests {
             router: router.clone(),
             clock,
             transport: transport.clone(),
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_node_opens_no_replica_before_it_knows_its_own_store() {
+        let store = StoreId::new(2).expect("not 0");
+        for (own, known_after, expected) in [(2, 1, Some(true)), (3, 1, Some(false)), (2, 60, None)]
+        {
+            let clock = Clock::start();
+            let router = Router::new(Default::default(), clock, Arc::new(NoStore), Arc::default());
+            let builder = node_builder(&router, clock, &Arc::default());
+            let log = SavedLog::open(Arc::new(MemoryDisk::default()), 1).expect("an empty disk");
+            let parts = builder
+                .build(TransportInbox::new(), log)
+                .expect("a complete node");
+            // Requests for a view would wait for the metadata thread.
+            drop(parts.metadata);
+            let follower = parts.node;
+            assert_eq!(follower.store_id(), None);
+
+            let (mut sender, stream) = tokio::io::duplex(1024);
+            let begin = ReplicationRequest::Begin { store, syncs: 1 };
+            write_frame(&mut sender, &begin)
+                .await
+                .expect("an open stream");
+            drop(sender);
+            let opened_as_own = std::cell::Cell::new(None);
+            let open = async |_: StoreId, is_own: bool| {
+                opened_as_own.set(Some(is_own));
+                io::Result::Ok(MemoryDisk::default())
+            };
+            let recover = async {
+                tokio::time::sleep(Duration::from_secs(known_after)).await;
+                let own = StoreId::new(own).expect("not 0");
+                follower.directory().set_own_store(own);
+            };
+            let (received, ()) =
+                tokio::join!(follower.receive_replica(stream, 0, 1, open), recover);
+            assert_eq!(opened_as_own.get(), expected);
+            assert_eq!(received.is_ok(), expected.is_some());
         }
     }
 

@@ -35,8 +35,7 @@ pub async fn receive_replica(
     };
     let min_copies = machine.environment.settings.replication.min_copies;
     let opened = Cell::new(None);
-    let open = async |store| {
-        let is_own = node.store_id() == Some(store);
+    let open = async |store, is_own: bool| {
         let disk = match own_log {
             _ if !is_own => timeout(RELEASE_TIMEOUT, open_replica(&machine, store)).await?,
             Some(disk) => disk,

@@ -1,0 +1,59 @@
+//! Receives the logs that other nodes replicate to this one.
+
+use std::io;
+use std::time::Duration;
+
+use dunlin_log::Disk;
+use dunlin_meta::StoreId;
+use dunlin_replication::ReserveShare;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::time::{Instant, sleep};
+
+use super::Node;
+
+/// Maximum time for which a stream waits until this node knows its own store.
+const STORE_ID_TIMEOUT: Duration = Duration::from_secs(2);
+const STORE_ID_INTERVAL: Duration = Duration::from_millis(10);
+
+impl Node {
+    /// Receives another node's log over a stream, see [`receive`](dunlin_replication::ReplicaStreams::receive). `open` gets
+    /// the store, and whether it is this node's own one.
+    ///
+    /// # Errors
+    /// Fails like that method, or if this node doesn't know its own store yet.
+    pub async fn receive_replica<D: Disk>(
+        &self,
+        stream: impl AsyncRead + AsyncWrite + Unpin,
+        reserve: u64,
+        min_copies: usize,
+        open: impl AsyncFnOnce(StoreId, bool) -> io::Result<D>,
+    ) -> io::Result<()> {
+        // If the own store were kept like a replica of another node, this node would take it back with its outdated log.
+        let own = self.wait_for_store_id().await?;
+        let open = async move |store: StoreId| open(store, store == own).await;
+        let share = async |store| match self.view().await {
+            Some(view) => view.reserve_share(store, min_copies),
+            None => ReserveShare::Nothing,
+        };
+        let latest = async |store| Some(self.view().await?.state.store(store)?.incarnation);
+        self.replica_streams
+            .receive(stream, reserve, share, latest, open)
+            .await
+    }
+
+    /// Returns the ID of this node's store, which is unknown while the node recovers its metadata log.
+    async fn wait_for_store_id(&self) -> io::Result<StoreId> {
+        let deadline = Instant::now() + STORE_ID_TIMEOUT;
+        loop {
+            if let Some(store) = self.store_id() {
+                return Ok(store);
+            }
+            if Instant::now() >= deadline {
+                return Err(io::Error::other(
+                    "this node has not received the metadata log yet",
+                ));
+            }
+            sleep(STORE_ID_INTERVAL).await;
+        }
+    }
+}
