@@ -15,7 +15,7 @@ use rustix::io::Errno;
 
 use crate::disk::{Disk, DiskFile, SyncPoint};
 use crate::latency::timed;
-use crate::mapped_tail::MappedTail;
+use crate::mapped_tail::{MappedTail, allocate_in_one_piece};
 use crate::reserve::{held_back_bytes, with_reserve};
 
 /// Name of the file that is locked while a process uses the directory.
@@ -245,6 +245,10 @@ impl DiskFile for OpenFile {
         let created = metadata.created().unwrap_or(UNIX_EPOCH);
         let created = created.duration_since(UNIX_EPOCH).unwrap_or_default();
         metadata.ino() ^ created.as_nanos() as u64
+    }
+
+    fn announce_size(&self, bytes: u64) {
+        timed(&self.path, || allocate_in_one_piece(&self.file, bytes));
     }
 
     fn evict(&self) {

@@ -76,6 +76,9 @@ pub trait DiskFile: Send + Sync {
         0
     }
 
+    /// Announces the final size of a new file that will grow by deferred writes. Its length stays the same.
+    fn announce_size(&self, _bytes: u64) {}
+
     /// Drops the cached content of the file, so that the next reads reach the device.
     fn evict(&self) {}
 

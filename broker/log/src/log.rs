@@ -398,7 +398,7 @@ impl Log {
         (segments.len() as u64, bytes)
     }
 
-    /// Total size of all segments in bytes, without preallocated space of up to about 1 MiB.
+    /// Total size of all segments in bytes, without the preallocated space of the newest one.
     pub fn bytes(&self) -> u64 {
         self.segments.bytes()
     }

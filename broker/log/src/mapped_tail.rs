@@ -13,7 +13,7 @@ use std::mem::MaybeUninit;
 use std::time::{Duration, Instant, SystemTime};
 use std::{ptr, slice};
 
-use rustix::fs::{FsWord, fadvise, fstatfs};
+use rustix::fs::{FallocateFlags, FsWord, fadvise, fallocate, fstatfs, fstatvfs};
 use rustix::mm::{Advice, MapFlags, ProtFlags, madvise, mmap, munmap};
 use rustix::param::page_size;
 
@@ -30,6 +30,8 @@ const MIN_WRITES: u32 = 16;
 const MAX_WRITE_BYTES: usize = 4096;
 /// Largest unit of the page cache (folio) on common machines.
 const FOLIO_BYTES: u64 = 2 << 20;
+/// A file that is allocated in advance takes at most this fraction of the free space.
+const FREE_SPACE_DIVISOR: u64 = 32;
 
 /// The end of a file that gets many small writes between two syncs.
 #[derive(Default)]
@@ -54,10 +56,9 @@ impl MappedTail {
             .mapping
             .take()
             .filter(|mapping| mapping.contains(offset, bytes));
-        let is_ext4 = || fstatfs(file).is_ok_and(|found| found.f_type == EXT4_MAGIC);
         let mapping = match current {
             Some(mapping) => Ok(mapping),
-            None if is_ext4() => Mapping::new(file, offset),
+            None if is_ext4(file) => Mapping::new(file, offset),
             None => return false,
         };
         let expected = expected_bytes(offset.abs_diff(first_offset), now - since);
@@ -82,6 +83,21 @@ impl MappedTail {
             );
         }
     }
+}
+
+/// Allocates an empty file on ext4 without changing its length. A file that grows in steps has more extents than fit into its
+/// inode, which adds up to five blocks to each writeback.
+pub(crate) fn allocate_in_one_piece(file: &File, bytes: u64) {
+    let free_bytes =
+        fstatvfs(file).map_or(0, |space| space.f_bavail.saturating_mul(space.f_frsize));
+    if is_ext4(file) && bytes <= free_bytes / FREE_SPACE_DIVISOR {
+        // The writer still allocates each step, and reports its errors.
+        let _ = fallocate(file, FallocateFlags::KEEP_SIZE, 0, bytes);
+    }
+}
+
+fn is_ext4(file: &File) -> bool {
+    fstatfs(file).is_ok_and(|found| found.f_type == EXT4_MAGIC)
 }
 
 /// Estimates the bytes until the next writeback from those that were written in the `elapsed` time.
@@ -198,7 +214,7 @@ impl Drop for Mapping {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::FileExt;
+    use std::os::unix::fs::{FileExt, MetadataExt};
 
     use super::*;
 
@@ -240,6 +256,15 @@ mod tests {
         let mapping = mapping.prepare(&file, 0, 4096).unwrap();
         file.set_modified(SystemTime::UNIX_EPOCH).unwrap();
         assert!(mapping.prepare(&file, 0, 4096).is_err());
+    }
+
+    #[test]
+    fn a_file_that_is_allocated_in_one_piece_stays_empty() {
+        let file = tempfile::tempfile().unwrap();
+        allocate_in_one_piece(&file, 1 << 20);
+        let metadata = file.metadata().unwrap();
+        assert_eq!(metadata.len(), 0);
+        assert_eq!(metadata.blocks() * 512 >= 1 << 20, is_ext4(&file));
     }
 
     #[test]

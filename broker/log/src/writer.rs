@@ -97,7 +97,7 @@ impl Writer {
                     oldest: 1,
                     tag,
                 };
-                create(&*disk, header, &counters, &segments)?
+                create(&*disk, header, None, &counters, &segments)?
             }
         };
         // Dropped segments are removed only now, because the marker that they were dropped must be durable first.
@@ -148,7 +148,7 @@ impl Writer {
             "batches are not written in the order of their positions"
         );
         if batch.segment != self.current.header.segment {
-            self.switch(batch.segment, batch.kind)?;
+            self.switch(batch)?;
         }
         batch.fill_headers(self.current.header.tag, self.current.synced, self.oldest);
         let is_deferred = batch.can_wait && self.may_defer_sync();
@@ -269,7 +269,8 @@ impl Writer {
     }
 
     /// Syncs the current segment unless it is already synced, then creates a new one in which writing continues.
-    fn switch(&mut self, segment: u64, kind: SegmentKind) -> Result<(), WriteError> {
+    fn switch(&mut self, batch: &Batch) -> Result<(), WriteError> {
+        let Batch { segment, kind, .. } = *batch;
         debug_assert_eq!(
             segment,
             self.current.header.segment + 1,
@@ -285,7 +286,19 @@ impl Writer {
             oldest: self.oldest,
             tag: tag(self.options.seed, segment),
         };
-        let next = create(&*self.disk, header, &self.counters, &self.segments)?;
+        // Segments stay short while backlogs grow or drain.
+        let will_fill = kind == SegmentKind::Records
+            && self.kind() == SegmentKind::Records
+            && self.current.end > self.options.segment_bytes / 2;
+        let final_bytes = (batch.can_wait && will_fill)
+            .then_some(self.options.segment_bytes + MARKER_RESERVE_BYTES);
+        let next = create(
+            &*self.disk,
+            header,
+            final_bytes,
+            &self.counters,
+            &self.segments,
+        )?;
         // The old segment is truncated only now. Until the new one exists, markers of dropped segments are written to
         // the old one, which needs allocated space for them.
         std::mem::replace(&mut self.current, next).truncate_to_end()
@@ -337,6 +350,7 @@ fn sync_recovered(disk: &dyn Disk, tail: Tail, counters: &Counters) -> Result<Cu
 fn create(
     disk: &dyn Disk,
     header: SegmentHeader,
+    final_bytes: Option<u64>,
     counters: &Counters,
     segments: &Segments,
 ) -> Result<Current, WriteError> {
@@ -350,6 +364,9 @@ fn create(
         }
         result => result.map_err(creating)?,
     };
+    if let Some(bytes) = final_bytes {
+        file.announce_size(bytes);
+    }
     file.write_at(0, &header.encode()).map_err(creating)?;
     let mut current = Current {
         file,
