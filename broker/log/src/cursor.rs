@@ -1,8 +1,9 @@
 //! Reads a log while it is still being written, so that it can be opened quickly later.
 
 use crate::disk::Disk;
+use crate::end::{EndState, LogEnd};
 use crate::error::OpenError;
-use crate::recovery::{ReplayFn, ReplayedPart, numbers, oldest_segment, open, replay_batch};
+use crate::recovery::{self, ReplayFn, ReplayedPart, numbers, oldest_segment, open, replay_batch};
 use crate::segment::{Segment, SegmentEnd, damaged};
 
 /// Position in a log that another process appends to, such as a replica. [`Log::open_after`](crate::Log::open_after)
@@ -55,6 +56,20 @@ impl LogCursor {
             (self.at, self.is_broken) = (Some((number, end)), false);
         }
         Ok(())
+    }
+
+    /// Returns whether the log can be opened from this position without a loss. Of the replayed segments, only the headers
+    /// and the newest one are read again.
+    pub fn can_open(&self, disk: &dyn Disk) -> bool {
+        let Ok(replayed) = self.replayed() else {
+            return false;
+        };
+        let has_end = LogEnd::examine(disk).is_ok_and(|end| match end.state {
+            EndState::Complete => true,
+            EndState::Unknown => !end.is_torn,
+            EndState::Lost => false,
+        });
+        has_end && recovery::read(disk, replayed, &mut |_, _| Ok(()), &mut |_| ()).is_ok()
     }
 
     /// Returns whether nothing was read yet.
@@ -171,6 +186,26 @@ mod tests {
             let read = LogCursor::default().advance(&disk, &mut |_, _| Ok(()));
             assert_eq!(read.is_ok(), number == newest, "segment {number}");
         }
+    }
+
+    #[test]
+    fn damage_behind_the_cursor_is_noticed_before_opening() {
+        let (intact, log) = log_with(20);
+        let (oldest, newest) = log.segment_range();
+        let mut cursor = LogCursor::default();
+        cursor.advance(&intact, &mut |_, _| Ok(())).unwrap();
+        assert!(cursor.can_open(&intact.copy()));
+
+        let overwritten = intact.copy();
+        let file = open(&overwritten, newest).unwrap();
+        file.write_at(LogReplica::HEADER_BYTES, &[0xff; 8]).unwrap();
+        assert!(!cursor.can_open(&overwritten));
+
+        let incomplete = intact.copy();
+        incomplete
+            .remove(&crate::format::file_name(oldest))
+            .unwrap();
+        assert!(!cursor.can_open(&incomplete));
     }
 
     #[test]

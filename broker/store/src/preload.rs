@@ -31,4 +31,9 @@ impl Preload {
             Ok(read?)
         })
     }
+
+    /// Returns whether the store can be opened with this part. Its files may have been damaged since they were read.
+    pub fn can_open(&self, disk: &dyn Disk) -> bool {
+        self.cursor.can_open(disk)
+    }
 }

@@ -6,6 +6,7 @@ use dunlin_config::{LoadedConfig, StoreKind};
 use dunlin_failover::needs_repair;
 use dunlin_log::Directory;
 use dunlin_node::{FailoverRecord, archive_retired, complete_failback, has_log, is_member};
+use dunlin_store::Preload;
 use tokio::task::spawn_blocking;
 
 use super::error::ClusterError;
@@ -39,7 +40,8 @@ pub async fn prepare_data_dir(
     };
     loop {
         if let Some(record) = failover()? {
-            prepared.preload = take_store_back(loaded, record, &on_wait).await?;
+            let preload = take_store_back(loaded, record, &on_wait).await?;
+            prepared.preload = keep_if_usable(loaded, preload).await?;
             prepared.is_unchecked = false;
         }
         // A preloaded store was checked while its clients were still served.
@@ -56,6 +58,21 @@ pub async fn prepare_data_dir(
     }
     mark_unrepairable(data, is_damaged(loaded).await?).map_err(failed)?;
     Ok(PreparedStore::default())
+}
+
+/// Discards the loaded part of a store whose files were damaged afterwards, so that the store is checked and repaired.
+async fn keep_if_usable(
+    loaded: &LoadedConfig,
+    preload: Option<Preload>,
+) -> Result<Option<Preload>, ClusterError> {
+    let Some(preload) = preload else {
+        return Ok(None);
+    };
+    let disk = Directory::open(&loaded.config.data_dir)?;
+    let checked = spawn_blocking(move || preload.can_open(&disk).then_some(preload));
+    checked
+        .await
+        .map_err(|error| ClusterError::Repair(error.into()))
 }
 
 async fn is_damaged(loaded: &LoadedConfig) -> Result<bool, ClusterError> {

@@ -119,7 +119,8 @@ async fn wait_for_store(
                 }
                 machine.data.borrow_mut().failover = None;
                 let is_valid = is_unchanged && state != Some(StandbyState::NotRunning);
-                return Ok(Exit::Restart(loader.filter(|_| is_valid)));
+                let loader = loader.filter(|loader| is_valid && loader.preload.can_open(&log));
+                return Ok(Exit::Restart(loader));
             }
             ReturnStep::Load => {
                 machine.begin_step("loads by returning nodes", record.store);
