@@ -13,6 +13,7 @@ use dunlin_codec::ReasonCode;
 use dunlin_feeds::Start;
 use dunlin_metrics::{Counter, Incident};
 use dunlin_net::Peer;
+use dunlin_router::ports::PendingAcks;
 use dunlin_router::{
     AttachError, AttachRequest, Attached, CheckScope, ClientInfo, NODE_ISOLATED, Presence,
     Revocation, Router, Session,
@@ -178,13 +179,14 @@ impl ConnectingClient {
                 .end_orphan(&session.client_id, true);
         }
         wait_for_earlier_connections(&worker.router, session).await;
+        let mut may_acknowledge = true;
         if let Some(source) = presence {
-            Box::pin(presence::report_connect(
+            may_acknowledge = Box::pin(presence::report_connect(
                 &self, source, negotiated, principal, session,
             ))
             .await;
         }
-        Some(self.connection(authenticated, attached, limits, slot))
+        Some(self.connection(authenticated, attached, limits, slot, may_acknowledge))
     }
 
     /// Logs a session takeover if the previous client with this client ID had another user name.
@@ -237,13 +239,14 @@ impl ConnectingClient {
     }
 
     /// Creates the connection of a client that has its session. CONNACK and retransmitted messages are sent when the
-    /// connection is polled.
+    /// connection is polled. Without `may_acknowledge`, the connection is about to close, and sends nothing.
     fn connection(
         self,
         authenticated: Authenticated,
         attached: Attached,
         limits: &ConnectionLimits,
         slot: Option<TenantSlot>,
+        may_acknowledge: bool,
     ) -> Connection {
         let Authenticated {
             mut negotiated,
@@ -331,6 +334,11 @@ impl ConnectingClient {
         }
         let publisher = Publisher::new(will);
         publisher.save_will(&mut client, turn);
+        if !may_acknowledge {
+            let never = Arc::<PendingAcks>::default();
+            never.add();
+            turn.conditions.hold_for_acks(Some(never));
+        }
         output.push(turn, client.mqtt.version());
         let expires_at = grant.expires_in.map(|expires| now + expires);
         Connection {

@@ -16,31 +16,35 @@ use crate::listener::PresenceSource;
 /// Interval at which a connection that waits checks whether it must close.
 const CLOSE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Reports the client as online, after the disconnects of its earlier connections. Ends early if the connection must close.
+/// Reports the client as online, after the disconnects of its earlier connections. Returns `false` if the connection must close
+/// before its connect is durable.
 pub(super) async fn report_connect(
     connecting: &ConnectingClient,
     source: &PresenceSource,
     client: &Negotiated,
     principal: &Principal,
     session: &Session,
-) {
+) -> bool {
     let router = &connecting.worker.router;
     let dispatch = &connecting.worker.dispatch;
     let mut record = presence_record(connecting, source, client, principal);
     let saved = Presence(router).prepare(session, &mut record);
     if !wait_for(connecting, session, saved, Commit::default()).await {
-        return Presence(router).withdraw(session);
+        Presence(router).withdraw(session);
+        return false;
     }
     // After a power failure, only the stored state shows that a disconnect is due.
     let commit = dispatch.borrow_mut().report_online(session, &record);
     if !wait_until_durable(connecting, session, commit).await {
-        return;
+        return false;
     }
     let commit = dispatch.borrow_mut().report_connect(session, &mut record);
-    if wait_until_durable(connecting, session, commit).await {
-        let saved = Presence(router).save(session, &record);
-        wait_for(connecting, session, saved, Commit::default()).await;
+    if !wait_until_durable(connecting, session, commit).await {
+        return false;
     }
+    let saved = Presence(router).save(session, &record);
+    wait_for(connecting, session, saved, Commit::default()).await;
+    true
 }
 
 /// Waits until the messages that were just published are durable on all nodes. Returns `false` if the connection must close first.
