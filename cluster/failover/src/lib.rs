@@ -47,7 +47,7 @@ pub use failback::Failback;
 pub use followers::ReplicationSettings;
 pub use handover::{HANDOVER_LISTENER, OutgoingHandover};
 pub use host::{FailoverHost, InstanceOptions, InstanceState, StandbyState};
-pub use removal::{RemovalObstacle, removal_obstacles};
+pub use removal::{RemovalObstacle, complete_removal, removal_obstacles};
 pub use repair::{
     CheckDepth, ReplicaRepair, StoreCheck, check_before_serving, check_own_store, needs_repair,
     own_store, repair_replica, repair_returned_log,

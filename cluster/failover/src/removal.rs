@@ -5,8 +5,10 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dunlin_meta::{ClusterState, Command, Member, MemberStatus, NodeId, SessionStore, StoreId};
-use dunlin_node::{ClusterView, Node};
+use dunlin_meta::{
+    ClusterState, Command, Member, MemberStatus, NodeId, Refusal, SessionStore, StoreId,
+};
+use dunlin_node::{ClusterView, Node, ProposeError};
 use tokio::time::{Instant, sleep};
 
 /// Interval at which the leader checks the leaving nodes.
@@ -14,6 +16,9 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Time for which the leader leaves the last step to the operator's command. That command may be connected to the leaving
 /// node, and would not learn the result otherwise.
 const COMPLETION_DELAY: Duration = Duration::from_secs(3);
+/// Interval at which the last step is repeated while the leaving node has a vote or a lease.
+const ATTEMPT_INTERVAL: Duration = Duration::from_millis(100);
+const MAX_ATTEMPTS: usize = 50;
 
 /// Reason why a leaving node cannot be removed yet. Nodes are given by their names.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,6 +32,8 @@ pub enum RemovalObstacle {
     },
     /// Most of the remaining voters are not up.
     Majority,
+    /// The leaving node still has a vote or a lease.
+    Lease,
     /// A node is down, which may be the cause of another obstacle.
     NodeDown(String),
     /// A remaining node accepts no replicas, which may be the cause of another obstacle.
@@ -46,6 +53,7 @@ impl fmt::Display for RemovalObstacle {
                 "store {store} of {owner} has {current} of {needed} copies on the remaining nodes"
             ),
             Self::Majority => f.write_str("the remaining voters have no majority"),
+            Self::Lease => f.write_str("the node still has a vote or a lease"),
             Self::NodeDown(name) => write!(
                 f,
                 "{name} is down (start it, or run `dunlin cluster remove {name}`)"
@@ -80,6 +88,29 @@ pub fn removal_obstacles(view: &ClusterView, leaving: NodeId) -> Vec<RemovalObst
     obstacles
 }
 
+/// Removes a leaving node. Returns `false` if the removal is cancelled, meets an obstacle, or needs more than a few seconds.
+///
+/// # Errors
+/// This node cannot propose commands.
+pub async fn complete_removal(node: &Node, leaving: NodeId) -> Result<bool, ProposeError> {
+    for _ in 0..MAX_ATTEMPTS {
+        let command = Command::CompleteRemoval {
+            node: leaving,
+            has_stopped: false,
+        };
+        match node.propose(command).await {
+            Ok(()) | Err(ProposeError::Refused(Refusal::Removed)) => return Ok(true),
+            Err(ProposeError::Refused(Refusal::WrongStatus)) => sleep(ATTEMPT_INTERVAL).await,
+            Err(error) => return Err(error),
+        }
+        let Some(view) = node.view().await else { break };
+        if !view.state.is_leaving(leaving) || !removal_obstacles(&view, leaving).is_empty() {
+            return Ok(view.state.member(leaving).is_err());
+        }
+    }
+    Ok(false)
+}
+
 /// Removes leaving nodes for which no command waits any more, while this node is the leader.
 pub(crate) async fn complete_removals(node: Arc<Node>) {
     let mut removable_since = BTreeMap::new();
@@ -99,7 +130,7 @@ pub(crate) async fn complete_removals(node: Arc<Node>) {
             let since = *removable_since.entry(id).or_insert_with(Instant::now);
             if since.elapsed() >= COMPLETION_DELAY {
                 // A refused removal is decided again at the next check.
-                let _ = node.propose(Command::Remove { node: id }).await;
+                let _ = complete_removal(&node, id).await;
             }
         }
         sleep(CHECK_INTERVAL).await;
@@ -113,24 +144,9 @@ fn missing_copies(
     store: &SessionStore,
     leaving: NodeId,
 ) -> Option<RemovalObstacle> {
-    let machine = state.failover_parent(store.owner).unwrap_or(store.owner);
-    let is_current = |node: NodeId| node == machine || store.followers.contains(&node);
-    let is_own = state.member(leaving).is_ok_and(|member| member.store == id);
-    if !is_own && !is_current(leaving) && store.outdated_on(leaving).is_none() {
-        return None;
-    }
-    let all = state.nodes().map(|member| member.node.id);
-    let remaining: Vec<_> = all
-        .filter(|node| *node != leaving && !state.is_leaving(*node))
-        .collect();
-    // The last copy must stay, even if all nodes are leaving.
-    let needed = usize::from(store.wanted_copies?).min(remaining.len().max(1));
-    let holders = remaining
-        .into_iter()
-        .filter(|node| is_current(*node) && is_up(state, *node));
-    let current = holders.count();
+    let (current, needed) = state.missing_copies(id, leaving)?;
     let owner = state.member(store.owner).ok()?.node.name.clone();
-    (current < needed).then_some(RemovalObstacle::Copies {
+    Some(RemovalObstacle::Copies {
         store: id,
         owner,
         current,
@@ -146,7 +162,7 @@ fn is_up(state: &ClusterState, node: NodeId) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use dunlin_meta::UnixTime;
+    use dunlin_meta::{Proposal, UnixTime};
 
     use super::*;
     use crate::testing::{apply_command, id, three_nodes, view_of};
@@ -206,5 +222,31 @@ mod tests {
                 "n3 is down (start it, or run `dunlin cluster remove n3`)"
             ]
         );
+    }
+
+    #[test]
+    fn the_last_step_is_refused_after_a_cancellation_or_the_loss_of_a_copy() {
+        let is_removed = |followers: &[u64], is_leaving, has_stopped| {
+            let mut state = cluster(2, [followers, &[3], &[2]]);
+            let node = id(1);
+            let proposer = state.member(id(2)).expect("a member");
+            let batch = Proposal::Batch {
+                node: id(2),
+                epoch: proposer.epoch,
+                sequence: proposer.sequence + 1,
+                commands: vec![
+                    Command::SetLeaving { node, is_leaving },
+                    Command::CompleteRemoval { node, has_stopped },
+                ],
+            };
+            state
+                .apply(state.last_applied() + 1, batch)
+                .expect("the next batch");
+            state.member(node).is_err()
+        };
+        assert!(is_removed(&[2, 3], true, true));
+        assert!(!is_removed(&[2], true, true));
+        assert!(!is_removed(&[2, 3], false, true));
+        assert!(!is_removed(&[2, 3], true, false));
     }
 }

@@ -128,6 +128,13 @@ impl Transition<'_> {
             Command::Down { node, epoch } => self.down(node, epoch),
             Command::Remove { node } => self.remove(node),
             Command::SetLeaving { node, is_leaving } => state.members.set_leaving(node, is_leaving),
+            Command::CompleteRemoval { node, has_stopped } => {
+                state.member(node)?;
+                if !has_stopped || !state.may_complete_removal(node) {
+                    return Err(Refusal::WrongStatus);
+                }
+                self.remove(node)
+            }
             Command::WantCopies { store, count } => {
                 state.stores.owned_by(from, store)?.wanted_copies = Some(count);
                 Ok(())

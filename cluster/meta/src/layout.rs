@@ -67,6 +67,7 @@ wire_enum! {
         35 Lease { lease_ms } since 4
         40 SetLeaving { node is_leaving } since 5
         41 WantCopies { store count } since 5
+        42 CompleteRemoval { node has_stopped } since 5
         48 NameStream { name } since 5
     }
     RaftRole { 0 Learner {} 1 Voter {} }

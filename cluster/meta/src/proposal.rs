@@ -108,6 +108,14 @@ pub enum Command {
         /// Whether the member is going to be removed.
         is_leaving: bool,
     },
+    /// Removes a leaving member like [`Command::Remove`], unless the remaining nodes lack copies of its data. The proposer
+    /// repeats the command while the leader ends the member's vote and lease.
+    CompleteRemoval {
+        /// ID of the member.
+        node: NodeId,
+        /// Whether the vote and the lease have ended. The leader sets this field, and the command is refused without it.
+        has_stopped: bool,
+    },
     /// Announces the configured number of copies of a session store that the proposer owns.
     WantCopies {
         /// ID of the session store.

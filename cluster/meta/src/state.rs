@@ -2,6 +2,7 @@
 
 pub(crate) mod access;
 pub(crate) mod invariants;
+mod leaving;
 pub(crate) mod members;
 pub(crate) mod routes;
 pub(crate) mod sessions;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dunlin_failover::{RemovalObstacle, removal_obstacles};
+use dunlin_failover::{RemovalObstacle, complete_removal, removal_obstacles};
 use dunlin_node::{
     ClusterHealth, ClusterView, Command, MemberState, Node, NodeId, ProposeError, Refusal,
 };
@@ -95,8 +95,8 @@ impl<'a> Removal<'a> {
             return Err(CommandError::RemovalCancelled(self.name.into()));
         }
         let obstacles = removal_obstacles(&view, self.id);
-        if obstacles.is_empty() {
-            self.remove().await?;
+        if obstacles.is_empty() && !complete_removal(self.node, self.id).await? {
+            return Ok(vec![RemovalObstacle::Lease]);
         }
         Ok(obstacles)
     }

@@ -105,6 +105,7 @@ pub fn commands() -> impl Strategy<Value = Command> {
             .prop_map(|(node, epoch)| Command::Down { node, epoch }),
         1 => nodes().prop_map(|node| Command::Remove { node }),
         1 => (nodes(), any::<bool>()).prop_map(|(node, is_leaving)| Command::SetLeaving { node, is_leaving }),
+        1 => (nodes(), any::<bool>()).prop_map(|(node, has_stopped)| Command::CompleteRemoval { node, has_stopped }),
         1 => (stores(), 1..4u16).prop_map(|(store, count)| Command::WantCopies { store, count }),
         1 => numbers().prop_map(|name| Command::NameStream { name }),
         1 => (nodes(), roles).prop_map(|(node, role)| Command::Role { node, role }),

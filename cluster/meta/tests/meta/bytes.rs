@@ -196,6 +196,13 @@ fn commands() -> Vec<(Command, &'static str)> {
             },
             "29 02 03",
         ),
+        (
+            Command::CompleteRemoval {
+                node,
+                has_stopped: true,
+            },
+            "2a 02 01",
+        ),
         (Command::NameStream { name: 300 }, "30 ac 02"),
         (
             Command::SetCopies {

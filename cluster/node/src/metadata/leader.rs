@@ -59,7 +59,7 @@ impl LeaderTasks {
     /// then waits until the removed members have stopped serving.
     pub fn propose(
         &mut self,
-        proposal: Vec<u8>,
+        mut proposal: Vec<u8>,
         consensus: &mut Consensus,
         state: &ClusterState,
         me: NodeId,
@@ -67,13 +67,28 @@ impl LeaderTasks {
     ) {
         // Every node must be able to decode each log entry, so proposals that this node cannot
         // decode are dropped.
-        let Ok(decoded) = Proposal::decode(&proposal) else {
+        let Ok(mut decoded) = Proposal::decode(&proposal) else {
             return;
         };
+        let mut completes_removal = false;
+        if let Proposal::Batch { commands, .. } = &mut decoded {
+            for command in commands {
+                if let Command::CompleteRemoval { node, has_stopped } = command {
+                    *has_stopped = self.stop_leaving_node(*node, consensus, state, me, now);
+                    completes_removal = true;
+                }
+            }
+        }
+        if completes_removal {
+            proposal = decoded.encode();
+        }
         let is_removal =
             |command: &Command| matches!(command, Command::Remove { .. } | Command::Replace { .. });
         if !commands(&decoded).iter().any(is_removal) {
             consensus.propose(proposal);
+            if completes_removal {
+                self.removal_index = consensus.last_index();
+            }
             return;
         }
         self.note_election(consensus);
@@ -104,6 +119,30 @@ impl LeaderTasks {
             Some(successor) if voters.contains(&me) => consensus.transfer_leadership(successor),
             Some(_) => self.defer(proposal, voters, now),
         }
+    }
+
+    /// Takes the next step to end the vote and the leases of a leaving node. Returns whether they have ended.
+    fn stop_leaving_node(
+        &mut self,
+        node: NodeId,
+        consensus: &mut Consensus,
+        state: &ClusterState,
+        me: NodeId,
+        now: Instant,
+    ) -> bool {
+        self.note_election(consensus);
+        if !consensus.has_applied_current_term() || !state.may_complete_removal(node) {
+            return false;
+        }
+        if node == me {
+            if let Some(successor) = self.successor(consensus, &[me]) {
+                consensus.transfer_leadership(successor);
+            }
+            return false;
+        }
+        self.leaving.insert(node, now);
+        let members = members_to_revoke(&Command::Remove { node }, state);
+        !consensus.is_voter(node) && self.revocations.revoke(&members, state, now)
     }
 
     /// Appends the deferred removals that have nothing to wait for any more.
@@ -178,8 +217,15 @@ impl LeaderTasks {
         choose_voters(consensus, state, me, is_leaving, is_lost);
         raise_version(state, proposals);
         self.propose_deferred(consensus, state, me, now);
-        // Members whose removal was refused may serve again.
-        if self.deferred.is_empty() && consensus.applied_index() >= self.removal_index {
+        let is_completing = self
+            .leaving
+            .keys()
+            .any(|node| state.may_complete_removal(*node));
+        // Members whose removal was refused or cancelled may serve again.
+        if !is_completing
+            && self.deferred.is_empty()
+            && consensus.applied_index() >= self.removal_index
+        {
             self.revocations.clear();
         }
     }
