@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use dunlin_session::{MessageId, SessionId};
 
+use crate::state::message_bytes;
 use crate::{Change, StoreState, StreamName};
 
 /// The item that [`StoreState::rewrite_next`] has encoded, so that it can be written to the log again.
@@ -20,6 +21,28 @@ pub enum CompactionItem {
 }
 
 impl StoreState {
+    /// Returns whether the live messages and sessions of `segment` have at most `max_bytes`.
+    pub fn live_data_fits(&self, segment: u64, max_bytes: u64) -> bool {
+        let Some(contents) = self.segments.get(&segment) else {
+            return true;
+        };
+        let messages = contents
+            .messages
+            .iter()
+            .filter_map(|id| self.messages.get(id))
+            .filter(|stored| stored.segment == segment)
+            .map(|stored| stored.message.as_ref().map_or(0, message_bytes));
+        let sessions = contents
+            .sessions
+            .iter()
+            .filter_map(|id| self.sessions.get(id))
+            .filter(|record| record.segment == segment)
+            .map(|record| record.bytes);
+        // The newest messages are most likely to be live, so they end the search soonest.
+        let mut sizes = sessions.chain(messages.rev());
+        sizes.try_fold(max_bytes, u64::checked_sub).is_some()
+    }
+
     /// Takes the next item written to `segment`: the time, a message, a session or a name. If this is still its newest
     /// copy, encodes it into `out`, so that the caller can append it to the log again. The caller must then call
     /// [`StoreState::record_move`].

@@ -55,7 +55,7 @@ impl DiskStore {
             if may_continue
                 && next < newest
                 && self.is_worth_compacting(&journal, next)
-                && self.fits_on_followers(&journal, next)
+                && self.fits_on_followers(&mut journal, next)
             {
                 if self.rewrite_live_data(&mut journal, next) == Step::Done {
                     journal.compaction.cleared_before = next + 1;
@@ -123,12 +123,16 @@ impl DiskStore {
     }
 
     /// Returns whether the followers have room for the live data of a segment. A refused write would stall all commits.
-    fn fits_on_followers(&self, journal: &Journal, segment: u64) -> bool {
-        self.follower_room().is_none_or(|room| {
-            let segment_bytes = self.log.segment_bytes(segment).unwrap_or(0);
-            let copied_bytes = journal.state.live_bytes.min(segment_bytes);
-            copied_bytes <= room.max(MAX_REWRITTEN_BYTES as u64)
-        })
+    fn fits_on_followers(&self, journal: &mut Journal, segment: u64) -> bool {
+        let Some(room) = self.follower_room() else {
+            return true;
+        };
+        let room = room.max(MAX_REWRITTEN_BYTES as u64);
+        let fits = journal.compaction.fitting_segment == Some(segment)
+            || self.log.segment_bytes(segment).unwrap_or(0) <= room
+            || journal.state.live_data_fits(segment, room);
+        journal.compaction.fitting_segment = fits.then_some(segment);
+        fits
     }
 
     /// Returns whether a damaged file waits for its repair, or for the compaction that replaces it.
@@ -309,5 +313,17 @@ mod tests {
         retain_and_compact("a", 1);
         retain_and_compact("b", 1);
         assert!(disk.log.bytes() < 3 << 20);
+    }
+
+    #[test]
+    fn dead_segments_are_removed_while_a_follower_is_full() {
+        let disk = open(&MemoryDisk::default());
+        disk.log.set_full_follower(true);
+        for _ in 0..6 {
+            retain(&disk, "a", &vec![0; 2 << 20]);
+            disk.commit().unwrap();
+        }
+        while disk.compact().unwrap() || disk.commit().unwrap() {}
+        assert!(disk.log.bytes() < 7 << 20);
     }
 }

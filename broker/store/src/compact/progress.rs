@@ -14,4 +14,6 @@ pub(crate) struct Compaction {
     pub removal: Option<(Position, Vec<u64>)>,
     /// Segment before which the log is compacted whatever its size, so that unused files of backlogs can be removed.
     pub forced_before: u64,
+    /// Last segment whose live data was found to fit on a full follower. Saves counting it at each step.
+    pub fitting_segment: Option<u64>,
 }
