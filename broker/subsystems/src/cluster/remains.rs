@@ -4,7 +4,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use dunlin_log::{Directory, EndState, LogEnd, Scrub, damaged_segments, trim_replica};
+use dunlin_log::{
+    Directory, EndState, LogEnd, Scrub, SegmentImage, damaged_segments, trim_replica,
+};
 use dunlin_node::{
     ClusterState, FailoverDirectories, FailoverRecord, NodeId, Refusal, StoreId, complete_failback,
     replica_directory,
@@ -57,6 +59,25 @@ impl StoreCopy {
         )
     }
 
+    /// Returns whether this log contains the history that remains in a `current` copy. A former owner may have written other
+    /// batches at the same positions.
+    fn continues(&self, current: &StoreCopy) -> io::Result<bool> {
+        let own = Directory::open_unlocked(&self.directory).map_err(io::Error::other)?;
+        let other = Directory::open_unlocked(&current.directory).map_err(io::Error::other)?;
+        let end = LogEnd::examine(&other)?;
+        if end.position == 0 {
+            return Ok(true);
+        }
+        let own_end = LogEnd::examine(&own)?;
+        if end.valid.segment < own_end.oldest {
+            // Compaction has left nothing to compare, but an earlier state of the same log ends before the mark.
+            return Ok(Some(own_end.valid) <= end.marked);
+        }
+        let read =
+            |disk: &Directory| SegmentImage::read_until(disk, end.valid.segment, end.valid.offset);
+        Ok(read(&own)?.bytes() == read(&other)?.bytes())
+    }
+
     /// Returns the position of the last batch, unless an interrupted catch-up has left a gap before it.
     fn last_position(&self) -> Option<u64> {
         let directory = Directory::open_unlocked(&self.directory).ok()?;
@@ -72,18 +93,40 @@ impl StoreCopy {
 /// # Errors
 /// The disk has failed.
 pub fn find(nodes: &[(NodeId, &Path)], state: &ClusterState) -> io::Result<Vec<StoreCopy>> {
-    let mut best = Vec::<StoreCopy>::new();
+    let mut stores = Vec::<Vec<StoreCopy>>::new();
     for &(node, data) in nodes {
         for copy in find_on_node(data, node, state)? {
-            let is_same = |it: &&mut StoreCopy| it.store.is_some() && it.store == copy.store;
-            match best.iter_mut().find(is_same) {
-                Some(other) if copy.rank() > other.rank() => *other = copy,
-                Some(_) => {}
-                None => best.push(copy),
+            let known = stores
+                .iter_mut()
+                .find(|copies| copy.store.is_some() && copies[0].store == copy.store);
+            match known {
+                Some(copies) => copies.push(copy),
+                None => stores.push(vec![copy]),
             }
         }
     }
-    Ok(best)
+    Ok(stores.into_iter().filter_map(choose).collect())
+}
+
+/// Returns the best of the copies of one store.
+fn choose(copies: Vec<StoreCopy>) -> Option<StoreCopy> {
+    let better = |best: StoreCopy, copy: StoreCopy| {
+        if copy.rank() > best.rank() {
+            copy
+        } else {
+            best
+        }
+    };
+    let (current, mut outdated): (Vec<_>, Vec<_>) =
+        copies.into_iter().partition(|copy| copy.is_current);
+    let current = current.into_iter().reduce(better);
+    if let Some(current) = &current
+        && current.has_lost_end
+    {
+        // A copy that cannot be read is left to its rank.
+        outdated.retain(|copy| copy.continues(current).unwrap_or(true));
+    }
+    current.into_iter().chain(outdated).reduce(better)
 }
 
 /// Returns one copy of each session store that the node `me` has, starting with its own store.
@@ -168,24 +211,31 @@ mod tests {
 
     use super::*;
 
-    fn rank(batches: usize, is_current: bool, has_lost_end: bool) -> impl Ord {
-        let directory = TempDir::new().expect("a directory");
+    fn extend(directory: &TempDir, batches: usize, record: &[u8]) {
         let disk = Arc::new(Directory::open_unlocked(directory.path()).expect("it exists"));
         let log = Log::open(disk, Options::default(), &mut |_, _| Ok(()), &mut |_| ())
-            .expect("an empty log");
+            .expect("a valid log");
         for _ in 0..batches {
-            log.append(b"change", Urgency::Now);
+            log.append(record, Urgency::Now);
             log.commit().expect("it is written");
         }
-        let copy = StoreCopy {
+    }
+
+    fn copy_in(directory: &TempDir, is_current: bool, has_lost_end: bool) -> StoreCopy {
+        StoreCopy {
             store: None,
             name: String::new(),
             directory: directory.path().into(),
             is_current,
             has_lost_end,
             is_original: is_current,
-        };
-        copy.rank()
+        }
+    }
+
+    fn rank(batches: usize, is_current: bool, has_lost_end: bool) -> impl Ord {
+        let directory = TempDir::new().expect("a directory");
+        extend(&directory, batches, b"change");
+        copy_in(&directory, is_current, has_lost_end).rank()
     }
 
     #[test]
@@ -194,5 +244,25 @@ mod tests {
         assert!(rank(2, true, true) < outdated);
         assert!(rank(3, true, true) > outdated);
         assert!(rank(2, true, false) > outdated);
+    }
+
+    #[test]
+    fn a_longer_outdated_copy_is_only_chosen_if_it_has_the_same_history() {
+        let current = TempDir::new().expect("a directory");
+        let outdated = TempDir::new().expect("a directory");
+        extend(&current, 2, b"common");
+        let name = dunlin_log::segment_name(1);
+        std::fs::copy(current.path().join(&name), outdated.path().join(&name)).expect("a segment");
+        extend(&outdated, 4, b"former owner");
+        let chosen = || {
+            let copies = vec![
+                copy_in(&outdated, false, false),
+                copy_in(&current, true, true),
+            ];
+            choose(copies).expect("a copy")
+        };
+        assert!(!chosen().is_current);
+        extend(&current, 1, b"new owner");
+        assert!(chosen().is_current);
     }
 }
