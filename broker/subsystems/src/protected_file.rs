@@ -112,6 +112,21 @@ impl ProtectedFile {
         Ok(verified)
     }
 
+    /// Like [`write()`], for content that may look older than the content that it replaces.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub fn replace(&self, content: &[u8]) -> io::Result<()> {
+        let previous = read(&self.path);
+        if !matches!(previous, Ok(Some(previous)) if (self.is_older)(content, &previous)) {
+            return write(&self.path, content);
+        }
+        // The copy goes first, because a file that looks older than its copy would count as damaged after a crash.
+        let _writing = WRITING.lock();
+        update_copy(&self.path, content)?;
+        replace_file(&self.path, content)
+    }
+
     /// Returns the intact content for a starting broker, which heals the files if it can write them.
     ///
     /// # Errors
@@ -139,7 +154,11 @@ impl ProtectedFile {
 pub fn write(path: &Path, content: &[u8]) -> io::Result<()> {
     let _writing = WRITING.lock();
     replace_file(path, content)?;
-    // The change has taken effect, so an outdated copy must not undo it.
+    update_copy(path, content)
+}
+
+/// Writes the copy, or else removes it, so that an outdated copy cannot undo a change.
+fn update_copy(path: &Path, content: &[u8]) -> io::Result<()> {
     write_copy(path, content).or_else(|error| {
         tracing::warn!(path = %path.display(), %error, "cannot store both copies of a file, the next scrub tries again");
         unless_missing(fs::remove_file(copy_path(path)))

@@ -17,7 +17,7 @@ use dunlin_time::WallTime;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use crate::protected_file::{self, ProtectedFile};
+use crate::protected_file::ProtectedFile;
 
 /// Minimum interval between two writes of the file with the stored bans.
 const WRITE_INTERVAL: Duration = Duration::from_secs(1);
@@ -193,5 +193,6 @@ fn records(admissions: &Admissions, now: WallTime) -> Vec<BanRecord> {
 }
 
 fn write(path: &Path, entries: &[BanRecord]) -> io::Result<()> {
-    protected_file::write(path, &serde_json::to_vec_pretty(entries)?)
+    // A list looks older once its newest ban has expired.
+    protected(path).replace(&serde_json::to_vec_pretty(entries)?)
 }
