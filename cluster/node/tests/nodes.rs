@@ -15,7 +15,7 @@ use std::time::{Duration, SystemTime};
 use dunlin_codec::{Qos, RetainHandling, SubscriptionOptions};
 use dunlin_meta::{Command, TokenHash};
 use dunlin_metrics::Registry;
-use dunlin_node::{JoinToken, Node, NodeId, Settings};
+use dunlin_node::{JoinToken, Node, NodeId, Settings, exchange_queues};
 use dunlin_peer::{Authority, ClusterId, Identity};
 use dunlin_router::ports::{Barrier, NoStore, PendingAcks};
 use dunlin_router::{
@@ -23,7 +23,7 @@ use dunlin_router::{
     SubscribeRequest,
 };
 use dunlin_session::SessionId;
-use dunlin_time::Clock;
+use dunlin_time::{Clock, Monotonic};
 use dunlin_topic::{SubscriptionBuf, TopicName};
 use tempfile::TempDir;
 use tokio::time::timeout;
@@ -269,6 +269,33 @@ async fn three_nodes_exchange_messages() {
     };
     timeout(TIMEOUT, changed).await.unwrap();
     for broker in [&one, &two, &three] {
+        broker.node.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_connects_for_queued_messages_only_with_a_lease() {
+    let (one, token) = Broker::start("one", None).await;
+    let (two, _) = Broker::start("two", Some((&one, &token.unwrap()))).await;
+    // The node would renew the lease of its own router.
+    let store = Arc::new(NoStore);
+    let router = Router::new(Default::default(), Clock::start(), store, Arc::default());
+    router.serve_until(Monotonic(0));
+    let (sender, mut attempts) = tokio::sync::mpsc::unbounded_channel();
+    let connect = move || {
+        sender.send(()).unwrap();
+        Ok(tokio::io::empty())
+    };
+    let tasks = tokio::task::LocalSet::new();
+    tasks.spawn_local(exchange_queues(one.node.clone(), router.clone(), connect));
+    let three_checks = Duration::from_millis(350);
+    let attempt = timeout(three_checks, attempts.recv());
+    tasks.run_until(attempt).await.unwrap_err();
+
+    router.serve_until(Monotonic(u64::MAX));
+    let attempt = timeout(TIMEOUT, attempts.recv());
+    assert_eq!(tasks.run_until(attempt).await, Ok(Some(())));
+    for broker in [&one, &two] {
         broker.node.stop().await;
     }
 }

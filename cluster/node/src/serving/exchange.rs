@@ -47,6 +47,10 @@ pub async fn exchange_queues<S>(
             if let Some(link) = node.link(other) {
                 catch_up(&link, &router).await;
             }
+            // Without a lease, a failover instance may serve this store, and would lose its connection with each attempt.
+            if !router.may_serve(router.now().monotonic) {
+                continue;
+            }
             // Of two nodes, only the one with the lower store ID connects, because a newer
             // connection would end the older one.
             if own < store && connected.borrow_mut().insert(other) {
