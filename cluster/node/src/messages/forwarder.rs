@@ -164,8 +164,9 @@ impl Forwarder {
 
     /// Sends a message for a shared subscription to another node, because no member on the node
     /// `me` has accepted it. After `MAX_TRIES` nodes, the message visits all nodes with members
-    /// once, because the only member that may read it can be on any of them. Finally, it is queued
-    /// for a node with members that it could not visit.
+    /// once, because the only member that may read it can be on any of them. Only the node that
+    /// has skipped another one may know that it is unreachable, so a second round follows, in which
+    /// the first such node queues the message.
     pub fn pass_on(
         &mut self,
         message: &MessageParts<'_>,
@@ -176,17 +177,23 @@ impl Forwarder {
         let Some(visited) = tries.checked_sub(MAX_TRIES) else {
             return self.send_to_group(message, group, tries);
         };
-        let has_unvisited = usize::from(visited) < group.store_count() && tries < u8::MAX;
-        match self.routing.groups.next_node(group, me) {
-            Some((node, qos)) if has_unvisited => {
-                let destination = (node.0, qos.min(message.qos));
-                self.add_for_group(message, &group.subscription, destination, tries)
+        let groups = &self.routing.groups;
+        let others = group.store_count();
+        let next = groups.next_node(group, me).filter(|_| tries < u8::MAX);
+        if next.is_none() || usize::from(visited) >= others {
+            if let Some(queue) = groups.queue_of_unreachable(group, message.qos) {
+                return ShareOutcome::Queue(queue);
             }
-            _ => {
-                let queue = self.routing.groups.queue_of_unreachable(group, message.qos);
-                queue.map_or(ShareOutcome::NoMembers, ShareOutcome::Queue)
+            let needs_second_round = others > 1 && message.qos != Qos::AtMostOnce;
+            if !needs_second_round || usize::from(visited) > 2 * others {
+                return ShareOutcome::NoMembers;
             }
         }
+        let Some((node, qos)) = next else {
+            return ShareOutcome::NoMembers;
+        };
+        let destination = (node.0, qos.min(message.qos));
+        self.add_for_group(message, &group.subscription, destination, tries)
     }
 
     /// Adds a message for one member of a shared subscription to the next batch for a node. If the
