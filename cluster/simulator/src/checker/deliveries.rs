@@ -5,7 +5,7 @@ use std::time::Duration;
 use dunlin_codec::Qos;
 
 use super::Checker;
-use super::records::{Published, Retain, SessionIndex};
+use super::records::{Published, Retain, SHARED_TOPIC, SessionIndex};
 use crate::time::SimTime;
 use crate::violation::{Violation, ViolationKind};
 
@@ -90,6 +90,9 @@ impl Checker {
             };
         }
         self.counts.add("messages delivered");
+        if message.topic == SHARED_TOPIC && qos == Qos::AtLeastOnce {
+            session.shared_with_qos_1.insert(number, now);
+        }
         if number < self.published_before_repair && !session.received.contains(&number) {
             session.caught_up_at = now;
         }

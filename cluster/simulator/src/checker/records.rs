@@ -64,6 +64,8 @@ pub struct Session {
     /// Messages that may have been on their way to the session's store when it lost its packet IDs.
     pub repeatable: BTreeSet<u64>,
     pub memberships: Vec<Membership>,
+    /// When the session last received each message of the shared subscription that was delivered with QoS 1.
+    pub shared_with_qos_1: BTreeMap<u64, SimTime>,
     pub end: Option<SessionEnd>,
 }
 

@@ -42,11 +42,13 @@ impl Checker {
         let sessions = || self.sessions.iter();
         for (message, number) in shared {
             let receivers = sessions().filter(|session| session.received.contains(&number));
+            let is_final = |session: &&Session| !may_be_repeated(session, number, incidents);
+            let is_duplicated = receivers.clone().filter(is_final).count() > 1;
             let receivers = receivers.count();
             let is_lost = receivers == 0
                 && sessions().any(|session| has_stayed(session, message))
                 && !sessions().any(|session| may_have_lost(session, number, message, incidents));
-            if is_lost || without_faults && receivers > 1 && message.qos == Qos::ExactlyOnce {
+            if is_lost || without_faults && is_duplicated && message.qos == Qos::ExactlyOnce {
                 return Err(ViolationKind::SharedDelivery.because(format!(
                     "message {number} with {:?} reached {receivers} members of the shared subscription",
                     message.qos
@@ -55,6 +57,16 @@ impl Checker {
         }
         Ok(())
     }
+}
+
+/// Returns whether a session got a message with QoS 1 just before an outage, which can lose its PUBACK. The removal of a
+/// node is an outage without a fault.
+fn may_be_repeated(session: &Session, number: u64, incidents: &Incidents) -> bool {
+    let Some(&received_at) = session.shared_with_qos_1.get(&number) else {
+        return false;
+    };
+    let mut outages = incidents.outages(received_at, received_at + GRACE_TIME);
+    outages.any(|outage| outage.start >= received_at)
 }
 
 /// Returns whether a session has been a member from before a message until the end of the run.

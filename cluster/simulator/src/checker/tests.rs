@@ -134,6 +134,24 @@ fn publish_shared(checker: &mut Checker) {
 }
 
 #[test]
+fn only_a_qos_1_delivery_just_before_an_outage_may_reach_a_second_member() {
+    for (qos, outage_at, is_excused) in [
+        (Qos::AtLeastOnce, NOW, true),
+        (Qos::AtLeastOnce, NOW / 2, false),
+        (Qos::AtLeastOnce, 2 * NOW, false),
+        (Qos::ExactlyOnce, NOW, false),
+    ] {
+        let (mut checker, member) = with_clean_member(qos);
+        publish_shared(&mut checker);
+        assert!(checker.received(member, 0, qos, false, NOW).is_ok());
+        assert!(may_receive(&mut checker, 0));
+        let mut incidents = Incidents::default();
+        incidents.begin(0, IncidentKind::Outage, outage_at);
+        assert_eq!(checker.check_shared(&incidents, true).is_ok(), is_excused);
+    }
+}
+
+#[test]
 fn a_removed_member_excuses_no_later_message() {
     for qos in [Qos::AtLeastOnce, Qos::ExactlyOnce] {
         for is_removed_before in [false, true] {
