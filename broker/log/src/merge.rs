@@ -2,10 +2,10 @@
 
 use std::ops::Range;
 
+use crate::disk::{BLOCK_BYTES, SECTOR_BYTES};
 use crate::format::{Frame, HEADER_BYTES, SegmentHeader, SegmentKind};
 use crate::image::SegmentImage;
 
-const SECTOR_BYTES: usize = 512;
 /// Maximum number of places in which two damaged copies of a batch may differ. Each one doubles the attempts.
 const MAX_DIFFERENCES: usize = 8;
 
@@ -53,7 +53,11 @@ impl Comparison {
                 frame.follows(position) || is_after_gap && frame.position > position
             };
             let [own, other] = images.map(|image| image.frame_at(offset, header.tag).filter(fits));
-            let Some(frame) = own.or(other) else {
+            let mut found = own.or(other);
+            if found.is_none() && !is_after_gap {
+                found = join_header(images, offset, header.tag).filter(fits);
+            }
+            let Some(frame) = found else {
                 if !is_after_gap && images.iter().all(|image| image.is_blank_from(offset)) {
                     return;
                 }
@@ -70,7 +74,7 @@ impl Comparison {
             position = frame.position;
             is_after_gap = false;
             // Different histories can have equal markers.
-            if own == other && frame.records > 0 {
+            if own.is_some() && own == other && frame.records > 0 {
                 self.shared_bytes = offset;
             }
         }
@@ -86,9 +90,12 @@ impl Comparison {
             if offset + frame.total_bytes() > limit || frame.position >= before {
                 return;
             }
-            if let Some(body) =
-                find_body(frame, own.body(*offset, frame), other.body(*offset, frame))
-            {
+            if let Some(body) = find_body(
+                *offset,
+                frame,
+                own.body(*offset, frame),
+                other.body(*offset, frame),
+            ) {
                 own.put(*offset, &frame.encode(header.tag));
                 own.put(offset + HEADER_BYTES, &body);
             }
@@ -96,8 +103,20 @@ impl Comparison {
     }
 }
 
-/// Returns the valid body of a frame, if each of its sectors is intact in one of two copies.
-fn find_body(frame: &Frame, one: &[u8], other: &[u8]) -> Option<Vec<u8>> {
+/// Returns the header of a frame that spans two sectors, if each is intact in one of the images.
+fn join_header([one, other]: [&SegmentImage; 2], offset: u64, tag: u64) -> Option<Frame> {
+    let first_bytes = SECTOR_BYTES - offset % SECTOR_BYTES;
+    let second_bytes = HEADER_BYTES.checked_sub(first_bytes)?;
+    let join = |first: &SegmentImage, second: &SegmentImage| {
+        let mut bytes = first.part(offset, first_bytes).to_vec();
+        bytes.extend_from_slice(second.part(offset + first_bytes, second_bytes));
+        Frame::decode(bytes.first_chunk()?, tag)
+    };
+    join(one, other).or_else(|| join(other, one))
+}
+
+/// Returns the valid body of the frame at `offset`, if each of its sectors is intact in one of two copies.
+fn find_body(offset: u64, frame: &Frame, one: &[u8], other: &[u8]) -> Option<Vec<u8>> {
     if let Some(valid) = [one, other].into_iter().find(|body| frame.has_body(body)) {
         return Some(valid.to_vec());
     }
@@ -106,10 +125,11 @@ fn find_body(frame: &Frame, one: &[u8], other: &[u8]) -> Option<Vec<u8>> {
     } else {
         (one, other)
     };
-    let places = differences(longer, shorter);
-    if places.len() > MAX_DIFFERENCES {
-        return None;
-    }
+    // The damage of one copy can border on that of the other, so the places are as small as their number allows.
+    let places = [SECTOR_BYTES, BLOCK_BYTES, u64::MAX]
+        .into_iter()
+        .map(|unit| differences(offset + HEADER_BYTES, unit, longer, shorter))
+        .find(|places| places.len() <= MAX_DIFFERENCES)?;
     let mut body = longer.to_vec();
     for choice in 1..1_usize << places.len() {
         for (bit, place) in places.iter().enumerate() {
@@ -127,16 +147,21 @@ fn find_body(frame: &Frame, one: &[u8], other: &[u8]) -> Option<Vec<u8>> {
     None
 }
 
-/// Returns the runs of sectors in which two byte strings differ.
-fn differences(longer: &[u8], shorter: &[u8]) -> Vec<Range<usize>> {
+/// Returns the runs of sectors in which two byte strings differ, which begin at `offset` in their files. No run crosses a
+/// multiple of `unit`.
+fn differences(offset: u64, unit: u64, longer: &[u8], shorter: &[u8]) -> Vec<Range<usize>> {
     let mut places = Vec::<Range<usize>>::new();
-    for start in (0..shorter.len()).step_by(SECTOR_BYTES) {
-        let end = shorter.len().min(start + SECTOR_BYTES);
+    let mut end = 0;
+    while end < shorter.len() {
+        let start = end;
+        let at = offset + start as u64;
+        let rest_of_sector = SECTOR_BYTES - at % SECTOR_BYTES;
+        end = shorter.len().min(start + rest_of_sector as usize);
         if longer[start..end] == shorter[start..end] {
             continue;
         }
         match places.last_mut() {
-            Some(place) if place.end == start => place.end = end,
+            Some(place) if place.end == start && !at.is_multiple_of(unit) => place.end = end,
             _ => places.push(start..end),
         }
     }

@@ -152,6 +152,22 @@ async fn two_copies_with_different_damage_repair_each_other() {
 }
 
 #[tokio::test]
+async fn copies_with_adjacent_damage_repair_each_other() {
+    let intact = filled();
+    // The borders are in the body of a batch, in a header, and in a body with many damaged sectors.
+    for (segment, border) in [(1, 1024), (1, 2048), (3, 4096)] {
+        let before = intact.copy();
+        change(&before, segment, |file| file[512..border].fill(0xff));
+        let after = intact.copy();
+        change(&after, segment, |file| file[border..].fill(0xff));
+        for (own, other) in [(before.copy(), &after), (after.copy(), &before)] {
+            assert!(repair(&own, other, true).await, "byte {border}");
+            assert_eq!(records(&own), records(&intact));
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_batch_that_no_copy_has_stays_lost() {
     let own = filled();
     change(&own, 4, |file| file.truncate(1000));
