@@ -190,6 +190,11 @@ impl Frame {
         body.len() as u64 == u64::from(self.length) && crc32fast::hash(body) == self.body_crc
     }
 
+    /// Returns whether an encoded header, which may be damaged or cut off, has the checksum of this one.
+    pub fn has_checksum_in(&self, header: &[u8]) -> bool {
+        header.get(8..12) == Some(&self.encode(0)[8..12])
+    }
+
     pub fn encode(&self, tag: u64) -> [u8; HEADER_BYTES as usize] {
         let mut bytes = [0; HEADER_BYTES as usize];
         put_u64s(&mut bytes, [tag]);

@@ -69,12 +69,15 @@ impl Comparison {
                 self.fork = Some(offset);
                 return;
             }
+            let is_shared = images
+                .iter()
+                .all(|image| has_remains_of(image, offset, &frame));
             self.frames.push((offset, frame));
             offset += frame.total_bytes();
             position = frame.position;
             is_after_gap = false;
             // Different histories can have equal markers.
-            if own.is_some() && own == other && frame.records > 0 {
+            if is_shared && frame.records > 0 {
                 self.shared_bytes = offset;
             }
         }
@@ -101,6 +104,12 @@ impl Comparison {
             }
         }
     }
+}
+
+/// Returns whether an image had this frame at `offset`. The checksum of the header shows that, and so does the body.
+fn has_remains_of(image: &SegmentImage, offset: u64, frame: &Frame) -> bool {
+    frame.has_checksum_in(image.part(offset, HEADER_BYTES))
+        || frame.has_body(image.body(offset, frame))
 }
 
 /// Returns the header of a frame that spans two sectors, if each is intact in one of the images.

@@ -209,6 +209,20 @@ async fn an_outdated_copy_is_used_only_for_the_common_history() {
 }
 
 #[tokio::test]
+async fn the_last_batch_of_an_outdated_copy_is_recognized_by_its_remains() {
+    const LAST: usize = 48 + 3 * 652;
+    let intact = filled();
+    let outdated = intact.copy();
+    append(&intact, 14..20);
+    for lost in [LAST..LAST + 48, LAST + 12..LAST + 652] {
+        let own = intact.copy();
+        change(&own, 4, |file| file[lost].fill(0));
+        assert!(repair(&own, &outdated, false).await);
+        assert_eq!(records(&own), records(&intact));
+    }
+}
+
+#[tokio::test]
 async fn damage_after_the_end_of_a_complete_copy_is_cut_off() {
     let own = filled();
     let follower = own.copy();
