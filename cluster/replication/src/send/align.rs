@@ -115,7 +115,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'_, S> {
 
     /// Completes a segment before the end of the common history, of which the replica `has` some bytes or none. A previous
     /// owner lacks the segments that it has dropped after the failover.
-    async fn complete(&mut self, segment: u64, has: u64, bytes: u64) -> io::Result<()> {
+    pub(super) async fn complete(&mut self, segment: u64, has: u64, bytes: u64) -> io::Result<()> {
         let offset = self.common_bytes(segment, has.min(bytes)).await?;
         if has > offset {
             let truncate = ReplicationRequest::Truncate {
@@ -129,7 +129,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'_, S> {
             segment,
             offset: bytes,
         };
-        while self.sent < end {
+        // If compaction removes the segment meanwhile, the next one would be sent instead.
+        while self.sent < end && self.log.segment_bytes(segment).is_some() {
             self.send_piece(end).await?;
             sleep(BACKGROUND_PAUSE).await;
         }

@@ -144,6 +144,24 @@ async fn a_replica_that_has_dropped_old_segments_keeps_the_newer_ones() {
 }
 
 #[tokio::test]
+async fn nothing_is_sent_for_a_segment_that_was_dropped_during_the_comparison() {
+    let (log, _) = open(&MemoryDisk::default());
+    for _ in 0..10 {
+        log.append(&[7; 1000], Urgency::Now);
+        log.commit().expect("it is written");
+    }
+    let replication = Replication::default();
+    let replica_disk = MemoryDisk::default();
+    let (mut sending, receiving) = align(&log, &replication, &replica_disk).await;
+    let bytes = log.segment_bytes(1).expect("the segment");
+    log.drop_before(2).expect("older segments");
+    sending.complete(1, 0, bytes).await.expect("an open stream");
+    drop(sending);
+    receiving.await.expect("no panic").expect("it is written");
+    assert!(replica_disk.read(&segment_name(2)).is_none());
+}
+
+#[tokio::test]
 async fn attachments_are_sent_once_and_removed_with_the_original() {
     let (own, replication) = (MemoryDisk::default(), Replication::default());
     let (log, _) = open(&own);
