@@ -175,6 +175,21 @@ impl SegmentImage {
         }
     }
 
+    /// Keeps [`SegmentImage::save`] from overwriting unreadable sectors between the last valid frame and `end`.
+    pub(crate) fn keep_unreadable_end(&mut self, end: u64) {
+        if self.unreadable.is_empty() {
+            return;
+        }
+        let Some(header) = self.header() else { return };
+        let frames = find_frames(&self.bytes, Some(header.tag));
+        let start = frames.last().map_or(HEADER_BYTES, |last| last.end() as u64);
+        if start < end {
+            for sector in self.unreadable.range(start - start % SECTOR_BYTES..end) {
+                self.changed.remove(&(sector - sector % BLOCK_BYTES));
+            }
+        }
+    }
+
     /// Writes the changed blocks to the file. Whole blocks are written, because only that replaces a bad sector. Returns
     /// whether there were any.
     pub(crate) fn save(self, disk: &dyn Disk) -> io::Result<bool> {

@@ -3,6 +3,7 @@
 use std::io;
 
 use crate::disk::{Disk, SyncPoint};
+use crate::end_mark::EndMark;
 use crate::format::{SegmentKind, file_name};
 use crate::image::{SegmentImage, header_of, segment_numbers};
 use crate::merge::Comparison;
@@ -21,6 +22,31 @@ impl LogPatcher<'_> {
         is_same_history: bool,
         limit: u64,
     ) -> io::Result<bool> {
+        self.merged(other, is_same_history, limit)?.save(self.0)
+    }
+
+    /// Patches a whole segment, except for unreadable blocks before the end mark that `other` is too short to restore. They
+    /// may have the only copy of acknowledged changes, and the read error may be temporary.
+    pub fn patch_keeping_end(
+        &self,
+        other: &SegmentImage,
+        is_same_history: bool,
+    ) -> io::Result<bool> {
+        let mut own = self.merged(other, is_same_history, u64::MAX)?;
+        if let Some(mark) = EndMark::read(self.0)?
+            && mark.end.segment == other.number
+        {
+            own.keep_unreadable_end(mark.end.offset);
+        }
+        own.save(self.0)
+    }
+
+    fn merged(
+        &self,
+        other: &SegmentImage,
+        is_same_history: bool,
+        limit: u64,
+    ) -> io::Result<SegmentImage> {
         let mut own = SegmentImage::read_for_repair(self.0, other.number, limit)?;
         let next = header_of(self.0, other.number + 1)?.map(|header| header.first);
         let comparison = Comparison::new(&own, other);
@@ -31,7 +57,7 @@ impl LogPatcher<'_> {
         };
         comparison.merge(&mut own, other, trusted, next.unwrap_or(u64::MAX));
         clear_unused_space(&mut own, next);
-        own.save(self.0)
+        Ok(own)
     }
 
     /// Overwrites the unreadable sectors of a segment with invalid data, and returns whether there were any. The log must

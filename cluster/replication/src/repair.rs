@@ -119,13 +119,17 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Repair<'a, S> {
     /// Turns unreadable sectors behind the end of all current copies into a torn write, so that the log can be opened.
     /// After a power failure of all nodes, none may be able to confirm that end. All nodes must have answered, and the log
     /// must not be in use.
-    pub fn give_up_unreadable_end(&mut self, damaged: &mut Vec<u64>) -> io::Result<()> {
+    pub async fn give_up_unreadable_end(&mut self, damaged: &mut Vec<u64>) -> io::Result<()> {
         let disk = self.local.disk;
-        let end = LogEnd::examine(disk)?.valid;
+        let own = LogEnd::examine(disk)?;
+        let end = own.valid;
         let current = self.sources.values().filter(|source| source.is_current);
         let longest = current.map(|source| source.end).max().unwrap_or_default();
-        // Without another copy, these sectors may have acknowledged changes, and the read error may be temporary.
         if longest.segment == 0 || longest > end || damaged.last() != Some(&end.segment) {
+            return Ok(());
+        }
+        // These sectors may have the only copy of acknowledged changes, and the read error may be temporary.
+        if own.state == EndState::Lost || !self.has_source_without_loss().await {
             return Ok(());
         }
         if LogPatcher(disk).give_up_unreadable(end.segment)? {
@@ -135,6 +139,15 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Repair<'a, S> {
             }
         }
         Ok(())
+    }
+
+    async fn has_source_without_loss(&mut self) -> bool {
+        for source in self.sources.values_mut() {
+            if source.is_current && source.reaches_mark().await {
+                return true;
+            }
+        }
+        false
     }
 }
 
@@ -153,9 +166,28 @@ impl LocalCopy<'_> {
     ) -> io::Result<()> {
         let are_current = self.is_current && source.is_current;
         let is_same_history = are_current || self.newest_common(source).await? > Some(segment);
-        if let Some(image) = source.fetch(segment, limit).await
-            && LogPatcher(self.disk).patch(&image, is_same_history, limit)?
-        {
+        let Some(image) = source.fetch(segment, limit).await else {
+            return Ok(());
+        };
+        self.apply(&image, segment, is_same_history, limit, source.knows_end())
+    }
+
+    fn apply(
+        &mut self,
+        image: &SegmentImage,
+        segment: u64,
+        is_same_history: bool,
+        limit: u64,
+        is_end_known: bool,
+    ) -> io::Result<()> {
+        let patcher = LogPatcher(self.disk);
+        // A log in use takes all that it can get, because it replaces the replica's file afterwards.
+        let has_changed = if is_end_known || limit < u64::MAX {
+            patcher.patch(image, is_same_history, limit)?
+        } else {
+            patcher.patch_keeping_end(image, is_same_history)?
+        };
+        if has_changed {
             self.changed.insert(segment);
         }
         Ok(())
@@ -213,9 +245,7 @@ impl LocalCopy<'_> {
                 patcher.truncate(fork)?;
                 self.changed.insert(fork.segment);
             }
-            if patcher.patch(&image, true, u64::MAX)? {
-                self.changed.insert(segment);
-            }
+            self.apply(&image, segment, true, u64::MAX, source.knows_end())?;
         }
         Ok(())
     }

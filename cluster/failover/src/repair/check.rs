@@ -185,7 +185,9 @@ impl<'a> CopyCheck<'a> {
         self.repair_segments().await?;
         self.repair.confirm_end(&mut self.damaged)?;
         if !self.damaged.is_empty() && self.absent().is_empty() {
-            self.repair.give_up_unreadable_end(&mut self.damaged)?;
+            self.repair
+                .give_up_unreadable_end(&mut self.damaged)
+                .await?;
         }
         self.end = LogEnd::examine(self.disk)?;
         Ok(())

@@ -13,6 +13,8 @@ pub(super) enum RepairRequest {
         offset: u64,
         bytes: u64,
     },
+    /// Asks whether the described copy reaches its own end mark.
+    CheckMark {},
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,6 +25,9 @@ pub(super) enum RepairResponse {
     /// Has fewer bytes than requested only at the end of the file. Unreadable sectors are zeros.
     Data {
         bytes: LogBytes,
+    },
+    Mark {
+        is_reached: bool,
     },
 }
 
@@ -41,10 +46,12 @@ wire_enum! {
     RepairRequest {
         1 Describe { store } since 5
         2 Read { segment offset bytes } since 5
+        3 CheckMark {} since 5
     }
     RepairResponse {
         1 Described { copy } since 5
         2 Data { bytes } since 5
+        3 Mark { is_reached } since 5
     }
 }
 
@@ -68,6 +75,7 @@ mod tests {
         expect_kinds(&[
             (RepairRequest::Describe { store }, "01 02"),
             (read, "02 03 04 05"),
+            (RepairRequest::CheckMark {}, "03"),
         ]);
         let copy = CopyDescription {
             is_complete: true,
@@ -87,6 +95,7 @@ mod tests {
                 "01 01 02 03 04 05 01 06 07",
             ),
             (RepairResponse::Data { bytes }, "02 02 07 08"),
+            (RepairResponse::Mark { is_reached: true }, "03 01"),
         ]);
     }
 }

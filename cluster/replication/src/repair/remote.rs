@@ -75,6 +75,22 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RemoteCopy<S> {
         self.is_current && self.is_complete
     }
 
+    /// Returns whether this copy reaches an end mark of its own, so that nothing shows a loss or a rollback.
+    pub(super) async fn reaches_mark(&mut self) -> bool {
+        if self.is_complete || self.end.segment == 0 {
+            return self.is_complete;
+        }
+        let Some(mut stream) = self.stream.take() else {
+            return false;
+        };
+        let response = ask(&mut stream, &RepairRequest::CheckMark {}).await;
+        let Ok(RepairResponse::Mark { is_reached }) = response else {
+            return false;
+        };
+        self.stream = Some(stream);
+        is_reached
+    }
+
     /// Returns whether segments are missing, as in a replica whose catch-up was interrupted.
     pub(super) fn has_gap(&self) -> bool {
         !(self.oldest..=self.end.segment).all(|segment| self.files.contains_key(&segment))
@@ -101,7 +117,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RemoteCopy<S> {
             {
                 RepairResponse::Data { bytes } if bytes.0.is_empty() => break,
                 RepairResponse::Data { bytes } => content.extend(bytes.0),
-                RepairResponse::Described { .. } => return None,
+                RepairResponse::Described { .. } | RepairResponse::Mark { .. } => return None,
             }
         }
         self.stream = Some(stream);

@@ -26,29 +26,37 @@ pub async fn serve_copy(
         return Err(io::ErrorKind::InvalidData.into());
     };
     let disk = open(store).await?;
-    let copy = disk.as_ref().map(describe).transpose()?.unwrap_or_default();
+    let (copy, is_reached) = disk.as_ref().map(describe).transpose()?.unwrap_or_default();
     write_frame(&mut stream, &RepairResponse::Described { copy }).await?;
     stream.flush().await?;
     let files = disk.map(LogReplica::new);
-    while let Ok(RepairRequest::Read {
-        segment,
-        offset,
-        bytes,
-    }) = read_frame(&mut stream).await
+    while let Ok(request) = read_frame(&mut stream).await
         && let Some(files) = &files
     {
-        // If the file was removed or moved meanwhile, the other node starts again.
-        let bytes = LogBytes(files.read(segment, offset, bytes.min(PIECE_BYTES as u64))?);
-        write_frame(&mut stream, &RepairResponse::Data { bytes }).await?;
+        let response = match request {
+            RepairRequest::Read {
+                segment,
+                offset,
+                bytes,
+            } => {
+                // If the file was removed or moved meanwhile, the other node starts again.
+                let bytes = LogBytes(files.read(segment, offset, bytes.min(PIECE_BYTES as u64))?);
+                RepairResponse::Data { bytes }
+            }
+            RepairRequest::CheckMark {} => RepairResponse::Mark { is_reached },
+            RepairRequest::Describe { .. } => break,
+        };
+        write_frame(&mut stream, &response).await?;
         stream.flush().await?;
     }
     Ok(())
 }
 
-fn describe(disk: &Arc<dyn Disk>) -> io::Result<CopyDescription> {
+/// Returns the description of a copy, and whether it reaches an end mark of its own.
+fn describe(disk: &Arc<dyn Disk>) -> io::Result<(CopyDescription, bool)> {
     let end = LogEnd::examine(&**disk)?;
     let files = LogReplica::new(disk.clone()).files()?.into_iter();
-    Ok(CopyDescription {
+    let copy = CopyDescription {
         is_complete: end.state == EndState::Complete,
         position: end.position,
         oldest: end.oldest,
@@ -57,5 +65,7 @@ fn describe(disk: &Arc<dyn Disk>) -> io::Result<CopyDescription> {
         extents: files
             .map(|(segment, bytes)| Extent { segment, bytes })
             .collect(),
-    })
+    };
+    let has_own_mark = end.marked.is_some() && !end.is_copied;
+    Ok((copy, has_own_mark && end.state != EndState::Lost))
 }

@@ -232,33 +232,57 @@ async fn damage_after_the_end_of_a_complete_copy_is_cut_off() {
     assert_eq!(records(&own), records(&follower));
 }
 
-#[tokio::test]
-async fn an_unreadable_end_is_given_up_only_behind_a_current_copy() {
-    let longer = filled();
-    let follower = longer.copy();
-    let marked = LogEnd::examine(&follower).expect("a log").valid;
-    follower.remove(dunlin_log::END_MARK).expect("the file");
-    append(&longer, 14..15);
-    for is_current in [true, false] {
-        let own = FaultyDisk::with_content(&longer, 1);
-        LogEnd::expect(&own, marked).expect("it is written");
-        own.damage(&segment_name(4), &FileDamage::Unreadable(3072..3584));
-        let (near, far) = tokio::io::duplex(1 << 16);
-        let mut remaining = vec![4];
-        let repaired = async {
-            let store = StoreId::new(1).expect("not 0");
-            let mut repair = Repair::new(&own, true);
-            let source = RemoteCopy::open(near, store, is_current).await?;
-            repair.sources.insert(NodeId(NonZeroU64::MIN), source);
-            repair.give_up_unreadable_end(&mut remaining)
-        };
-        let other: Arc<dyn Disk> = Arc::new(follower.clone());
-        let served = serve_copy(far, async |_| Ok(Some(other)));
-        tokio::try_join!(repaired, served).expect("the disks work");
-        assert_eq!(remaining.is_empty(), is_current);
-        if is_current {
-            assert_eq!(records(&own), records(&follower));
+/// Repairs a copy whose segment 4 has an unreadable end, and returns whether that was overwritten.
+async fn gives_up_end(
+    own: &FaultyDisk,
+    other: FaultyDisk,
+    is_current: bool,
+    fetches: bool,
+) -> bool {
+    own.damage(&segment_name(4), &FileDamage::Unreadable(3072..3584));
+    let before = own.content(&segment_name(4));
+    let (near, far) = tokio::io::duplex(1 << 16);
+    let mut remaining = vec![4];
+    let repaired = async {
+        let store = StoreId::new(1).expect("not 0");
+        let mut repair = Repair::new(own, true);
+        let source = RemoteCopy::open(near, store, is_current).await?;
+        repair.sources.insert(NodeId(NonZeroU64::MIN), source);
+        if fetches {
+            repair.fetch_end().await?;
+            repair.repair_segment(4, u64::MAX).await?;
         }
+        repair.give_up_unreadable_end(&mut remaining).await
+    };
+    let other: Arc<dyn Disk> = Arc::new(other);
+    let served = serve_copy(far, async |_| Ok(Some(other)));
+    tokio::try_join!(repaired, served).expect("the disks work");
+    let is_overwritten = own.content(&segment_name(4)) != before;
+    assert_eq!(remaining.is_empty(), is_overwritten);
+    is_overwritten
+}
+
+#[tokio::test]
+async fn an_unreadable_end_is_given_up_only_behind_the_end_marks_of_two_current_copies() {
+    let longer = filled();
+    let early = LogEnd::examine(&longer).expect("a log").valid;
+    append(&longer, 14..15);
+    let late = LogEnd::examine(&longer).expect("a log").valid;
+    let torn = longer.copy();
+    change(&torn, 4, |file| file.truncate(3000));
+    let rebooted = |content: &MemoryDisk, mark: LogOffset| {
+        let disk = FaultyDisk::with_content(content, 1);
+        LogEnd::expect(&disk, mark).expect("it is written");
+        disk.rebooted(1)
+    };
+    let own = rebooted(&longer, early);
+    assert!(!gives_up_end(&own, rebooted(&torn, early), false, false).await);
+    assert!(!gives_up_end(&own, rebooted(&torn, late), true, false).await);
+    assert!(gives_up_end(&own, rebooted(&torn, early), true, false).await);
+    assert_eq!(records(&own), records(&torn));
+    for mark in [early, late] {
+        let own = rebooted(&longer, late);
+        assert!(!gives_up_end(&own, rebooted(&torn, mark), true, true).await);
     }
 }
 
