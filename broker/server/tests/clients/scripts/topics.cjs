@@ -5,12 +5,22 @@
 "use strict";
 const assert = require("node:assert");
 const fs = require("node:fs");
+const { setTimeout: sleep } = require("node:timers/promises");
 const mqtt = require("mqtt");
 const { withPage } = require("./chromium.cjs");
 
 const [screenshots, url, broker] = process.argv.slice(2);
 const EXACT = '{"serial":9007199254740993,"price":1.10,"big":1e400,"b":2,"b":3,"motor":{"rpm":[1,2],"note":"a\\"}"}}';
 const CONFIG = "homeassistant/sensor/garden_temperature/config";
+
+/** Waits until the message rate of the topics below `factory` meets a condition. */
+async function waitForFactoryRate(isExpected) {
+  for (;;) {
+    const { topics } = await (await fetch(url + "api/v1/topics/tree")).json();
+    if (isExpected(topics.find(({ topic }) => topic === "factory").messages_per_second)) return;
+    await sleep(250);
+  }
+}
 
 /** Publishes retained messages, and starts a camera and a thermometer. Returns a function that stops them. */
 async function publish() {
@@ -19,6 +29,7 @@ async function publish() {
   for (let i = 0; i < 2400; i++) plant.publish(`factory/hall${i % 2 ? 7 : 0}/sensor${i >> 1}`, "running", { retain: true });
   plant.publish("home/log", "word ".repeat(2000), { retain: true });
   await plant.publishAsync(CONFIG, EXACT, { retain: true, qos: 1 });
+  await waitForFactoryRate((rate) => rate > 0);
   const timers = [setInterval(() => camera.publish("home/camera", Buffer.alloc(900)), 20),
     setInterval(() => thermometer.publish("home/temperature", (21 + Math.sin(Date.now() / 2000)).toFixed(2)), 300)];
   return () => {
@@ -28,6 +39,8 @@ async function publish() {
 }
 
 async function browse(page) {
+  // The retained messages count in the rates for up to 15 seconds, and the page can pause its updates for 10 more.
+  await waitForFactoryRate((rate) => rate === 0);
   await page.open(url + "#topics");
   await page.shows(/2,404 topics[^]*camera\s+900 bytes, binary[^]*… 10,000 bytes/);
   await page.click(".branch", "factory");
