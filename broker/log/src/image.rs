@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::ops::Range;
 
 use crate::disk::{BLOCK_BYTES, Disk, SECTOR_BYTES, SyncPoint, open_or_create, read_readable};
 use crate::format::{Frame, HEADER_BYTES, SegmentHeader, VALID_NUMBERS, file_name, segment_of};
@@ -18,6 +19,8 @@ pub struct SegmentImage {
     unreadable: BTreeSet<u64>,
     /// Offsets of the blocks that differ from the file.
     changed: BTreeSet<u64>,
+    /// The bytes that [`SegmentImage::put`] has set. Ranges that were set one after the other are joined.
+    restored: Vec<Range<u64>>,
 }
 
 /// The part of a segment before its first invalid byte.
@@ -35,6 +38,7 @@ impl SegmentImage {
             bytes,
             unreadable: BTreeSet::new(),
             changed: BTreeSet::new(),
+            restored: Vec::new(),
         }
     }
 
@@ -152,11 +156,17 @@ impl SegmentImage {
 
     /// Sets bytes that are known to be right.
     pub(crate) fn put(&mut self, mut offset: u64, mut bytes: &[u8]) {
+        let end = offset + bytes.len() as u64;
+        match self.restored.last_mut() {
+            Some(last) if last.end == offset => last.end = end,
+            _ => self.restored.push(offset..end),
+        }
         while !bytes.is_empty() {
             let block = offset - offset % BLOCK_BYTES;
             let length = (block + BLOCK_BYTES - offset).min(bytes.len() as u64);
             let (piece, rest) = bytes.split_at(length as usize);
-            let mut bad_sectors = self.unreadable.range(block..block + BLOCK_BYTES);
+            let first_sector = offset - offset % SECTOR_BYTES;
+            let mut bad_sectors = self.unreadable.range(first_sector..offset + length);
             if bad_sectors.next().is_some() || self.part(offset, length) != piece {
                 self.changed.insert(block);
                 self.bytes
@@ -175,16 +185,13 @@ impl SegmentImage {
         }
     }
 
-    /// Keeps [`SegmentImage::save`] from overwriting unreadable sectors between the last valid frame and `end`.
-    pub(crate) fn keep_unreadable_end(&mut self, end: u64) {
-        if self.unreadable.is_empty() {
-            return;
-        }
-        let Some(header) = self.header() else { return };
-        let frames = find_frames(&self.bytes, Some(header.tag));
-        let start = frames.last().map_or(HEADER_BYTES, |last| last.end() as u64);
-        if start < end {
-            for sector in self.unreadable.range(start - start % SECTOR_BYTES..end) {
+    /// Keeps [`SegmentImage::save`] from overwriting unreadable bytes before `end` that were not restored.
+    pub(crate) fn keep_unreadable(&mut self, end: u64) {
+        let end = end.min(self.len());
+        for &sector in self.unreadable.range(..end) {
+            let sector_end = end.min(sector + SECTOR_BYTES);
+            let covers = |range: &Range<u64>| range.start <= sector && sector_end <= range.end;
+            if !self.restored.iter().any(covers) {
                 self.changed.remove(&(sector - sector % BLOCK_BYTES));
             }
         }

@@ -1,9 +1,9 @@
 //! Changes the files of a log with data from another copy.
 
+use std::cmp::Ordering;
 use std::io;
 
 use crate::disk::{Disk, SyncPoint};
-use crate::end_mark::EndMark;
 use crate::format::{SegmentKind, file_name};
 use crate::image::{SegmentImage, header_of, segment_numbers};
 use crate::merge::Comparison;
@@ -16,37 +16,16 @@ impl LogPatcher<'_> {
     /// Replaces what is invalid or missing in the first `limit` bytes of a segment by valid batches of `other`. Unless the
     /// caller knows that both have the same history, only the part that proves this is used. Returns whether the file has
     /// changed. Valid batches never change, so the log may be in use beyond `limit`.
+    ///
+    /// A block with unreadable bytes before `kept_until` is only written if all of them are restored. They may be the only
+    /// copy of acknowledged changes, and the read error may be temporary.
     pub fn patch(
         &self,
         other: &SegmentImage,
         is_same_history: bool,
         limit: u64,
+        kept_until: LogOffset,
     ) -> io::Result<bool> {
-        self.merged(other, is_same_history, limit)?.save(self.0)
-    }
-
-    /// Patches a whole segment, except for unreadable blocks before the end mark that `other` is too short to restore. They
-    /// may have the only copy of acknowledged changes, and the read error may be temporary.
-    pub fn patch_keeping_end(
-        &self,
-        other: &SegmentImage,
-        is_same_history: bool,
-    ) -> io::Result<bool> {
-        let mut own = self.merged(other, is_same_history, u64::MAX)?;
-        if let Some(mark) = EndMark::read(self.0)?
-            && mark.end.segment == other.number
-        {
-            own.keep_unreadable_end(mark.end.offset);
-        }
-        own.save(self.0)
-    }
-
-    fn merged(
-        &self,
-        other: &SegmentImage,
-        is_same_history: bool,
-        limit: u64,
-    ) -> io::Result<SegmentImage> {
         let mut own = SegmentImage::read_for_repair(self.0, other.number, limit)?;
         let next = header_of(self.0, other.number + 1)?.map(|header| header.first);
         let comparison = Comparison::new(&own, other);
@@ -57,7 +36,12 @@ impl LogPatcher<'_> {
         };
         comparison.merge(&mut own, other, trusted, next.unwrap_or(u64::MAX));
         clear_unused_space(&mut own, next);
-        Ok(own)
+        own.keep_unreadable(match other.number.cmp(&kept_until.segment) {
+            Ordering::Less => u64::MAX,
+            Ordering::Equal => kept_until.offset,
+            Ordering::Greater => 0,
+        });
+        own.save(self.0)
     }
 
     /// Overwrites the unreadable sectors of a segment with invalid data, and returns whether there were any. The log must

@@ -11,6 +11,14 @@ pub struct LogOffset {
     pub offset: u64,
 }
 
+impl LogOffset {
+    /// An offset behind the end of every log.
+    pub const MAX: Self = LogOffset {
+        segment: u64::MAX,
+        offset: u64::MAX,
+    };
+}
+
 /// Copies a log to another machine. The log calls all methods from one thread at a time, in the order in which the
 /// data is written.
 pub trait Replicator: Send + Sync + 'static {

@@ -169,25 +169,13 @@ impl LocalCopy<'_> {
         let Some(image) = source.fetch(segment, limit).await else {
             return Ok(());
         };
-        self.apply(&image, segment, is_same_history, limit, source.knows_end())
-    }
-
-    fn apply(
-        &mut self,
-        image: &SegmentImage,
-        segment: u64,
-        is_same_history: bool,
-        limit: u64,
-        is_end_known: bool,
-    ) -> io::Result<()> {
-        let patcher = LogPatcher(self.disk);
         // A log in use takes all that it can get, because it replaces the replica's file afterwards.
-        let has_changed = if is_end_known || limit < u64::MAX {
-            patcher.patch(image, is_same_history, limit)?
+        let kept_until = if limit < u64::MAX {
+            LogOffset::default()
         } else {
-            patcher.patch_keeping_end(image, is_same_history)?
+            acknowledged_end(&LogEnd::examine(self.disk)?, source).await
         };
-        if has_changed {
+        if LogPatcher(self.disk).patch(&image, is_same_history, limit, kept_until)? {
             self.changed.insert(segment);
         }
         Ok(())
@@ -225,6 +213,7 @@ impl LocalCopy<'_> {
         } else {
             own.valid.segment
         };
+        let kept_until = acknowledged_end(&own, source).await;
         let patcher = LogPatcher(self.disk);
         for segment in Vec::from_iter(source.segments().filter(|segment| *segment >= first)) {
             let Some(image) = source.fetch(segment, u64::MAX).await else {
@@ -245,7 +234,9 @@ impl LocalCopy<'_> {
                 patcher.truncate(fork)?;
                 self.changed.insert(fork.segment);
             }
-            self.apply(&image, segment, true, u64::MAX, source.knows_end())?;
+            if patcher.patch(&image, true, u64::MAX, kept_until)? {
+                self.changed.insert(segment);
+            }
         }
         Ok(())
     }
@@ -265,4 +256,19 @@ impl LocalCopy<'_> {
         }
         Ok(None)
     }
+}
+
+/// Returns the offset up to which the local copy, whose end is `own`, may have acknowledged changes.
+async fn acknowledged_end(
+    own: &LogEnd,
+    source: &mut RemoteCopy<impl AsyncRead + AsyncWrite + Unpin>,
+) -> LogOffset {
+    if source.knows_end() {
+        return source.end;
+    }
+    // After a power failure, the mark is only a lower limit, and a copy with a loss doesn't show what follows it.
+    if !own.is_exact && source.is_current && !source.reaches_mark().await {
+        return LogOffset::MAX;
+    }
+    own.marked.unwrap_or_default()
 }

@@ -1,8 +1,8 @@
 //! Damage to synced data is reported with its location and with advice.
 
 use dunlin_log::{
-    Disk, Durability, EndState, FaultyDisk, FileDamage, LogEnd, LogPatcher, MemoryDisk, OpenError,
-    Options, SegmentImage, Urgency, inspect, read_readable,
+    Disk, Durability, EndState, FaultyDisk, FileDamage, LogEnd, LogOffset, LogPatcher, MemoryDisk,
+    OpenError, Options, SegmentImage, Urgency, inspect, read_readable,
 };
 use proptest::prelude::*;
 
@@ -17,7 +17,8 @@ fn a_repair_from_a_shorter_copy_keeps_the_neighbours_of_a_bad_sector() {
     for sector in [0..512, 512..1024] {
         let disk = FaultyDisk::with_content(&intact, 1);
         disk.damage(FIRST, &FileDamage::Unreadable(sector));
-        assert!(LogPatcher(&disk).patch(&shorter, false, u64::MAX).unwrap());
+        let patched = LogPatcher(&disk).patch(&shorter, false, u64::MAX, LogOffset::default());
+        assert!(patched.unwrap());
         assert_eq!(open(disk, options()).unwrap().1, expected);
     }
 }
@@ -34,7 +35,8 @@ fn a_repair_from_a_shorter_copy_does_not_hide_an_unreadable_end() {
     for bytes in [1000, 1500, u64::MAX] {
         assert_eq!(LogEnd::examine(&disk).unwrap().state, EndState::Unknown);
         let other = SegmentImage::read_until(&intact, 1, bytes).unwrap();
-        assert!(LogPatcher(&disk).patch(&other, true, u64::MAX).unwrap());
+        let patched = LogPatcher(&disk).patch(&other, true, u64::MAX, LogOffset::default());
+        assert!(patched.unwrap());
     }
     assert_eq!(open(disk, options()).unwrap().1, expected);
 }

@@ -78,7 +78,7 @@ fn records(disk: &dyn Disk) -> Vec<u8> {
     records
 }
 
-fn damaged(disk: &MemoryDisk) -> Vec<u64> {
+fn damaged(disk: &(impl Disk + Clone)) -> Vec<u64> {
     let checked = Scrub::new(Arc::new(disk.clone())).expect("a list");
     let checked = checked.map(|file| file.expect("it is readable"));
     checked
@@ -88,7 +88,7 @@ fn damaged(disk: &MemoryDisk) -> Vec<u64> {
 }
 
 /// Repairs `own` from `other`, and returns whether it is intact and complete.
-async fn repair(own: &MemoryDisk, other: &MemoryDisk, is_other_current: bool) -> bool {
+async fn repair(own: &(impl Disk + Clone), other: &MemoryDisk, is_other_current: bool) -> bool {
     let (near, far) = tokio::io::duplex(1 << 16);
     let repaired = async {
         let store = StoreId::new(1).expect("not 0");
@@ -233,12 +233,7 @@ async fn damage_after_the_end_of_a_complete_copy_is_cut_off() {
 }
 
 /// Repairs a copy whose segment 4 has an unreadable end, and returns whether that was overwritten.
-async fn gives_up_end(
-    own: &FaultyDisk,
-    other: FaultyDisk,
-    is_current: bool,
-    fetches: bool,
-) -> bool {
+async fn gives_up_end(own: &FaultyDisk, other: FaultyDisk, is_current: bool) -> bool {
     own.damage(&segment_name(4), &FileDamage::Unreadable(3072..3584));
     let before = own.content(&segment_name(4));
     let (near, far) = tokio::io::duplex(1 << 16);
@@ -248,10 +243,8 @@ async fn gives_up_end(
         let mut repair = Repair::new(own, true);
         let source = RemoteCopy::open(near, store, is_current).await?;
         repair.sources.insert(NodeId(NonZeroU64::MIN), source);
-        if fetches {
-            repair.fetch_end().await?;
-            repair.repair_segment(4, u64::MAX).await?;
-        }
+        repair.fetch_end().await?;
+        repair.repair_segment(4, u64::MAX).await?;
         repair.give_up_unreadable_end(&mut remaining).await
     };
     let other: Arc<dyn Disk> = Arc::new(other);
@@ -276,13 +269,31 @@ async fn an_unreadable_end_is_given_up_only_behind_the_end_marks_of_two_current_
         disk.rebooted(1)
     };
     let own = rebooted(&longer, early);
-    assert!(!gives_up_end(&own, rebooted(&torn, early), false, false).await);
-    assert!(!gives_up_end(&own, rebooted(&torn, late), true, false).await);
-    assert!(gives_up_end(&own, rebooted(&torn, early), true, false).await);
+    assert!(!gives_up_end(&own, rebooted(&torn, early), false).await);
+    assert!(!gives_up_end(&own, rebooted(&torn, late), true).await);
+    assert!(gives_up_end(&own, rebooted(&torn, early), true).await);
     assert_eq!(records(&own), records(&torn));
     for mark in [early, late] {
         let own = rebooted(&longer, late);
-        assert!(!gives_up_end(&own, rebooted(&torn, mark), true, true).await);
+        assert!(!gives_up_end(&own, rebooted(&torn, mark), true).await);
+    }
+}
+
+#[tokio::test]
+async fn an_unreadable_block_is_kept_if_a_truncated_copy_has_only_a_part_of_it() {
+    let intact = filled();
+    // The block is followed by valid batches in its segment, or by a newer segment.
+    for segment in [1, 4] {
+        let name = segment_name(segment);
+        let truncated = intact.copy();
+        change(&truncated, segment, |file| file.truncate(800));
+        let own = FaultyDisk::with_content(&intact, 1);
+        own.damage(&name, &FileDamage::Unreadable(512..1024));
+        let before = own.content(&name);
+        assert!(!repair(&own, &truncated, true).await);
+        assert!(own.content(&name) == before, "segment {segment}");
+        assert!(repair(&own, &intact, true).await);
+        assert_eq!(records(&own), records(&intact));
     }
 }
 
