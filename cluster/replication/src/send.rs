@@ -98,11 +98,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
     /// changes.
     pub async fn catch_up(&mut self) -> io::Result<()> {
         while self.missing_bytes() > MAX_MISSING_BYTES {
-            self.send_piece(LogOffset {
-                segment: u64::MAX,
-                offset: 0,
-            })
-            .await?;
+            self.send_piece(LogOffset::MAX).await?;
             sleep(BACKGROUND_PAUSE).await;
         }
         self.sync(ReplicationRequest::Sync {}, READ_TIMEOUT).await?;
@@ -215,6 +211,12 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
             (self.sent.segment, self.sent.offset) = (segment + 1, 0);
             return Ok(());
         }
+        self.send_from(LogOffset { segment, offset }, until).await
+    }
+
+    /// Sends one piece of a segment from `start`, at most up to the offset `until` in that segment.
+    async fn send_from(&mut self, start: LogOffset, until: u64) -> io::Result<()> {
+        let LogOffset { segment, offset } = start;
         let mut piece = vec![0; (until - offset).min(PIECE_BYTES as u64) as usize];
         let is_following = self.is_following;
         let file = self.open(segment)?;

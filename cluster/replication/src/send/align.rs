@@ -125,13 +125,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'_, S> {
             write_frame(&mut self.stream, &truncate).await?;
         }
         self.sent = LogOffset { segment, offset };
-        let end = LogOffset {
-            segment,
-            offset: bytes,
-        };
-        // If compaction removes the segment meanwhile, the next one would be sent instead.
-        while self.sent < end && self.log.segment_bytes(segment).is_some() {
-            self.send_piece(end).await?;
+        // Compaction can remove the segment at any time.
+        let log = self.log;
+        let exists = || log.segment_bytes(segment).is_some();
+        if offset < bytes && exists() {
+            self.verify(segment).await?;
+        }
+        while self.sent.offset < bytes && exists() {
+            self.send_from(self.sent, bytes).await?;
             sleep(BACKGROUND_PAUSE).await;
         }
         Ok(())
