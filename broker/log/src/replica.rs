@@ -183,45 +183,52 @@ impl LogReplica {
         Ok(())
     }
 
-    /// Truncates a segment of the replica to `bytes`. Removes the segment if `bytes` is 0.
+    /// Truncates a segment of the replica to `bytes`. Removes the segment if `bytes` is 0. Returns the freed bytes.
     ///
     /// # Errors
     /// The disk failed.
-    pub fn truncate(&mut self, segment: u64, bytes: u64) -> io::Result<()> {
+    pub fn truncate(&mut self, segment: u64, bytes: u64) -> io::Result<u64> {
         self.current = None;
         self.release_end(LogOffset {
             segment,
             offset: bytes,
         })?;
-        if bytes == 0 {
-            self.disk.remove(&file_name(segment))?;
-            return self.disk.sync_names(SyncPoint::Created);
-        }
         let file = self.disk.open(&file_name(segment))?;
-        file.set_len(bytes)?;
-        file.sync(SyncPoint::Recovered)
+        let freed = file.len()?.saturating_sub(bytes);
+        if bytes == 0 {
+            drop(file);
+            self.disk.remove(&file_name(segment))?;
+            self.disk.sync_names(SyncPoint::Created)?;
+        } else {
+            file.set_len(bytes)?;
+            file.sync(SyncPoint::Recovered)?;
+        }
+        Ok(freed)
     }
 
-    /// Removes a segment that the log has removed, if the replica has it.
+    /// Removes a segment that the log has removed, if the replica has it. Returns the freed bytes.
     ///
     /// # Errors
     /// The disk failed.
-    pub fn remove(&self, segment: u64) -> io::Result<()> {
-        match self.disk.remove(&file_name(segment)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            removed => removed,
+    pub fn remove(&self, segment: u64) -> io::Result<u64> {
+        let name = file_name(segment);
+        // A file that is too damaged to be opened is removed all the same.
+        let bytes = self.disk.open(&name).and_then(|file| file.len());
+        match self.disk.remove(&name) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(0),
+            removed => removed.map(|()| bytes.unwrap_or(0)),
         }
     }
 
     /// Removes all segments of the replica before `segment`. The replica must already contain the marker of the log
-    /// that these segments were dropped, and the marker must be synced.
+    /// that these segments were dropped, and the marker must be synced. Returns the freed bytes.
     ///
     /// # Errors
     /// The disk failed.
-    pub fn drop_before(&self, segment: u64) -> io::Result<()> {
+    pub fn drop_before(&self, segment: u64) -> io::Result<u64> {
         let mut dropped = segment_numbers(&*self.disk)?;
         dropped.retain(|number| *number < segment);
-        dropped.iter().try_for_each(|number| self.remove(*number))
+        dropped.iter().map(|number| self.remove(*number)).sum()
     }
 }
 
@@ -263,7 +270,7 @@ mod tests {
                 copy.sync()?;
             }
         }
-        copy.drop_before(log.segment_range().0)
+        copy.drop_before(log.segment_range().0).map(drop)
     }
 
     #[test]

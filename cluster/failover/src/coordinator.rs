@@ -170,7 +170,11 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
                 }
                 self.host.retire_instance(instance)
             }
-            UpkeepTask::DeleteReplica(store) => self.host.delete_replica(store),
+            UpkeepTask::DeleteReplica(store) => {
+                self.host.delete_replica(store)?;
+                self.node.replica_streams().record_deletion(store);
+                Ok(())
+            }
         }
     }
 

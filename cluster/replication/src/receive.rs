@@ -82,6 +82,11 @@ impl ReplicaStreams {
         lock.lock_owned().await
     }
 
+    /// Records that the replica of a store was deleted, so that others can use its space on a full disk.
+    pub fn record_deletion(&self, store: StoreId) {
+        self.reserve_use.release_deleted(store);
+    }
+
     pub fn count_repair(&self, files: u64, fetched_bytes: u64) {
         let mut counts = self.repairs.lock();
         counts.files += files;
@@ -211,11 +216,9 @@ impl ReplicaStreams {
                 }
                 ReplicationRequest::Truncate { segment, bytes } => {
                     self.truncations.fetch_add(1, Ordering::SeqCst);
-                    let truncated = self.reserve_use.release(store, &mut replica, |replica| {
-                        replica.truncate(segment, bytes)
-                    });
+                    let freed = replica.truncate(segment, bytes);
                     self.truncations.fetch_add(1, Ordering::SeqCst);
-                    truncated?;
+                    self.reserve_use.release(store, freed?);
                 }
                 ReplicationRequest::Write {
                     segment,
@@ -223,12 +226,12 @@ impl ReplicaStreams {
                     bytes,
                 } => replica.write(segment, offset, &bytes.0)?,
                 ReplicationRequest::DropBefore { segment } => {
-                    self.reserve_use
-                        .release(store, &mut replica, |replica| replica.drop_before(segment))?
+                    let freed = replica.drop_before(segment)?;
+                    self.reserve_use.release(store, freed);
                 }
                 ReplicationRequest::Remove { segment } => {
-                    self.reserve_use
-                        .release(store, &mut replica, |replica| replica.remove(segment))?
+                    let freed = replica.remove(segment)?;
+                    self.reserve_use.release(store, freed);
                 }
                 ReplicationRequest::Read { segment, offset } => {
                     let bytes = replica.read(segment, offset, PIECE_BYTES as u64);

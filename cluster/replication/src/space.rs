@@ -1,10 +1,8 @@
 //! Limits the space that replicas take on a disk that has less free space than `limits.disk_reserve`.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::time::Duration;
 
-use dunlin_log::LogReplica;
 use dunlin_meta::StoreId;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -87,35 +85,26 @@ impl ReserveUse {
         true
     }
 
-    /// Calls `shrink`, and subtracts the space that it frees in a replica.
-    pub fn release(
-        &self,
-        store: StoreId,
-        replica: &mut LogReplica,
-        shrink: impl FnOnce(&mut LogReplica) -> io::Result<()>,
-    ) -> io::Result<()> {
-        if self.0.lock().all == 0 {
-            return shrink(replica);
-        }
-        let before = total_bytes(replica)?;
-        shrink(replica)?;
-        let freed = before.saturating_sub(total_bytes(replica)?);
+    /// Subtracts the bytes that were `freed` in a replica.
+    pub fn release(&self, store: StoreId, freed: u64) {
         let mut taken = self.0.lock();
         taken.all = taken.all.saturating_sub(freed);
         if let Some(bytes) = taken.catching_up.get_mut(&store) {
             *bytes = bytes.saturating_sub(freed);
         }
-        Ok(())
+    }
+
+    /// Subtracts what a deleted replica has taken while it was catching up.
+    pub fn release_deleted(&self, store: StoreId) {
+        let mut taken = self.0.lock();
+        let freed = taken.catching_up.remove(&store).unwrap_or(0);
+        taken.all = taken.all.saturating_sub(freed);
     }
 
     /// Records that the disk isn't full.
     pub fn reset(&self) {
         *self.0.lock() = Growth::default();
     }
-}
-
-fn total_bytes(replica: &LogReplica) -> io::Result<u64> {
-    Ok(replica.files()?.iter().map(|(_, bytes)| bytes).sum())
 }
 
 #[cfg(test)]
@@ -144,6 +133,17 @@ mod tests {
                 free_mib -= mib;
             }
         }
+    }
+
+    #[test]
+    fn a_deleted_replica_leaves_its_share_to_another_one() {
+        let reserve = ReserveUse::default();
+        let [deleted, other] = [1, 2].map(|store| StoreId::new(store).expect("not 0"));
+        let allowance = Allowance::new(ReserveShare::Eighth, 0);
+        assert!(reserve.take(deleted, 10 << 20, 80 << 20, &allowance));
+        assert!(!reserve.take(other, 10 << 20, 70 << 20, &allowance));
+        reserve.release_deleted(deleted);
+        assert!(reserve.take(other, 10 << 20, 80 << 20, &allowance));
     }
 
     #[tokio::test(start_paused = true)]
