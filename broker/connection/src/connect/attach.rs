@@ -29,6 +29,7 @@ use crate::connect::authenticate::Authenticated;
 use crate::connect::connecting::{ConnectingClient, Refusal};
 use crate::connection::Connection;
 use crate::connection::draining::Draining;
+use crate::connection::finish::finish_unstarted;
 use crate::listener::{ListenerContext, is_reserved_client_id};
 use crate::output::Output;
 use crate::output::socket::Socket;
@@ -186,7 +187,13 @@ impl ConnectingClient {
             ))
             .await;
         }
-        Some(self.connection(authenticated, attached, limits, slot, may_acknowledge))
+        let connection = self.connection(authenticated, attached, limits, slot, may_acknowledge);
+        if !may_acknowledge {
+            // Packets that the client has sent without waiting for CONNACK must not precede its connect event.
+            Box::pin(finish_unstarted(connection)).await;
+            return None;
+        }
+        Some(connection)
     }
 
     /// Logs a session takeover if the previous client with this client ID had another user name.

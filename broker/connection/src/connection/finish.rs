@@ -19,6 +19,13 @@ use crate::worker::Worker;
 /// Units of [work](crate::worker::budget) for closing a socket.
 const CLOSE_WORK: usize = 8;
 
+/// Ends a connection that was told to close before its first turn, without handling any of its packets.
+pub(crate) async fn finish_unstarted(mut connection: Connection) {
+    // No control message is left if the newer connection has given up its takeover in the meantime.
+    let reason = connection.handle_controls().err();
+    finish(connection, reason.unwrap_or(CloseReason::TakenOver)).await;
+}
+
 /// Sends DISCONNECT, releases the session, publishes the will and closes the socket.
 pub(crate) async fn finish(mut connection: Connection, reason: CloseReason) {
     let worker = connection.worker.clone();

@@ -236,7 +236,7 @@ impl Connection {
     }
 
     #[cold]
-    fn handle_controls(&mut self) -> Result<(), CloseReason> {
+    pub(super) fn handle_controls(&mut self) -> Result<(), CloseReason> {
         while let Some(control) = self.client.session.next_control() {
             match control {
                 Control::FeedsChanged => {

@@ -171,7 +171,7 @@ impl Session {
         let inbox = self.inbox.lock();
         let mut controls = inbox.cold_state.iter().flat_map(|it| &it.control);
         controls.any(|control| match control {
-            Control::TakeOver(_) => true,
+            Control::TakeOver(sender) => !sender.is_closed(),
             Control::Close { connection, .. } => [number, ANY_CONNECTION].contains(connection),
             Control::Describe(_) | Control::FeedsChanged => false,
         })

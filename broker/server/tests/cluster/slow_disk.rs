@@ -124,17 +124,22 @@ fn a_state_is_online_on_all_disks_until_both_events_are_stored() {
 }
 
 #[test]
-fn a_connection_that_ends_before_its_connect_is_stored_gets_no_connack() {
+fn a_connection_that_ends_before_its_connect_is_stored_gets_no_connack_and_publishes_nothing() {
     let directory = TempDir::new().expect("a directory");
     let broker = start_faulty(directory, &format!("presence.enabled = true\n{LISTENER}"));
     let mut watcher = Device::new("watcher", "").connect(&broker);
     watcher.subscribe("$SYS/clients/pump/state", Qos::AtLeastOnce);
+    let mut reader = Device::new("reader", "").connect(&broker);
+    reader.subscribe("pressure", Qos::AtMostOnce);
     broker.write("hold", "");
     let [mut first, mut second] = [(); 2].map(|()| Client::open(&broker, Version::Mqtt5));
     Device::new("pump", "").send_connect(&mut first);
+    first.publish("pressure", b"before the connect event", Qos::AtMostOnce);
     receive_json(&mut watcher);
     Device::new("pump", "").send_connect(&mut second);
     first.expect_close();
     fs::remove_file(broker.file("hold")).expect("it exists");
     assert!(!second.receive().connack().reason.is_error());
+    second.publish("pressure", b"after the connect event", Qos::AtMostOnce);
+    reader.expect_message("pressure", b"after the connect event");
 }
