@@ -79,6 +79,7 @@ fn install_and_undo_can_be_repeated() {
         &[
             counts,
             "PID file and log file",
+            "To spare an SD card",
             "migrated   nothing",
             "--undo",
         ],

@@ -88,3 +88,27 @@ fn issue_again(
     let authority = authority.with_cluster(ClusterId(roster.cluster));
     Identity::generate(&authority, roster.me, SystemTime::now()).map(Some)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::id;
+
+    #[test]
+    fn a_lost_certificate_is_issued_again_or_the_error_says_what_to_do() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let roster = Roster {
+            cluster: 7,
+            me: id(2),
+            index: 1,
+            members: Vec::new(),
+        };
+        let load = |secret| Membership::load(directory.path(), Some(&roster), secret);
+        let error = load(None).err().expect("no key for a new certificate");
+        let error = error.to_string();
+        assert!(error.contains("node.pem is missing"), "{error}");
+        assert!(error.ends_with(REJOIN_ADVICE), "{error}");
+        let membership = load(Some(&[7; 32])).expect("the secret gives the key");
+        assert_eq!(membership.identity.node(), id(2));
+    }
+}

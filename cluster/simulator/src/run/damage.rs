@@ -57,10 +57,6 @@ impl DiskDamage {
         kind: DamageKind,
         preferred: Option<LogId>,
     ) -> Option<LogId> {
-        // The disk of a leaving node is destroyed, and may have the only intact copy.
-        if world.leaving.is_some() {
-            return None;
-        }
         let World {
             cluster,
             rng,
@@ -68,6 +64,7 @@ impl DiskDamage {
             leaving,
             ..
         } = world;
+        // The disk of a leaving node is destroyed, and may have the only intact copy.
         if !cluster.machines[machine].is_member() || has_lost_member(cluster) || leaving.is_some() {
             return None;
         }
