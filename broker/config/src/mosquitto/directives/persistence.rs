@@ -18,7 +18,7 @@ pub const FILE: &str = "mosquitto.db";
 /// Dunlin's default for `data_dir`.
 const DATA_DIR: &str = "dunlin-data";
 
-const AUTOSAVE: &str = "changes are written immediately";
+const AUTOSAVE: &str = "each change is written within 100 ms";
 
 /// Directives for persistence.
 pub const DIRECTIVES: &[Directive] = table! {

@@ -108,8 +108,8 @@ fn persistence_sets_store_and_data_dir() {
     assert_eq!(
         warnings(text),
         [
-            "m.conf:4: autosave_interval: is ignored: changes are written immediately",
-            "m.conf:5: autosave_on_changes: is ignored: changes are written immediately",
+            "m.conf:4: autosave_interval: is ignored: each change is written within 100 ms",
+            "m.conf:5: autosave_on_changes: is ignored: each change is written within 100 ms",
             "m.conf:2: persistence: sessions and retained messages are stored in \
              /var/lib/m/dunlin-data-m.db; to import those of Mosquitto, run `dunlin \
              import-mosquitto /var/lib/m/m.db --data-dir /var/lib/m/dunlin-data-m.db` before the \
