@@ -90,6 +90,11 @@ impl SegmentImage {
         self.header().is_some() && self.header() == other.header()
     }
 
+    /// Returns whether both images have valid headers that differ. Their logs then have different histories.
+    pub fn contradicts_header_of(&self, other: &SegmentImage) -> bool {
+        matches!((self.header(), other.header()), (Some(own), Some(other)) if own != other)
+    }
+
     pub(crate) fn len(&self) -> u64 {
         self.bytes.len() as u64
     }

@@ -165,7 +165,10 @@ impl LocalCopy<'_> {
         limit: u64,
     ) -> io::Result<()> {
         let are_current = self.is_current && source.is_current;
-        let is_same_history = are_current || self.newest_common(source).await? > Some(segment);
+        let is_same_history = are_current || {
+            let common = self.compare_headers(source).await?;
+            common.includes(segment, source.oldest)
+        };
         let Some(image) = source.fetch(segment, limit).await else {
             return Ok(());
         };
@@ -209,7 +212,7 @@ impl LocalCopy<'_> {
             LogEnd::expect(self.disk, source.end)?;
         }
         let first = if is_ahead || prevails {
-            self.newest_common(source).await?.unwrap_or(0)
+            self.compare_headers(source).await?.newest
         } else {
             own.valid.segment
         };
@@ -241,20 +244,42 @@ impl LocalCopy<'_> {
         Ok(())
     }
 
-    /// Returns the newest segment that has the same header in both copies.
-    async fn newest_common(
+    /// Compares the headers of both copies, from the newest segment to the first one that is the same.
+    async fn compare_headers(
         &self,
         source: &mut RemoteCopy<impl AsyncRead + AsyncWrite + Unpin>,
-    ) -> io::Result<Option<u64>> {
+    ) -> io::Result<CommonHistory> {
+        let mut common = CommonHistory::default();
         for segment in dunlin_log::segment_numbers(self.disk)?.into_iter().rev() {
-            if let Some(other) = source.fetch(segment, LogReplica::HEADER_BYTES).await
-                && SegmentImage::read_until(self.disk, segment, LogReplica::HEADER_BYTES)?
-                    .has_header_of(&other)
-            {
-                return Ok(Some(segment));
+            let Some(other) = source.fetch(segment, LogReplica::HEADER_BYTES).await else {
+                continue;
+            };
+            let own = SegmentImage::read_until(self.disk, segment, LogReplica::HEADER_BYTES)?;
+            if own.has_header_of(&other) {
+                common.newest = segment;
+                break;
             }
+            common.has_fork |= own.contradicts_header_of(&other);
         }
-        Ok(None)
+        Ok(common)
+    }
+}
+
+/// Result of comparing the segment headers of two copies.
+#[derive(Default)]
+struct CommonHistory {
+    /// Newest segment that has the same header in both copies, or 0.
+    newest: u64,
+    /// Whether a later segment has different headers.
+    has_fork: bool,
+}
+
+impl CommonHistory {
+    /// Returns whether a file of the other copy belongs to the local log. The other log begins with the segment `oldest`.
+    fn includes(&self, segment: u64, oldest: u64) -> bool {
+        // Compaction may have removed all later segments that both copies had. A log only drops committed segments, so its
+        // older files are in each later history, unless a promotion has given them up.
+        segment < self.newest || segment < oldest && !self.has_fork
     }
 }
 

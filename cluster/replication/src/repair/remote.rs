@@ -23,7 +23,7 @@ pub struct RemoteCopy<S> {
     is_complete: bool,
     pub(super) position: u64,
     pub(super) end: LogOffset,
-    oldest: u64,
+    pub(super) oldest: u64,
     /// Lengths of the files that aren't empty, by segment number.
     pub(super) files: BTreeMap<u64, u64>,
     pub(super) fetched_bytes: u64,

@@ -209,6 +209,24 @@ async fn an_outdated_copy_is_used_only_for_the_common_history() {
 }
 
 #[tokio::test]
+async fn an_outdated_copy_restores_an_attachment_after_all_common_segments_are_dropped() {
+    let own = filled();
+    open(&own).drop_before(4).expect("older segments");
+    let outdated = own.copy();
+    let forked = own.copy();
+    append(&own, 14..30);
+    append(&forked, 90..110);
+    let log = open(&own);
+    log.drop_before(5).expect("older segments");
+    drop(log);
+    let original = own.read(&segment_name(3));
+    change(&own, 3, Vec::clear);
+    assert!(!repair(&own, &forked, false).await);
+    assert!(repair(&own, &outdated, false).await);
+    assert!(own.read(&segment_name(3)) == original);
+}
+
+#[tokio::test]
 async fn the_last_batch_of_an_outdated_copy_is_recognized_by_its_remains() {
     const LAST: usize = 48 + 3 * 652;
     let intact = filled();
