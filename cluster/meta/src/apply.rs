@@ -17,9 +17,12 @@ use crate::ids::{ClusterIdentity, Epoch, NodeId};
 use crate::proposal::{Command, Proposal};
 use crate::refusal::Refusal;
 use crate::state::invariants;
-use crate::state::members::{NodeInfo, RaftRole};
+use crate::state::members::{MemberStatus, NodeInfo, RaftRole};
 use crate::state::{AUTOMATIC_VOTERS_VERSION, ClusterState, DEFAULT_VOTERS};
 use transition::Transition;
+
+/// First cluster version with [`Proposal::RemoveLost`].
+const LOST_REMOVALS_VERSION: u16 = 5;
 
 impl ClusterState {
     /// Applies the log entry at `index`. An error means that the whole entry was refused.
@@ -57,6 +60,10 @@ impl ClusterState {
                 epoch,
                 lease_ms,
             } => transition.expire(node, epoch, lease_ms).map(|()| vec![]),
+            Proposal::RemoveLost { node, command, .. } => {
+                let refusal = transition.remove_lost(node, command).err();
+                Ok(Vec::from_iter(refusal.map(|refusal| (0, refusal))))
+            }
         };
         let has_left = |change: &_| matches!(change, Change::Down { .. } | Change::Removed { .. });
         if transition.made.iter().any(has_left) {
@@ -70,6 +77,24 @@ impl ClusterState {
             "log entry {index} broke an invariant"
         );
         refused.map(|refused| Changes { made, refused })
+    }
+
+    /// Checks whether a command may be proposed with [`Proposal::RemoveLost`].
+    ///
+    /// # Errors
+    /// The command doesn't remove or replace a member that is down, or the cluster version lacks such entries.
+    pub fn check_lost_removal(&self, command: &Command) -> Result<(), Refusal> {
+        if self.version < LOST_REMOVALS_VERSION {
+            let version = self.version;
+            return Err(Refusal::RequiresNewerVersion { version });
+        }
+        let (Command::Remove { node } | Command::Replace { replaced: node, .. }) = command else {
+            return Err(Refusal::WrongStatus);
+        };
+        if self.member(*node)?.status != MemberStatus::Down {
+            return Err(Refusal::WrongStatus);
+        }
+        Ok(())
     }
 }
 
@@ -112,6 +137,12 @@ impl Transition<'_> {
             }
         }
         Ok(refused)
+    }
+
+    fn remove_lost(&mut self, from: NodeId, command: Command) -> Result<(), Refusal> {
+        self.state.member(from)?;
+        self.state.check_lost_removal(&command)?;
+        self.command(from, command)
     }
 
     fn command(&mut self, from: NodeId, command: Command) -> Result<(), Refusal> {

@@ -36,6 +36,7 @@ wire_enum! {
         2 Up { node previous_epoch process }
         3 Batch { node epoch sequence commands }
         4 Expire { node epoch lease_ms } since 4
+        5 RemoveLost { node process command } since 5
     }
     Command {
         1 Join { node token now }

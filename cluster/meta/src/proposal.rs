@@ -58,6 +58,27 @@ pub enum Proposal {
         /// announced a longer lease in the meantime.
         lease_ms: u64,
     },
+    /// Removes or replaces a member that is down. Unlike a batch, this needs no epoch, because the proposing node may be
+    /// unable to come up before that member is gone.
+    RemoveLost {
+        /// ID of the proposing node.
+        node: NodeId,
+        /// Random number of the proposing process, by which it recognizes its entry.
+        process: u64,
+        /// [`Command::Remove`] or [`Command::Replace`]. Others are refused.
+        command: Command,
+    },
+}
+
+impl Proposal {
+    /// Returns the commands in this entry.
+    pub fn commands(&self) -> &[Command] {
+        match self {
+            Proposal::Batch { commands, .. } => commands,
+            Proposal::RemoveLost { command, .. } => std::slice::from_ref(command),
+            Proposal::Bootstrap { .. } | Proposal::Up { .. } | Proposal::Expire { .. } => &[],
+        }
+    }
 }
 
 /// Change of the cluster state that a member proposes.

@@ -9,6 +9,7 @@ pub(crate) mod failover_record;
 pub(crate) mod handle;
 pub(crate) mod leader;
 pub(crate) mod lease;
+pub(crate) mod lost_members;
 pub(crate) mod proposals;
 pub(crate) mod reachability;
 pub(crate) mod reports;

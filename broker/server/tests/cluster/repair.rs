@@ -104,6 +104,45 @@ fn a_truncated_log_waits_for_the_node_with_its_replica() {
 }
 
 #[test]
+fn a_lost_node_is_removed_while_all_others_wait_for_it() {
+    let mut nodes = filled_cluster("cluster.copies = 3\n");
+    let name = crate::nodes::own_status(&nodes[2])["name"].clone();
+    let name = name.as_str().expect("a name");
+    WAIT.until("each node has two replicas", || {
+        let has_all = |node| crate::nodes::own_status(node)["replicas"][1].is_string();
+        nodes.iter().all(has_all)
+    });
+    for node in &nodes {
+        node.signal(Signal::STOP);
+    }
+    // Without end marks, no copy can tell whether it is complete, as after a power failure with torn writes.
+    for node in &mut nodes {
+        node.crash();
+        let replicas = fs::read_dir(data(node).join("copies")).expect("a directory");
+        let replicas = replicas.map(|entry| entry.expect("an entry").path());
+        for copy in replicas.chain([data(node)]) {
+            let _ = fs::remove_file(copy.join("end"));
+        }
+    }
+    let [mut owner, mut holder, _lost] = nodes;
+    owner.begin_again();
+    holder.begin_again();
+    WAIT.ok(|| {
+        let (_, text) = owner.http("GET", "/api/v1/cluster", "");
+        let status: serde_json::Value = serde_json::from_str(&text).map_err(|_| text.clone())?;
+        let mut members = status["nodes"].as_array().into_iter().flatten();
+        let are_down = members.all(|member| member["status"] == "down");
+        (are_down && status["nodes"].is_array())
+            .then_some(())
+            .ok_or(text)
+    });
+    cluster_command(&owner, &["remove", name]);
+    owner.expect_start();
+    holder.expect_start();
+    drain(&mut resume(&holder, "away"), 0..MESSAGES);
+}
+
+#[test]
 fn a_damaged_replica_does_not_block_its_owner() {
     let [mut owner, mut holder, third] = filled_cluster("");
     damage_message(&replica(&holder), FileKind::Records, 20);

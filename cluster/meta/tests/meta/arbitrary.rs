@@ -165,6 +165,8 @@ pub fn proposals() -> impl Strategy<Value = Proposal> {
             .prop_map(|(node, previous_epoch, process)| Proposal::Up { node, previous_epoch, process }),
         1 => (nodes(), numbers().prop_map(Epoch), numbers())
             .prop_map(|(node, epoch, lease_ms)| Proposal::Expire { node, epoch, lease_ms }),
+        1 => (nodes(), any::<u64>(), commands())
+            .prop_map(|(node, process, command)| Proposal::RemoveLost { node, process, command }),
         12 => (nodes(), numbers().prop_map(Epoch), numbers(), vec(commands(), 0..8)).prop_map(
             |(node, epoch, sequence, commands)| Proposal::Batch {
                 node,

@@ -43,6 +43,15 @@ fn proposals_have_the_bytes_of_version_1() {
             },
             "01 04 02 ac 02 88 27".into(),
         ),
+        // Since version 5.
+        (
+            Proposal::RemoveLost {
+                node: node_id(1),
+                process,
+                command: Command::Remove { node: node_id(2) },
+            },
+            "01 05 01 07 04 02".into(),
+        ),
     ];
     let batches = commands().into_iter().map(|(command, written)| {
         let batch = Proposal::Batch {
@@ -63,7 +72,7 @@ fn proposals_have_the_bytes_of_version_1() {
     expect_numbers(kinds.collect(), |kind| {
         Reader(&[kind]).read::<Command>().map(drop)
     });
-    expect_numbers(vec![1, 2, 3, 4], |kind| {
+    expect_numbers(vec![1, 2, 3, 4, 5], |kind| {
         Reader(&[kind]).read::<Proposal>().map(drop)
     });
 }

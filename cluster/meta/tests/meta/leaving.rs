@@ -1,6 +1,6 @@
 //! Tests the state from which nodes plan a removal.
 
-use dunlin_meta::{Command, SnapshotDecoder, StoreId};
+use dunlin_meta::{Command, Epoch, Proposal, Refusal, SnapshotDecoder, StoreId};
 
 use crate::arbitrary::node_id;
 use crate::golden::golden;
@@ -27,4 +27,32 @@ fn snapshots_with_leaving_members_have_the_bytes_of_version_5() {
     let mut restore = SnapshotDecoder::default();
     restore.add(&written).expect("a known version");
     assert_eq!(restore.finish(), Ok(state));
+}
+
+#[test]
+fn a_node_that_is_down_can_only_remove_members_that_are_down() {
+    let node = node_id(1);
+    let remove = Command::Remove { node };
+    let down = Command::Down {
+        node,
+        epoch: Epoch(2),
+    };
+    let too_old = Refusal::RequiresNewerVersion { version: 4 };
+    for (version, is_down, proposer, command, refusal) in [
+        (5, true, 1, &remove, None),
+        (5, false, 1, &remove, Some(Refusal::WrongStatus)),
+        (5, true, 1, &Command::Ready, Some(Refusal::WrongStatus)),
+        (5, true, 2, &remove, Some(Refusal::NotAMember)),
+        (4, true, 1, &remove, Some(too_old)),
+    ] {
+        let mut state = state(version, Vec::from_iter(is_down.then(|| down.clone())));
+        let proposal = Proposal::RemoveLost {
+            node: node_id(proposer),
+            process: 8,
+            command: command.clone(),
+        };
+        let changes = state.apply(4, proposal).expect("a new entry");
+        assert_eq!(changes.refused.first().map(|(_, why)| *why), refusal);
+        assert_eq!(state.member(node).is_ok(), refusal.is_some());
+    }
 }

@@ -210,7 +210,8 @@ impl Metadata {
         self.follow_store_check(now);
         self.member.sync_retained(now);
         self.member.announce();
-        if let Some(proposal) = self.member.proposals.next_to_send(now) {
+        let next = self.member.proposals.next_to_send(now);
+        if let Some(proposal) = next.or_else(|| self.member.lost_members.next_to_send(now)) {
             self.propose(proposal, now);
             self.consensus.run(&mut self.member)?;
         }
@@ -311,10 +312,8 @@ impl Metadata {
                 let state = self.member.state_machine.state();
                 self.conditions.report_memory(memory, state);
             }
-            MetadataEvent::Command(command, reply) => self.member.proposals.push(command, reply),
-            MetadataEvent::CommandBatch(commands, reply) => {
-                self.member.proposals.push_together(commands, reply);
-            }
+            MetadataEvent::Command(command) => self.member.proposals.push(command, None),
+            MetadataEvent::Request(commands, reply) => self.member.request(commands, reply),
             MetadataEvent::ProcessEnded(node, epoch) => {
                 // Another node may have got its notice earlier, and has marked the node as down.
                 if let Some(epoch) = epoch {

@@ -30,7 +30,8 @@ use crate::metadata::consensus::{Committed, ConsensusHandler, Outgoing};
 use crate::metadata::deleted_stores::{DeletedStore, DeletedStores, SoleCopies};
 use crate::metadata::error::{MetadataError, Unreadable};
 use crate::metadata::lease::LeaseEnd;
-use crate::metadata::proposals::Proposals;
+use crate::metadata::lost_members::LostMemberRemovals;
+use crate::metadata::proposals::{Proposals, Reply};
 use crate::metadata::reports::AppliedReports;
 use crate::metadata::snapshots::SnapshotTransfers;
 use crate::metadata::state_machine::StateMachine;
@@ -40,6 +41,7 @@ use crate::problems::unreachable_members;
 pub(crate) struct LocalMember {
     pub state_machine: StateMachine,
     pub proposals: Proposals,
+    pub lost_members: LostMemberRemovals,
     pub effects: Effects,
     pub reports: AppliedReports,
     pub deleted_stores: DeletedStores,
@@ -75,6 +77,7 @@ impl LocalMember {
         LocalMember {
             state_machine: StateMachine::new(me, proposals.process()),
             proposals,
+            lost_members: LostMemberRemovals::default(),
             reports: AppliedReports::default(),
             deleted_stores: DeletedStores::default(),
             snapshots: SnapshotTransfers::default(),
@@ -175,6 +178,25 @@ impl LocalMember {
             }
         }
         self.effects.perform(changes, state, &mut self.proposals);
+    }
+
+    /// Queues commands for one entry of the metadata log. The reply contains the result of the first one.
+    pub fn request(&mut self, commands: Vec<Command>, reply: Reply) {
+        let state = self.state_machine.state();
+        let waits_for_store = self.proposals.checks_store || self.proposals.is_failed_over;
+        if let [command] = &commands[..]
+            && waits_for_store
+            && state.check_lost_removal(command).is_ok()
+        {
+            let proposal = Proposal::RemoveLost {
+                node: self.node_id(),
+                process: self.proposals.process(),
+                command: command.clone(),
+            };
+            self.lost_members.push(proposal, reply);
+        } else {
+            self.proposals.push_together(commands, reply);
+        }
     }
 
     /// Proposes the next batch for the metadata log if none is in flight: waiting commands, and
@@ -369,11 +391,17 @@ impl ConsensusHandler for LocalMember {
         let directory = &self.effects.directory;
         directory.note_planned_stop(&proposal, self.state_machine.state());
         let sole_copies = SoleCopies::of(self.state_machine.state());
+        let removal_reply = self.lost_members.take_reply(&proposal);
         let Some(applied) = self.state_machine.apply(index, proposal) else {
             return Ok(());
         };
-        if let Some((sequence, refused)) = applied.own_batch
-            && let Some(barrier) = self.proposals.applied(sequence, &refused)
+        if let Some(reply) = removal_reply {
+            let refusal = applied.refused.first().map(|(_, refusal)| *refusal);
+            // The caller may have stopped waiting, so errors are ignored.
+            let _ = reply.send(refusal.map_or(Ok(()), Err));
+        }
+        if let Some(sequence) = applied.own_sequence
+            && let Some(barrier) = self.proposals.applied(sequence, &applied.refused)
         {
             self.barriers.logged(index, barrier);
         }

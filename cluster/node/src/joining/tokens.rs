@@ -147,11 +147,8 @@ pub(crate) fn use_up(
 /// Returns the nodes that a log entry admits to the cluster, each with the hash (seat) of the join
 /// token that it uses.
 pub(crate) fn admitted_nodes(proposal: &Proposal) -> Vec<(NodeId, TokenHash)> {
-    let commands = match proposal {
-        Proposal::Batch { commands, .. } => &commands[..],
-        _ => &[],
-    };
-    let admitted = commands.iter().filter_map(|command| match command {
+    let commands = proposal.commands().iter();
+    let admitted = commands.filter_map(|command| match command {
         Command::Join { node, token, .. } | Command::Replace { node, token, .. } => {
             Some((node.id, *token))
         }
@@ -383,8 +380,8 @@ mod tests {
             let (sender, events) = std::sync::mpsc::channel();
             let applying = std::thread::spawn(move || {
                 let mut log = Log::with_token(seats);
-                while let Ok(MetadataEvent::Command(command, Some(reply))) = events.recv() {
-                    let refused = log.write(vec![command]).pop();
+                while let Ok(MetadataEvent::Request(commands, reply)) = events.recv() {
+                    let refused = log.write(commands).pop();
                     let result = refused.map_or(Ok(()), |(_, refusal)| Err(refusal));
                     reply.send(result).expect("the caller waits");
                 }

@@ -30,9 +30,10 @@ pub(crate) enum MetadataEvent {
     SetDisk(DiskState),
     /// Reports the damaged files of this node to the other nodes.
     SetDamage(String),
-    Command(Command, Option<Reply>),
+    /// A command whose result nobody waits for.
+    Command(Command),
     /// Commands that must be in one log entry. The reply contains the result of the first command.
-    CommandBatch(Vec<Command>, Reply),
+    Request(Vec<Command>, Reply),
     /// The process of another node has exited, which ends this epoch of the node unless it is already down.
     ProcessEnded(NodeId, Option<Epoch>),
     /// Requests a reply once all current subscriptions of this node are in the metadata log.
@@ -80,23 +81,14 @@ impl MetadataHandle {
 
     /// Proposes a command for the metadata log and waits until it is applied.
     pub async fn propose(&self, command: Command) -> Result<(), ProposeError> {
-        self.request(|reply| MetadataEvent::Command(command, Some(reply)))
-            .await
+        self.propose_together(vec![command]).await
     }
 
     /// Proposes commands in one entry of the metadata log, and returns the result of the first
     /// command.
     pub async fn propose_together(&self, commands: Vec<Command>) -> Result<(), ProposeError> {
-        self.request(|reply| MetadataEvent::CommandBatch(commands, reply))
-            .await
-    }
-
-    async fn request(
-        &self,
-        event: impl FnOnce(Reply) -> MetadataEvent,
-    ) -> Result<(), ProposeError> {
         let (reply, outcome) = oneshot::channel();
-        self.send(event(reply));
+        self.send(MetadataEvent::Request(commands, reply));
         // If the metadata thread has stopped, the reply channel is closed.
         let outcome = outcome.await.map_err(|_| ProposeError::Stopping)?;
         outcome.map_err(ProposeError::Refused)
@@ -104,7 +96,7 @@ impl MetadataHandle {
 
     /// Proposes a command for the metadata log without waiting for the result.
     pub fn propose_detached(&self, command: Command) {
-        self.send(MetadataEvent::Command(command, None));
+        self.send(MetadataEvent::Command(command));
     }
 
     /// Returns the state of the cluster as seen by this node, or `None` during shutdown.

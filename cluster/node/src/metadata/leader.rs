@@ -84,7 +84,7 @@ impl LeaderTasks {
         }
         let is_removal =
             |command: &Command| matches!(command, Command::Remove { .. } | Command::Replace { .. });
-        if !commands(&decoded).iter().any(is_removal) {
+        if !decoded.commands().iter().any(is_removal) {
             consensus.propose(proposal);
             if completes_removal {
                 self.removal_index = consensus.last_index();
@@ -98,7 +98,8 @@ impl LeaderTasks {
         let successor = self.successor(consensus, &voters);
         match successor.filter(|_| !voters.is_empty()) {
             None => {
-                let members: Vec<_> = commands(&decoded)
+                let members: Vec<_> = decoded
+                    .commands()
                     .iter()
                     .flat_map(|command| members_to_revoke(command, state))
                     // The leader is the first to apply its own removal.
@@ -260,16 +261,10 @@ fn mark_down(
     }
 }
 
-fn commands(proposal: &Proposal) -> &[Command] {
-    match proposal {
-        Proposal::Batch { commands, .. } => commands,
-        _ => &[],
-    }
-}
-
 /// Returns the nodes that a proposal removes from the cluster with [`Command::Remove`].
 fn removed(proposal: &Proposal) -> impl Iterator<Item = NodeId> {
-    commands(proposal)
+    proposal
+        .commands()
         .iter()
         .filter_map(|command| match command {
             Command::Remove { node } => Some(*node),

@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 pub(crate) type Reply = oneshot::Sender<Result<(), Refusal>>;
 
 /// Time after which a proposal that is not in the log yet is sent again.
-const RESEND_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const RESEND_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct Proposals {
     node: NodeInfo,

@@ -18,9 +18,10 @@ pub(crate) struct StateMachine {
 pub(crate) struct Applied {
     /// Changes of the cluster state, in the order in which they happened.
     pub changes: Vec<Change>,
-    /// If the entry is a batch of this node: its sequence number, and the refused commands by their
-    /// position.
-    pub own_batch: Option<(u64, Vec<(usize, Refusal)>)>,
+    /// The refused commands by their position.
+    pub refused: Vec<(usize, Refusal)>,
+    /// Sequence number of the entry, if it is a batch of this node.
+    pub own_sequence: Option<u64>,
 }
 
 impl StateMachine {
@@ -96,7 +97,8 @@ impl StateMachine {
         }
         Some(Applied {
             changes: changes.made,
-            own_batch: own_sequence.map(|sequence| (sequence, changes.refused)),
+            refused: changes.refused,
+            own_sequence,
         })
     }
 

@@ -161,7 +161,7 @@ fn check_removal(status: &Cluster, node: &Member, with_sessions: bool) -> Result
     let is_lost = node.status == "down" && node.round_trip_us.is_none();
     let can_vote = |other: &&Member| {
         matches!(other.status.as_str(), "ready" | "unready")
-            || is_lost && other.round_trip_us.is_some()
+            || is_lost && (other.this || other.round_trip_us.is_some())
     };
     let (up, down): (Vec<_>, Vec<_>) = left
         .filter(|other| other.role == "voter")
