@@ -134,6 +134,11 @@ impl Network {
         self.state.lock().trace
     }
 
+    /// Returns the time at which a link last refused a frame, because too many were in flight.
+    pub fn congested_at(&self) -> Option<SimTime> {
+        self.state.lock().congested_at
+    }
+
     /// Returns whether two nodes have a link that works in both directions.
     pub fn is_linked(&self, one: NodeId, other: NodeId) -> bool {
         let state = self.state.lock();

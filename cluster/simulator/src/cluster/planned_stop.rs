@@ -35,6 +35,7 @@ impl PlannedStop {
         waited: Duration,
         now: SimTime,
         incidents: &Incidents,
+        congested_at: Option<SimTime>,
     ) -> Result<(), Violation> {
         let mut since_stop = incidents.during(self.started_at, now);
         // The remaining nodes may have lost their majority, or may have joined after the stop.
@@ -44,8 +45,11 @@ impl PlannedStop {
         {
             return Ok(());
         }
-        let mut recent = incidents.during(now.saturating_sub(GRACE_TIME), now);
-        if waited >= MIN_HOLD_TIME && recent.next().is_some() {
+        let since = now.saturating_sub(GRACE_TIME);
+        // Each claim or response that a full link refuses delays the client until it is repeated.
+        let is_delayed =
+            incidents.during(since, now).next().is_some() || congested_at >= Some(since);
+        if waited >= MIN_HOLD_TIME && is_delayed {
             return Ok(());
         }
         Err(ViolationKind::RefusedDuringStop.because(format!(

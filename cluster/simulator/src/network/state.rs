@@ -16,6 +16,9 @@ use crate::network::pipe::{Pipe, Side};
 use crate::rng::Rng;
 use crate::time::SimTime;
 
+/// Number of bytes of each frame in the log.
+const LOGGED_FRAME_BYTES: usize = 96;
+
 /// One direction between two nodes: the sender, then the receiver.
 pub type Direction = (NodeId, NodeId);
 
@@ -54,6 +57,8 @@ pub struct NetworkState {
     pub events_scheduled: u64,
     /// Sender and receiver of a batch of messages that was in flight when an earlier batch of its lane was confirmed.
     pub partly_confirmed: Option<Direction>,
+    /// Time at which a link last refused a frame, because too many were in flight.
+    pub congested_at: Option<SimTime>,
     /// Hash of all data that was sent over the network.
     pub trace: Trace,
 }
@@ -160,6 +165,7 @@ impl NetworkState {
             linked: BTreeSet::new(),
             events: BTreeMap::new(),
             events_scheduled: 0,
+            congested_at: None,
             partly_confirmed: None,
             trace: Trace::default(),
         }
@@ -189,6 +195,7 @@ impl NetworkState {
         let connection = (channel as u8, stream);
         let (last, in_flight) = from.connections.entry(connection).or_default();
         if *in_flight >= capacity && channel != Channel::Control {
+            self.congested_at = Some(now);
             return Err(SendError::Full);
         }
         *in_flight += 1;
@@ -199,6 +206,8 @@ impl NetworkState {
         let (at, link) = (*last, from.link);
         self.trace.add(&at.as_micros().to_le_bytes());
         self.trace.add_start(&frame);
+        let start = &frame[..frame.len().min(LOGGED_FRAME_BYTES)];
+        tracing::trace!(?now, to = %direction.1, ?channel, stream, "frame {}", start.escape_ascii());
         let event = Event::Frame {
             direction,
             link,

@@ -126,8 +126,14 @@ impl World {
     fn check_holding(&mut self, client_id: &str, node: MachineIndex, event: &ClientEvent) {
         let cluster = &self.cluster;
         if let (Some(stop), ClientEvent::Refused { waited }) = (&cluster.planned_stop, event)
-            && let Err(violation) =
-                stop.check_refusal(client_id, node, *waited, cluster.now, &cluster.incidents)
+            && let Err(violation) = stop.check_refusal(
+                client_id,
+                node,
+                *waited,
+                cluster.now,
+                &cluster.incidents,
+                cluster.network.congested_at(),
+            )
         {
             self.violations.add(violation);
         }
@@ -218,15 +224,29 @@ impl World {
         self.session_stores.clients(&stores, now)
     }
 
-    /// Lets machines join the cluster through a node that is ready.
+    /// Lets machines join the cluster, if possible through a node that is ready.
     pub fn join_machines(&mut self) {
         for node in 0..self.max_members {
             if self.cluster.can_join(node)
-                && let Some(via) = self.random_ready_machine()
+                && let Some(via) = self.random_contact()
             {
                 self.cluster.join(node, via);
             }
         }
+    }
+
+    /// Returns a machine that a new one asks to join. If a lost machine has the only other copy of a torn store, no node
+    /// may become ready before it is replaced.
+    fn random_contact(&mut self) -> Option<MachineIndex> {
+        self.random_ready_machine().or_else(|| {
+            let cluster = &self.cluster;
+            let is_copier = |node: &MachineIndex| {
+                let process = cluster.nodes[*node].running();
+                process.is_some_and(|process| process.is_copier())
+            };
+            let copiers: Vec<_> = (0..cluster.machines.len()).filter(is_copier).collect();
+            (!copiers.is_empty()).then(|| self.rng.pick(&copiers))
+        })
     }
 
     pub fn is_ready(&self, node: MachineIndex) -> bool {
