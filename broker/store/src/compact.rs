@@ -141,15 +141,20 @@ impl DiskStore {
         repairs.any(|repair| repair == RepairState::Pending) || self.has_replaceable_damage()
     }
 
-    /// Returns whether compaction helps with a file that is beyond repair. It removes one whose live data is in memory, and leaves
-    /// that of a backlog outside the part of the log that must be intact for a start or a restore.
+    /// Returns whether compaction helps with a file that cannot be repaired now. It removes one whose live data is in memory, and
+    /// leaves that of a backlog outside the part of the log that must be intact for a start or a restore.
     fn has_replaceable_damage(&self) -> bool {
+        let (oldest, _) = self.log.segment_range();
+        let repairs = self.log.repairs();
+        // The absent node may lack the latest changes, which a crash of this process would then lose.
+        if !repairs.awaited().is_empty() && repairs.pending().iter().any(|file| *file >= oldest) {
+            return true;
+        }
         let mut failed = self.damage.files();
         failed.retain(|_, repair| *repair == RepairState::Failed);
         if failed.is_empty() {
             return false;
         }
-        let (oldest, _) = self.log.segment_range();
         let is_replayed = failed.keys().any(|file| *file >= oldest);
         let journal = self.journal.lock();
         let mut unused = journal.state.files.unused();
@@ -294,6 +299,24 @@ mod tests {
         assert!(disk.log.segment_range().0 > before);
         disk.commit().unwrap();
         assert_eq!(open(&files.copy()).clock(), Some(reading));
+    }
+
+    #[test]
+    fn damaged_records_are_written_again_while_their_other_copy_is_absent() {
+        let files = MemoryDisk::default();
+        let disk = open(&files);
+        retain(&disk, "a", b"only in memory");
+        disk.commit().unwrap();
+        files.put(&dunlin_log::segment_name(1), Vec::new());
+        let repairs = disk.log.repairs();
+        repairs.record(1, RepairState::Pending).unwrap();
+        assert!(!disk.has_replaceable_damage());
+        repairs.set_awaited(vec!["another node".into()]);
+        disk.reclaim_files();
+        while disk.commit().unwrap() || disk.compact().unwrap() || disk.commit().unwrap() {}
+        assert_eq!(repairs.pending(), [0; 0]);
+        let crashed = open(&files.copy());
+        assert_eq!(retained(&crashed, "a").unwrap(), b"only in memory");
     }
 
     #[test]

@@ -52,7 +52,7 @@ async fn repair(node: &Node, log: &Log, segments: &[u64]) -> io::Result<()> {
             LogReplica::new(log.disk().clone()).remove(segment)?;
             continue;
         }
-        if segment == end.segment && repair.changed().contains(&segment) {
+        if segment == end.segment && (!is_intact || repair.changed().contains(&segment)) {
             // If the file was deleted, the log still writes to the deleted one.
             log.start_segment();
             log.commit_now();
