@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use dunlin_log::{Disk, FaultyDisk, FileDamage, is_segment};
+use dunlin_log::{Disk, FaultyDisk, FileDamage, is_segment, segment_name};
 
 use crate::cluster::{Cluster, LogId};
 use crate::incidents::MachineIndex;
@@ -85,6 +85,9 @@ impl DiskDamage {
             return None;
         }
         let place = Place::random(&copy_on(cluster, machine, log)?, rng)?;
+        if could_hit_only_copy(cluster, (machine, log), &place, kind) {
+            return None;
+        }
         damage(cluster, (machine, log), &place, place.damage(kind, rng));
         checker.counts.add(kind.name());
         checker.counts.add(match log {
@@ -184,6 +187,30 @@ fn has_other_copy(cluster: &Cluster, voters: usize, machine: MachineIndex, log: 
             holders.len() > 1 || others.count() == 1 && integrity::check(cluster, log).is_ok()
         }
     }
+}
+
+/// Returns whether the damage concerns data that a running owner has not acknowledged yet. If its replica fails too, the
+/// owner may acknowledge that data without an intact copy.
+fn could_hit_only_copy(
+    cluster: &Cluster,
+    (machine, log): (MachineIndex, LogId),
+    place: &Place,
+    kind: DamageKind,
+) -> bool {
+    let process = cluster.nodes[machine].process.as_ref();
+    let Some(store) = process.and_then(|process| process.store()) else {
+        return false;
+    };
+    if cluster.store_of(machine).map(LogId::Store) != Some(log) {
+        return false;
+    }
+    let log = store.log();
+    // A power failure removes the deferred batches from a replica.
+    let has_deferred = log.committed() < log.appended();
+    // All further batches go to a deleted file.
+    let loses_later_writes =
+        kind == DamageKind::MissingFile && cluster.environment.settings.replication.min_copies < 2;
+    place.name == segment_name(log.end().segment) && (has_deferred || loses_later_writes)
 }
 
 fn damage(
