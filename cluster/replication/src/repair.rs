@@ -84,9 +84,10 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Repair<'a, S> {
         Ok(())
     }
 
-    /// Returns whether another copy knows where the acknowledged changes end.
-    pub fn is_end_known(&self) -> bool {
-        self.sources.values().any(RemoteCopy::knows_end)
+    /// Returns the offset behind which nothing was acknowledged, if another copy knows it.
+    pub fn known_end(&self) -> Option<LogOffset> {
+        let complete = self.sources.values().filter(|source| source.knows_end());
+        complete.map(|source| source.end).max()
     }
 
     /// If this copy reaches the end of a complete one, declares it complete too. Damage behind that end is cut off and

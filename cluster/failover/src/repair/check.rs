@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use dunlin_log::{Disk, EndState, LogEnd, damaged_segments, segment_name};
+use dunlin_log::{Disk, EndState, LogEnd, LogOffset, damaged_segments, segment_name};
 use dunlin_meta::NodeId;
 use dunlin_peer::LinkStream;
 use dunlin_replication::Repair;
@@ -127,7 +127,12 @@ impl<'a> CopyCheck<'a> {
         };
         // A stream brings the rest anyway.
         let is_behind = !streams.is_open(holders.store) && holders.current.iter().any(is_ahead);
-        let is_newest_damaged = self.damaged.last() >= Some(&self.end.valid.segment);
+        // This copy can have several segments that were never committed, so no other copy can repair them.
+        let end = self
+            .end
+            .valid
+            .min(self.repair.known_end().unwrap_or(LogOffset::MAX));
+        let is_end_damaged = self.damaged.last() >= Some(&end.segment);
         if !holders.is_own_current {
             // During a catch-up, old files refer to segments that all copies have dropped. That must not end the stream.
             let can_fetch = self.damaged.iter().any(|segment| self.is_listed(*segment));
@@ -137,7 +142,7 @@ impl<'a> CopyCheck<'a> {
                 None
             };
             self.repair_segments().await?;
-        } else if is_behind || is_newest_damaged || self.is_end_doubtful() {
+        } else if is_behind || is_end_damaged || self.is_end_doubtful() {
             let _claim = streams.claim(holders.store).await;
             self.repair_with_end().await?;
         } else {
@@ -209,7 +214,7 @@ impl<'a> CopyCheck<'a> {
 
     /// Returns whether another copy has told where the acknowledged changes end.
     pub fn is_end_known(&self) -> bool {
-        self.repair.is_end_known()
+        self.repair.known_end().is_some()
     }
 
     /// Returns whether the store may still use a segment. A replica keeps dropped ones until it has caught up.

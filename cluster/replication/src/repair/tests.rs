@@ -248,6 +248,11 @@ async fn damage_after_the_end_of_a_complete_copy_is_cut_off() {
     change(&own, 4, |file| file[48 + 4 * 652] ^= 1);
     assert!(repair(&own, &follower, true).await);
     assert_eq!(records(&own), records(&follower));
+    // The uncommitted batches continue in further segments.
+    append(&own, 14..30);
+    own.remove(&segment_name(4)).expect("the file");
+    assert!(repair(&own, &follower, true).await);
+    assert_eq!(records(&own), records(&follower));
 }
 
 /// Repairs a copy whose segment 4 has an unreadable end, and returns whether that was overwritten.
