@@ -186,7 +186,9 @@ impl Router {
             expiry: request.session_expiry,
             will: None,
         };
-        let commit = self.store.record_if(session.is_stored(), change);
+        // A client that follows its session has had a CONNACK, so its will must stay in the store without a gap.
+        let is_recorded = session.is_stored() && !session.is_awaiting_client();
+        let commit = self.store.record_if(is_recorded, change);
         self.finish_attach(session, Some(state), request, commit)
     }
 

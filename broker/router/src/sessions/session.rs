@@ -264,6 +264,13 @@ impl Session {
         self.inbox.lock().cold_state().is_awaiting_client = true;
     }
 
+    /// Returns whether the session has moved here, and waits for its open connection to follow.
+    pub(crate) fn is_awaiting_client(&self) -> bool {
+        let inbox = self.inbox.lock();
+        let cold_state = inbox.cold_state.as_ref();
+        cold_state.is_some_and(|state| state.is_awaiting_client)
+    }
+
     /// Returns a copy of the queue in memory, with one delivery for each message.
     pub(crate) fn queued(&self) -> Vec<Delivery> {
         let mut inbox = self.inbox.lock();

@@ -8,12 +8,13 @@ use std::task::Waker;
 use std::time::Duration;
 
 use dunlin_codec::{Qos, RetainHandling, SubscriptionOptions};
-use dunlin_journal::{SubscriptionFlags, SubscriptionState};
+use dunlin_journal::{SessionRecord, SubscriptionFlags, SubscriptionState};
 use dunlin_log::{MemoryDisk, Options};
 use dunlin_metrics::{Counter, Registry};
+use dunlin_router::ports::Store;
 use dunlin_router::{
-    AttachRequest, Attached, DetachRequest, Dispatch, Origin, Publication, RestoredSession, Router,
-    Session, Settings, SubscribeRequest,
+    ArrivingSession, AttachRequest, Attached, DetachRequest, Dispatch, Origin, Publication,
+    RestoredSession, Router, Session, Settings, SubscribeRequest,
 };
 use dunlin_session::{
     Delivery, Identifiers, Message, MessageParts, Outbound, Provenance, SessionId, SessionState,
@@ -419,4 +420,16 @@ async fn stored_messages_are_not_dropped_to_save_memory() {
     let attached = broker.attach("a").await;
     assert_eq!(payloads(&attached.session), [b"acknowledged"]);
     assert_eq!(attached.session.queued_bytes(), 0);
+}
+
+#[tokio::test]
+async fn a_connection_that_follows_its_session_keeps_its_stored_will() {
+    let broker = Broker::new();
+    let record = SessionRecord::new("a".into(), 60, Some(will(0)));
+    let mut arriving = ArrivingSession::new(record, &broker.dispatch.borrow()).unwrap();
+    arriving.adopt_queue().await;
+    arriving.open(&mut broker.dispatch.borrow_mut());
+    let attached = broker.attach("a").await;
+    let stored = broker.store.session(attached.session.id).unwrap();
+    assert!(stored.will.is_some() && stored.disconnected_at.is_none());
 }
