@@ -145,9 +145,8 @@ impl DiskStore {
     /// leaves that of a backlog outside the part of the log that must be intact for a start or a restore.
     fn has_replaceable_damage(&self) -> bool {
         let (oldest, _) = self.log.segment_range();
-        let repairs = self.log.repairs();
         // The absent node may lack the latest changes, which a crash of this process would then lose.
-        if !repairs.awaited().is_empty() && repairs.pending().iter().any(|file| *file >= oldest) {
+        if self.awaits_only_records(oldest) {
             return true;
         }
         let mut failed = self.damage.files();
@@ -159,6 +158,19 @@ impl DiskStore {
         let journal = self.journal.lock();
         let mut unused = journal.state.files.unused();
         is_replayed || unused.any(|file| failed.contains_key(&file))
+    }
+
+    /// Returns whether segments with records wait for an absent node, and no file of a backlog from `oldest` on does. The
+    /// repair of such a file needs the segments, which prove that the other copy has the same history.
+    fn awaits_only_records(&self, oldest: u64) -> bool {
+        let repairs = self.log.repairs();
+        let mut pending = repairs.pending();
+        pending.retain(|file| *file >= oldest);
+        if pending.is_empty() || repairs.awaited().is_empty() {
+            return false;
+        }
+        let attachments = self.log.attachments();
+        !pending.iter().any(|file| attachments.contains(file))
     }
 
     /// Requests a full compaction if that frees more space in unused files of backlogs than it writes, or removes damage.
@@ -312,6 +324,11 @@ mod tests {
         repairs.record(1, RepairState::Pending).unwrap();
         assert!(!disk.has_replaceable_damage());
         repairs.set_awaited(vec!["another node".into()]);
+        let backlog_file = disk.log.attach(b"page");
+        disk.log.commit_all().unwrap();
+        repairs.record(backlog_file, RepairState::Pending).unwrap();
+        assert!(!disk.has_replaceable_damage());
+        repairs.record(backlog_file, RepairState::Repaired).unwrap();
         disk.reclaim_files();
         while disk.commit().unwrap() || disk.compact().unwrap() || disk.commit().unwrap() {}
         assert_eq!(repairs.pending(), [0; 0]);

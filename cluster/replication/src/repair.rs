@@ -34,10 +34,18 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Repair<'a, S> {
             local: LocalCopy {
                 disk,
                 is_current,
+                is_open: false,
                 changed,
             },
             sources: BTreeMap::new(),
         }
+    }
+
+    /// Starts the repair of a log that its owner has opened, like [`Repair::new`].
+    pub fn of_open_log(disk: &'a dyn Disk, is_current: bool) -> Self {
+        let mut repair = Repair::new(disk, is_current);
+        repair.local.is_open = true;
+        repair
     }
 
     /// Returns the segments that were changed so far.
@@ -155,6 +163,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Repair<'a, S> {
 struct LocalCopy<'a> {
     disk: &'a dyn Disk,
     is_current: bool,
+    /// Whether the owner serves the store from this copy.
+    is_open: bool,
     changed: BTreeSet<u64>,
 }
 
@@ -173,8 +183,8 @@ impl LocalCopy<'_> {
         let Some(image) = source.fetch(segment, limit).await else {
             return Ok(());
         };
-        // A log in use takes all that it can get, because it replaces the replica's file afterwards.
-        let kept_until = if limit < u64::MAX {
+        // An open log takes all that it can get, because it replaces the replica's file afterwards.
+        let kept_until = if self.is_open {
             LogOffset::default()
         } else {
             acknowledged_end(&LogEnd::examine(self.disk)?, source).await
@@ -292,9 +302,13 @@ async fn acknowledged_end(
     if source.knows_end() {
         return source.end;
     }
-    // After a power failure, the mark is only a lower limit, and a copy with a loss doesn't show what follows it.
-    if !own.is_exact && source.is_current && !source.reaches_mark().await {
-        return LogOffset::MAX;
+    let marked = own.marked.unwrap_or_default();
+    if own.is_exact {
+        marked
+    } else if source.is_current && source.reaches_mark().await {
+        marked.max(source.end)
+    } else {
+        // After a power failure, the mark is only a lower limit, and this source doesn't show what follows it.
+        LogOffset::MAX
     }
-    own.marked.unwrap_or_default()
 }

@@ -36,7 +36,7 @@ pub(crate) async fn serve_repair_requests(node: Arc<Node>, log: Arc<Log>) {
 async fn repair(node: &Node, log: &Log, segments: &[u64]) -> io::Result<()> {
     let holders = Holders::find(node, node.store_id().ok_or(io::ErrorKind::NotConnected)?).await?;
     let nodes = holders.all();
-    let mut repair = Repair::new(&**log.disk(), holders.is_own_current);
+    let mut repair = Repair::of_open_log(&**log.disk(), holders.is_own_current);
     holders.connect(&mut repair, &nodes, ANSWER_TIMEOUT).await;
     let mut waiting = Vec::new();
     for &segment in segments {

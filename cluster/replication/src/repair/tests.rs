@@ -215,7 +215,7 @@ async fn an_outdated_copy_restores_an_attachment_after_all_common_segments_are_d
     let outdated = own.copy();
     let forked = own.copy();
     append(&own, 14..30);
-    append(&forked, 90..110);
+    append(&forked, 90..100);
     let log = open(&own);
     log.drop_before(5).expect("older segments");
     drop(log);
@@ -318,6 +318,25 @@ async fn an_unreadable_block_is_kept_if_a_truncated_copy_has_only_a_part_of_it()
         assert!(repair(&own, &intact, true).await);
         assert_eq!(records(&own), records(&intact));
     }
+}
+
+#[tokio::test]
+async fn an_unreadable_sector_is_kept_behind_the_end_of_an_outdated_copy() {
+    let content = filled();
+    let outdated = content.copy();
+    let end = LogEnd::examine(&outdated).expect("a log").valid;
+    append(&content, 14..15);
+    let own = FaultyDisk::with_content(&content, 1);
+    LogEnd::expect(&own, end).expect("it is written");
+    let own = own.rebooted(1);
+    let sector = end.offset - end.offset % 512;
+    own.damage(
+        &segment_name(4),
+        &FileDamage::Unreadable(sector..sector + 512),
+    );
+    let before = own.content(&segment_name(4));
+    assert!(!repair(&own, &outdated, false).await);
+    assert!(own.content(&segment_name(4)) == before);
 }
 
 #[tokio::test]
