@@ -6,3 +6,4 @@ mod https;
 mod mqtt;
 mod requests;
 pub mod startup;
+mod waiting;

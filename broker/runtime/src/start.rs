@@ -109,7 +109,7 @@ pub async fn start(
     startup.tls().set(load_admin_tls(config)?);
     let address = open_admin(&loaded, startup.clone()).await?;
     let report_wait = |wait| startup.set_stage(StartupStage::Waiting(wait));
-    let data = cluster::prepare_data_dir(&loaded, report_wait).await?;
+    let data = cluster::prepare_data_dir(&loaded, startup.copier(), report_wait).await?;
     let preload = data.preload.unwrap_or(preload);
     let Core {
         storage,

@@ -3,7 +3,7 @@
 //! ```text
 //!  membership                      `Cluster`, the interface for the rest of the broker
 //!    start   peers                 connects to the cluster, and serves the connections of other nodes
-//!    waiting                       tells what a starting node waits for
+//!    waiting   wait_requests       tell what a starting node waits for, and let operators remove it
 //!    failback   removal            ends of a node's life: restarts this process
 //!    commands   leaving            carry out the commands of operators
 //!    replication                   replicas of sessions, here and on other nodes
@@ -59,6 +59,7 @@ mod start;
 mod status;
 mod stores;
 mod view;
+mod wait_requests;
 mod waiting;
 
 pub use access_log::AccessLog;
@@ -78,3 +79,4 @@ pub use view::{
     Alternatives, ClusterCommand, ClusterWait, LocalReplica, OwnCondition, Recovery, ServedStore,
     leader_metric,
 };
+pub use wait_requests::{CopierCall, CopierRequests, WaitAnswer, WaitRequest};

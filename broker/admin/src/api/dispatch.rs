@@ -45,13 +45,7 @@ async fn handle_request(
     let (head, body) = request.into_parts();
     let path = head.uri.path().trim_start_matches("/api/v1/");
     let (route, mut arguments) = find(&head.method, path)?;
-    if caller.role < route.role {
-        let (role, needed) = (caller.role.as_str(), route.role.as_str());
-        let what = format!(
-            "this request needs a token with the role {needed}, but this one has the role {role}"
-        );
-        return Err(reply::error(StatusCode::FORBIDDEN, &what));
-    }
+    check_role(&caller, route)?;
     for (name, value) in &arguments {
         let kind = ParameterType::for_placeholder(name);
         if !kind.accepts(value) {
@@ -84,6 +78,18 @@ async fn handle_request(
         log(&caller, &what, topic.as_deref(), reply.status());
     }
     Ok(reply)
+}
+
+/// Checks whether the caller's role allows a route.
+pub(crate) fn check_role(caller: &Caller, route: &Route) -> Answer<()> {
+    if caller.role >= route.role {
+        return Ok(());
+    }
+    let (role, needed) = (caller.role.as_str(), route.role.as_str());
+    let what = format!(
+        "this request needs a token with the role {needed}, but this one has the role {role}"
+    );
+    Err(reply::error(StatusCode::FORBIDDEN, &what))
 }
 
 /// Handles a request on this node, on the node named in its `node` parameter, or on all nodes.
@@ -126,7 +132,7 @@ async fn respond(route: &Route, call: Call, node_request: &NodeRequest) -> Reply
 type Found = (&'static Route, Vec<(&'static str, String)>);
 
 /// Finds the route for a request. Returns an error response if no route matches.
-fn find(method: &Method, path: &str) -> Result<Found, Reply> {
+pub(crate) fn find(method: &Method, path: &str) -> Result<Found, Reply> {
     let wanted = match method {
         &Method::HEAD => "GET",
         other => other.as_str(),
@@ -161,7 +167,7 @@ fn topic_of(body: &[u8]) -> Option<String> {
 }
 
 /// Writes an audit log entry for a request that changes something.
-fn log(caller: &Caller, what: &str, topic: Option<&str>, status: StatusCode) {
+pub(crate) fn log(caller: &Caller, what: &str, topic: Option<&str>, status: StatusCode) {
     tracing::info!(
         target: "audit",
         caller = caller.name,

@@ -10,7 +10,7 @@ use hyper::{Method, Request, StatusCode};
 use tokio::sync::SetOnce;
 
 use super::startup::Startup;
-use super::{health, mqtt};
+use super::{health, mqtt, waiting};
 use crate::api::dispatch;
 use crate::context::Admin;
 use crate::http::body::Body;
@@ -55,6 +55,9 @@ pub async fn handle(context: &ConnectionContext, request: Request<Incoming>) -> 
                 && let Some(metrics) = startup.metrics(request.headers()).await
             {
                 return metrics;
+            }
+            if let Some(reply) = waiting::handle(startup, &request, address).await {
+                return reply;
             }
             return reply::text(StatusCode::SERVICE_UNAVAILABLE, &starting);
         }

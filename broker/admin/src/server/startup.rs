@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use dunlin_config::{AdminRole, AdminToken, Config, StoreKind};
 use dunlin_router::Router;
-use dunlin_subsystems::cluster::{Cluster, ClusterWait, leader_metric};
+use dunlin_subsystems::cluster::{
+    Cluster, ClusterWait, CopierRequests, WaitAnswer, WaitRequest, leader_metric,
+};
 use dunlin_subsystems::local_token;
 use dunlin_subsystems::storage::RestoreProgress;
 use hyper::{HeaderMap, Method};
@@ -25,7 +27,9 @@ pub struct Startup {
     stage: RefCell<StartupStage>,
     /// Source of the cluster's metrics, once this process is a member.
     member: OnceCell<(Cluster, Arc<Router>)>,
-    /// Tokens that may read metrics during the startup. If the list is empty, requests need no token.
+    /// Requests to the child process that is the member before.
+    copier: CopierRequests,
+    /// Tokens that are valid during the startup. If the list is empty, requests need no token.
     tokens: Vec<AdminToken>,
     tls: AdminTls,
     admin: OnceCell<Rc<Admin>>,
@@ -54,13 +58,14 @@ impl Startup {
                 name: String::new(),
                 // A configured admin token replaces the created one. `None` matches no request.
                 token: created.filter(|_| !has_admin_token),
-                role: AdminRole::Metrics,
+                role: AdminRole::Admin,
             });
         }
         Startup {
             progress: Arc::default(),
             stage: RefCell::new(StartupStage::ReadingStore),
             member: OnceCell::new(),
+            copier: CopierRequests::default(),
             tokens,
             tls: AdminTls::default(),
             admin: OnceCell::new(),
@@ -75,6 +80,11 @@ impl Startup {
     /// Returns the progress of reading the store at startup.
     pub fn progress(&self) -> &Arc<RestoreProgress> {
         &self.progress
+    }
+
+    /// Returns the requests that a copier of this node has to answer.
+    pub fn copier(&self) -> &CopierRequests {
+        &self.copier
     }
 
     /// Sets the activity that health checks and other requests report.
@@ -114,6 +124,28 @@ impl Startup {
             }
             StartupStage::Waiting(wait) => format!("starting: {}", wait.text),
         })
+    }
+
+    pub(super) fn tokens(&self) -> &[AdminToken] {
+        &self.tokens
+    }
+
+    /// Returns whether this node waits for another one that has a copy of its store.
+    pub(super) fn awaits_copy(&self) -> bool {
+        matches!(&*self.stage.borrow(), StartupStage::Waiting(wait) if wait.awaits_copy)
+    }
+
+    /// Passes a request to the process that is the member of the cluster. Returns `None` if none is.
+    pub(super) async fn ask_member(&self, request: WaitRequest) -> Option<WaitAnswer> {
+        let Some((cluster, _)) = self.member.get() else {
+            return self.copier.ask(request).await;
+        };
+        let status = cluster.status().await;
+        Some(
+            request
+                .answer(status, async |command| cluster.command(command).await)
+                .await,
+        )
     }
 
     /// Returns the metrics of a node that waits for a majority, if the request may read them. In other stages, scrapes

@@ -3,7 +3,8 @@
 //! The copier is the node's member of the cluster meanwhile. It is a separate process because a member cannot change its
 //! store, whereas the loaded sessions must stay in the memory of the process that is going to serve them.
 
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
+use std::convert::Infallible;
 use std::error::Error;
 use std::io::{self, Write};
 use std::os::fd::AsFd;
@@ -22,7 +23,7 @@ use dunlin_replication::REPLICATION_LISTENER;
 use dunlin_store::Preload;
 use rustix::process::{Signal, set_parent_process_death_signal};
 use serde::{Deserialize, Serialize};
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::runtime::{Builder, LocalOptions};
 use tokio::task::spawn_local;
 use tokio::time::sleep;
@@ -32,7 +33,8 @@ use super::identity::directory;
 use super::problems::report_condition;
 use super::replication::receive_replica;
 use super::view::{ClusterWait, OwnCondition};
-use super::{removal, repair, start, waiting};
+use super::wait_requests::{WaitAnswer, WaitRequest};
+use super::{commands, removal, repair, start, status, waiting};
 use crate::disk_watch::DiskWatch;
 use crate::process::instance_channel::LOADED;
 use crate::process::machine;
@@ -45,11 +47,16 @@ pub const COPIER_VARIABLE: &str = "_DUNLIN_COPIER";
 /// Interval at which the copier checks whether the failback is complete. Clients wait meanwhile.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
+/// Byte from the parent process that precedes a [`WaitRequest`], as one line of JSON.
+const REQUEST: u8 = b'?';
+
 /// Message from the copier to its parent process, as one line of JSON.
 #[derive(Serialize, Deserialize)]
 pub enum CopierReport {
     /// The copier now waits for something else.
     Waiting(ClusterWait),
+    /// The answer to the parent's last request.
+    Answer(WaitAnswer),
     /// The replica is complete. The parent discards what it has read, loads the replica, and responds with [`LOADED`].
     Load,
     /// This node owns its store again, see [`ReturnStep::Returned`].
@@ -86,18 +93,58 @@ pub fn run(mut loaded: LoadedConfig) -> io::Result<()> {
     runtime.block_on(async {
         // Signals for the whole process group are left to the parent process, which ends this one.
         let _signals = Signals::new()?;
-        let mut input = tokio::net::UnixStream::from_std(parent.try_clone()?)?;
         let loads = Cell::new(0);
-        let count_loads = async {
-            while let Ok(LOADED) = input.read_u8().await {
-                loads.set(loads.get() + 1);
-            }
-        };
+        let member = OnceCell::new();
         tokio::select! {
-            result = copy(&loaded, &parent, &loads) => send(&parent, &result.unwrap_or_else(|error| CopierReport::Failed(error.to_string()))),
-            () = count_loads => Err(io::ErrorKind::BrokenPipe.into()),
+            // A removal ends the copy, and must be answered first.
+            biased;
+            Err(error) = serve_parent(&parent, &loads, &member) => Err(error),
+            result = copy(&loaded, &parent, &loads, &member) => send(&parent, &result.unwrap_or_else(|error| CopierReport::Failed(error.to_string()))),
         }
     })
+}
+
+/// Passes a request to the copier at the other end of a socket.
+///
+/// # Errors
+/// The copier has exited.
+pub(super) fn send_request(mut copier: &UnixStream, request: &WaitRequest) -> io::Result<()> {
+    let mut line = vec![REQUEST];
+    serde_json::to_writer(&mut line, request)?;
+    line.push(b'\n');
+    copier.write_all(&line)
+}
+
+/// Counts the loads of the parent process and answers its requests, until it exits.
+async fn serve_parent(
+    parent: &UnixStream,
+    loads: &Cell<u64>,
+    member: &OnceCell<Arc<Node>>,
+) -> io::Result<Infallible> {
+    let mut input = BufReader::new(tokio::net::UnixStream::from_std(parent.try_clone()?)?);
+    loop {
+        match input.read_u8().await? {
+            LOADED => loads.set(loads.get() + 1),
+            REQUEST => {
+                let mut line = String::new();
+                input.read_line(&mut line).await?;
+                let request: WaitRequest = serde_json::from_str(&line)?;
+                let answer = answer(member.get(), &request).await;
+                send(parent, &CopierReport::Answer(answer))?;
+            }
+            _ => return Err(io::ErrorKind::InvalidData.into()),
+        }
+    }
+}
+
+async fn answer(member: Option<&Arc<Node>>, request: &WaitRequest) -> WaitAnswer {
+    let node = member.ok_or("this node is still connecting to the cluster")?;
+    let status = status::status(node, true).await;
+    request
+        .answer(status, async |command| {
+            commands::execute(node, command).await
+        })
+        .await
 }
 
 /// Joins the cluster and receives the sessions. `loads` is the number of times that the parent has loaded the replica.
@@ -105,6 +152,7 @@ async fn copy(
     loaded: &LoadedConfig,
     parent: &UnixStream,
     loads: &Cell<u64>,
+    member: &OnceCell<Arc<Node>>,
 ) -> Result<CopierReport, Box<dyn Error>> {
     let config = &loaded.config;
     let record = FailoverRecord::load(&directory(config))?;
@@ -118,6 +166,7 @@ async fn copy(
     )
     .await?;
     let node = node.ok_or("this broker belongs to no cluster")?;
+    member.get_or_init(|| node.clone());
     // If the parent process has exited, `run` ends the copier.
     let report = |wait| drop(send(parent, &CopierReport::Waiting(wait)));
     let Some(record) = record else {

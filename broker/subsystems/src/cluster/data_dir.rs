@@ -13,6 +13,7 @@ use super::error::ClusterError;
 use super::identity::directory;
 use super::returning::{repair_store, take_store_back};
 use super::view::{ClusterWait, PreparedStore};
+use super::wait_requests::CopierRequests;
 use crate::storage::repair::mark_unrepairable;
 use crate::storage::version;
 
@@ -23,6 +24,7 @@ use crate::storage::version;
 /// The data directory cannot be used, or the node cannot join its cluster. The error message names the fix.
 pub async fn prepare_data_dir(
     loaded: &LoadedConfig,
+    requests: &CopierRequests,
     on_wait: impl Fn(ClusterWait),
 ) -> Result<PreparedStore, ClusterError> {
     let config = &loaded.config;
@@ -40,7 +42,7 @@ pub async fn prepare_data_dir(
     };
     loop {
         if let Some(record) = failover()? {
-            let preload = take_store_back(loaded, record, &on_wait).await?;
+            let preload = take_store_back(loaded, record, requests, &on_wait).await?;
             prepared.preload = keep_if_usable(loaded, preload).await?;
             prepared.is_unchecked = false;
         }
@@ -48,7 +50,7 @@ pub async fn prepare_data_dir(
         if !has_copies || prepared.preload.is_some() || !is_damaged(loaded).await? {
             return Ok(prepared);
         }
-        repair_store(loaded, &on_wait).await?;
+        repair_store(loaded, requests, &on_wait).await?;
         if failover()?.is_none() {
             break;
         }

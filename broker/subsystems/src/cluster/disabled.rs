@@ -7,6 +7,8 @@ mod commit_error;
 mod error;
 #[path = "view.rs"]
 mod view;
+#[path = "wait_requests.rs"]
+mod wait_requests;
 
 use std::borrow::Cow;
 use std::cell::RefCell;
@@ -43,6 +45,7 @@ pub use view::{
 
 /// Maximum number of nodes that one join token admits.
 pub const MAX_TOKEN_NODES: u16 = 100;
+pub use wait_requests::{CopierCall, CopierRequests, WaitAnswer, WaitRequest};
 
 /// Placeholder for cluster membership.
 #[derive(Clone)]
@@ -298,6 +301,7 @@ pub fn is_clustered(_: &Config) -> bool {
 
 pub async fn prepare_data_dir(
     _: &LoadedConfig,
+    _: &CopierRequests,
     _: impl Fn(ClusterWait),
 ) -> Result<view::PreparedStore, ClusterError> {
     Ok(view::PreparedStore::default())

@@ -75,8 +75,8 @@ pub async fn check_store(
     damaged: Vec<u64>,
     report: impl Fn(ClusterWait),
 ) -> io::Result<StoreCheck> {
-    let (sender, activity) =
-        watch::channel("comparing its store with the copies on other nodes".to_owned());
+    const COMPARING: &str = "comparing its store with the copies on other nodes";
+    let (sender, activity) = watch::channel(COMPARING.to_owned());
     let disk = open(data.into())?;
     let own = node.clone();
     let checked = on_thread(async move || {
@@ -87,6 +87,13 @@ pub async fn check_store(
         };
         check_own_store(&own, &disk, depth, &damaged, describe).await
     });
+    let report = |wait: ClusterWait| {
+        let awaits_copy = wait.has_leader && wait.text != COMPARING;
+        report(ClusterWait {
+            awaits_copy,
+            ..wait
+        });
+    };
     tokio::select! {
         checked = checked => checked,
         never = waiting::report_changes(node, || activity.borrow().clone(), report) => match never {},

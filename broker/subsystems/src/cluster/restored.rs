@@ -57,7 +57,11 @@ pub async fn wait_for_other_parts(
             );
             tracing::info!("{text}");
             let has_leader = true;
-            report(ClusterWait { text, has_leader });
+            report(ClusterWait {
+                text,
+                has_leader,
+                awaits_copy: false,
+            });
         }
         sleep(CHECK_INTERVAL).await;
     }

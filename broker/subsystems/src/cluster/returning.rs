@@ -24,10 +24,11 @@ use tokio::net::UnixStream;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
-use super::copier::{COPIER_VARIABLE, CopierReport};
+use super::copier::{COPIER_VARIABLE, CopierReport, send_request};
 use super::error::ClusterError;
 use super::removal;
 use super::view::ClusterWait;
+use super::wait_requests::CopierRequests;
 use crate::process::instance_channel::LOADED;
 use crate::storage::standby;
 
@@ -44,13 +45,15 @@ const EXIT_TIMEOUT: Duration = Duration::from_millis(200);
 pub async fn take_store_back(
     loaded: &LoadedConfig,
     record: FailoverRecord,
+    requests: &CopierRequests,
     on_wait: impl Fn(ClusterWait),
 ) -> Result<Option<Preload>, ClusterError> {
     let data = &loaded.config.data_dir;
     let failed = |error| ClusterError::Failback(data.clone(), error);
     let _lock = Directory::open(data)?;
     tracing::info!("copying sessions back from the node that took them over");
-    let copied = copy_back(&record.log_directory(data).map_err(failed)?, on_wait).await;
+    let replica = record.log_directory(data).map_err(failed)?;
+    let copied = copy_back(&replica, requests, on_wait).await;
     let (report, preload) = copied.map_err(ClusterError::CopyBack)?;
     match report {
         CopierReport::Failed(error) => return Err(ClusterError::Copier(error)),
@@ -66,6 +69,7 @@ pub async fn take_store_back(
         CopierReport::Returned { .. }
         | CopierReport::Checked
         | CopierReport::Load
+        | CopierReport::Answer(_)
         | CopierReport::Waiting(_) => {}
     }
     while let Err(error) = complete_failback(data, true) {
@@ -81,6 +85,7 @@ pub async fn take_store_back(
 /// Fails like [`take_store_back`].
 pub async fn repair_store(
     loaded: &LoadedConfig,
+    requests: &CopierRequests,
     on_wait: impl Fn(ClusterWait),
 ) -> Result<(), ClusterError> {
     let data = &loaded.config.data_dir;
@@ -88,7 +93,7 @@ pub async fn repair_store(
     tracing::warn!(
         "the store in data_dir is incomplete or damaged, comparing it with the copies on other nodes"
     );
-    let (report, _) = copy_back(data, on_wait)
+    let (report, _) = copy_back(data, requests, on_wait)
         .await
         .map_err(ClusterError::Repair)?;
     match report {
@@ -101,6 +106,7 @@ pub async fn repair_store(
 /// Runs a copier and follows the replica that it writes. Returns the copier's last report after it has exited.
 async fn copy_back(
     replica: &Path,
+    requests: &CopierRequests,
     on_wait: impl Fn(ClusterWait),
 ) -> io::Result<(CopierReport, Option<Preload>)> {
     let (near, far) = std::os::unix::net::UnixStream::pair()?;
@@ -108,9 +114,27 @@ async fn copy_back(
     let mut reports = BufReader::new(UnixStream::from_std(near.try_clone()?)?).lines();
     let mut copier = Copier::start(far.into())?;
     let mut loader = None::<Loader>;
-    // Reading can also fail because the copier has exited.
-    while let Ok(Some(line)) = reports.next_line().await {
+    let mut calls = requests.open();
+    let mut open_call = None;
+    loop {
+        let line = tokio::select! {
+            line = reports.next_line() => line,
+            Some((request, reply)) = calls.recv(), if open_call.is_none() => {
+                // Writing fails if the copier has exited, which the next read shows.
+                open_call = send_request(&near, &request).is_ok().then_some(reply);
+                continue;
+            }
+        };
+        // Reading can also fail because the copier has exited.
+        let Ok(Some(line)) = line else { break };
         let report = serde_json::from_str(&line)?;
+        if let CopierReport::Answer(answer) = report {
+            if let Some(reply) = open_call.take() {
+                // The caller may have stopped waiting, so errors are ignored.
+                let _ = reply.send(answer);
+            }
+            continue;
+        }
         if let CopierReport::Waiting(wait) = report {
             on_wait(wait);
             continue;

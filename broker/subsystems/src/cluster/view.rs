@@ -109,6 +109,8 @@ pub struct ClusterWait {
     /// What the node waits for, such as `waiting for two and three: ...`.
     pub text: String,
     pub has_leader: bool,
+    /// Whether the node waits for another one with a copy of its store, which the operator may have to remove.
+    pub awaits_copy: bool,
 }
 
 /// Returns the metric that tells whether this node is connected to a majority.

@@ -54,7 +54,11 @@ async fn current(node: &Node, activity: &str) -> Option<ClusterWait> {
     } else {
         without_leader(missing.map(|it| &*it.name).collect(), view.voters.len())
     };
-    Some(ClusterWait { text, has_leader })
+    Some(ClusterWait {
+        text,
+        has_leader,
+        awaits_copy: false,
+    })
 }
 
 /// Describes a node without a leader that may have lost a part of its metadata log.

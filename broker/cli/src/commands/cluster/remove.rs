@@ -45,6 +45,7 @@ pub fn remove(
         // again before the next one can be removed.
         timeout = REPLICATION_TIMEOUT;
         let path = format!("cluster/remove/{}", encode(name));
+        let is_starting = is_starting(api)?;
         if can_copy_first(&node) {
             copy_and_remove(api, &path, &node.id, with_sessions)?;
         } else {
@@ -55,7 +56,10 @@ pub fn remove(
                 );
             }
         }
-        wait_for_voters(api)?;
+        // A node that has waited for the removed one continues its start, and answers no requests meanwhile.
+        if !is_starting {
+            wait_for_voters(api)?;
+        }
         println!(
             "{name} was removed from the cluster; it can join again with an empty data \
                   directory"
@@ -85,6 +89,15 @@ pub fn describe_progress(node: &Member) -> String {
         text += &format!("  waiting: {reason}\n");
     }
     text
+}
+
+/// Returns whether the node that answers is still down, because it waits for a copy of its store.
+fn is_starting(api: &ApiClient) -> Result<bool, String> {
+    let status: Cluster = parse(&api.get("cluster")?)?;
+    Ok(status
+        .nodes
+        .iter()
+        .any(|node| node.this && node.status == "down"))
 }
 
 /// Returns whether the cluster can copy the data of a node before it removes the node.
