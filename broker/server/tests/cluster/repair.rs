@@ -105,13 +105,14 @@ fn a_truncated_log_waits_for_the_node_with_its_replica() {
 
 #[test]
 fn a_lost_node_is_removed_while_all_others_wait_for_it() {
-    let mut nodes = filled_cluster("cluster.copies = 3\n");
-    let name = crate::nodes::own_status(&nodes[2])["name"].clone();
-    let name = name.as_str().expect("a name");
+    let settings = "cluster.name = \"n{node}\"\ncluster.copies = 3\ncluster.min_copies = 2\n";
+    let mut nodes = three_nodes_with(settings);
     WAIT.until("each node has two replicas", || {
         let has_all = |node| crate::nodes::own_status(node)["replicas"][1].is_string();
         nodes.iter().all(has_all)
     });
+    create_session(&nodes[0], "away");
+    fill(&mut nodes[0].client("publisher"), 0..MESSAGES);
     for node in &nodes {
         node.signal(Signal::STOP);
     }
@@ -136,7 +137,7 @@ fn a_lost_node_is_removed_while_all_others_wait_for_it() {
             .then_some(())
             .ok_or(text)
     });
-    cluster_command(&owner, &["remove", name]);
+    cluster_command(&owner, &["remove", "n2"]);
     owner.expect_start();
     holder.expect_start();
     drain(&mut resume(&holder, "away"), 0..MESSAGES);

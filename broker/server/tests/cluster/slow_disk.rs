@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use dunlin_codec::{Qos, Version};
+use dunlin_codec::{Packet, Publish, Qos, Version};
 use dunlin_testkit::fleet::{Device, expect_events, receive_json};
 use dunlin_testkit::{Client, Daemon, LISTENER, free_port};
 use tempfile::TempDir;
@@ -134,7 +134,11 @@ fn a_connection_that_ends_before_its_connect_is_stored_gets_no_connack_and_publi
     broker.write("hold", "");
     let [mut first, mut second] = [(); 2].map(|()| Client::open(&broker, Version::Mqtt5));
     Device::new("pump", "").send_connect(&mut first);
-    first.publish("pressure", b"before the connect event", Qos::AtMostOnce);
+    first.send(&Packet::Publish(Publish {
+        topic: "pressure",
+        payload: b"before the connect event",
+        ..Publish::default()
+    }));
     receive_json(&mut watcher);
     Device::new("pump", "").send_connect(&mut second);
     first.expect_close();
