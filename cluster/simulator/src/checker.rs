@@ -169,6 +169,7 @@ impl Checker {
         topic: &'static str,
         qos: Qos,
         retain: Retain,
+        now: SimTime,
     ) -> u64 {
         self.event_count += 1;
         self.counts.add("messages published");
@@ -177,6 +178,7 @@ impl Checker {
             qos,
             publisher,
             published_at: self.event_count,
+            first_sent_at: now,
             retain,
             acknowledged_at: None,
             active_at: SimTime::ZERO,

@@ -30,6 +30,8 @@ pub struct Published {
     pub qos: Qos,
     pub publisher: SessionIndex,
     pub published_at: u64,
+    /// Simulated time of `published_at`.
+    pub first_sent_at: SimTime,
     pub retain: Retain,
     /// When the broker acknowledged the message. `None` if it hasn't.
     pub acknowledged_at: Option<u64>,

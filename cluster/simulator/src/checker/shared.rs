@@ -93,7 +93,13 @@ fn may_have_lost(
     {
         return false;
     }
-    let from = incidents.unsettled_since(message.active_at);
+    // A repeated QoS 2 message is only acknowledged, so its member may have been chosen long before [MQTT-4.3.3-10].
+    let chosen_at = if message.is_resent && message.qos == Qos::ExactlyOnce {
+        message.first_sent_at
+    } else {
+        message.active_at
+    };
+    let from = incidents.unsettled_since(chosen_at);
     if end.noticed_at < from || end.at > incidents.settled_after(message.active_at) {
         return false;
     }

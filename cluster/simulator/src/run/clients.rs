@@ -295,7 +295,10 @@ impl Clients {
                 for _ in 0..=world.rng.below(3) {
                     let topic = world.rng.pick(&TOPICS);
                     let retain = world.rng.pick(&RETAIN);
-                    let number = world.checker.publishing(session, topic, qos, retain);
+                    let number =
+                        world
+                            .checker
+                            .publishing(session, topic, qos, retain, world.cluster.now);
                     if process.serves(client_id) {
                         world.full_disks.publishing(&world.cluster, node, number);
                     }

@@ -64,8 +64,11 @@ impl Pair {
         if let Some((client, now)) = self.publisher.connected(world) {
             let qos = rng.pick(&[Qos::AtLeastOnce, Qos::ExactlyOnce]);
             let retain = rng.pick(&[Retain::No, Retain::No, Retain::Set]);
-            let number =
-                self.first_number + self.checker.publishing(PUBLISHER, self.topic, qos, retain);
+            let sent_at = world.cluster.now;
+            let number = self.first_number
+                + self
+                    .checker
+                    .publishing(PUBLISHER, self.topic, qos, retain, sent_at);
             client.publish(now, self.topic, qos, retain, number);
             let client_id = &self.publisher.client_id;
             world
