@@ -11,7 +11,9 @@ const BUDGET: &str = "limits.memory = \"64 MiB\"\nlimits.queued_bytes = \"unlimi
 /// Persistence is disabled, because the broker doesn't drop queues that are stored on disk.
 #[test]
 fn the_largest_queues_are_dropped_first() {
-    let mut daemon = Daemon::with(&format!("store = \"memory\"\n{BUDGET}"));
+    // New persistent sessions need free memory, and a kernel with large folios maps over 50 MiB of a debug build.
+    let budget = BUDGET.replace("64 MiB", "96 MiB");
+    let mut daemon = Daemon::with(&format!("store = \"memory\"\n{budget}"));
     let properties = properties(&[Property::SessionExpiryInterval(300)]);
     for (client_id, filter) in [("small", "small"), ("large", "large")] {
         let mut client = daemon.client_with(&Connect {
@@ -25,9 +27,9 @@ fn the_largest_queues_are_dropped_first() {
     }
     let mut publisher = daemon.client("publisher");
     publisher.publish("small", b"stays", Qos::AtLeastOnce);
-    // Payloads of this size are accepted even when memory is scarce. All packets in this loop have 80 MiB together.
+    // Payloads of this size are accepted even when memory is scarce. All packets in this loop have 120 MiB together.
     let payload = vec![0; 15 * 1024];
-    for _ in 0..110 {
+    for _ in 0..165 {
         for n in 1..=50 {
             publisher.send(&Packet::Publish(Publish {
                 topic: "large",
