@@ -5,15 +5,13 @@ use std::io::{Read, Write};
 use dunlin_codec::{Connect, Packet, Property, Publish, Qos, ReasonCode, Version};
 use dunlin_testkit::{Client, Daemon, id, properties};
 
-/// Settings with a memory limit that is sufficient for an idle broker, in debug builds too.
-const BUDGET: &str = "limits.memory = \"64 MiB\"\nlimits.queued_bytes = \"unlimited\"\nlimits.queued_messages = \"unlimited\"\n";
+/// Settings with a memory limit that is sufficient for an idle broker. The kernel can map over 50 MiB of a debug build.
+const BUDGET: &str = "limits.memory = \"96 MiB\"\nlimits.queued_bytes = \"unlimited\"\nlimits.queued_messages = \"unlimited\"\n";
 
 /// Persistence is disabled, because the broker doesn't drop queues that are stored on disk.
 #[test]
 fn the_largest_queues_are_dropped_first() {
-    // New persistent sessions need free memory, and a kernel with large folios maps over 50 MiB of a debug build.
-    let budget = BUDGET.replace("64 MiB", "96 MiB");
-    let mut daemon = Daemon::with(&format!("store = \"memory\"\n{budget}"));
+    let mut daemon = Daemon::with(&format!("store = \"memory\"\n{BUDGET}"));
     let properties = properties(&[Property::SessionExpiryInterval(300)]);
     for (client_id, filter) in [("small", "small"), ("large", "large")] {
         let mut client = daemon.client_with(&Connect {
@@ -62,7 +60,7 @@ fn the_largest_queues_are_dropped_first() {
 fn packets_that_are_never_finished_stop_growing() {
     let mut daemon = Daemon::with(&format!("{BUDGET}limits.packet_size = \"8 MiB\"\n"));
     let mut bystander = daemon.client("bystander");
-    let mut hoarders: Vec<_> = (0..40).map(|_| daemon.dial()).collect();
+    let mut hoarders: Vec<_> = (0..60).map(|_| daemon.dial()).collect();
     for (hoarder, id) in hoarders.iter_mut().zip(b'A'..) {
         let connect = *b"\x10\x0D\x00\x04MQTT\x04\x02\x00\x00\x00\x01";
         hoarder.write_all(&connect).expect("it reads");
@@ -71,7 +69,7 @@ fn packets_that_are_never_finished_stop_growing() {
         let publish = b"\x30\xF0\xFF\xFF\x03\x00\x01t";
         hoarder.write_all(publish).expect("it reads");
     }
-    // Each of 40 clients sends a PUBLISH of 8 MiB except for its last bytes. Together, this is five times the memory
+    // Each of 60 clients sends a PUBLISH of 8 MiB except for its last bytes. Together, this is five times the memory
     // limit.
     let piece = vec![0; 64 * 1024];
     for _ in 0..127 {
