@@ -30,7 +30,7 @@ pub(crate) enum MetadataEvent {
     SetDisk(DiskState),
     /// Reports the damaged files of this node to the other nodes.
     SetDamage(String),
-    /// A command whose result nobody waits for.
+    /// Proposes a command without reporting its result.
     Command(Command),
     /// Commands that must be in one log entry. The reply contains the result of the first command.
     Request(Vec<Command>, Reply),
