@@ -106,7 +106,7 @@ pub use node::Node;
 pub use node::builder::{NodeBuilder, NodeParts};
 pub use node::enrolment::enrol_instance;
 pub use node::inbox::{TransportInbox, process_number};
-pub use node::scrub::MetadataScrub;
+pub use node::scrub::{MetadataScrub, MetadataScrubber};
 pub use problems::MISSING_FILE_DIGEST;
 pub use problems::health::{ClusterHealth, MemberState, UnavailableStore};
 pub use problems::problem::{ClusterProblem, ClusterProblemKind};

@@ -459,6 +459,15 @@ impl Node {
         self.credentials.trust().overlap_end()
     }
 
+    /// Prepares a scrub of the metadata log and the other files in this node's directory.
+    pub fn scrubber(&self) -> scrub::MetadataScrubber<'_> {
+        scrub::MetadataScrubber {
+            credentials: &self.credentials,
+            metadata: &self.metadata,
+            is_ready: self.not_ready_reason().is_none(),
+        }
+    }
+
     /// Returns the expiry of this node's certificate and of the certificate authority.
     pub fn certificate_expiries(&self) -> (SystemTime, Option<SystemTime>) {
         self.credentials.expiries()

@@ -476,10 +476,13 @@ async fn a_scrub_writes_damaged_files_again() {
     for name in damaged {
         flip_bit(&one.directory, name, 30);
     }
-    assert_eq!(one.node.scrub_metadata().unwrap().repaired, damaged);
+    assert_eq!(one.node.scrubber().scrub_all().unwrap().repaired, damaged);
     std::fs::remove_file(one.directory.path().join("log/end")).unwrap();
-    assert_eq!(one.node.scrub_metadata().unwrap().repaired, ["log/end"]);
-    assert!(one.node.scrub_metadata().unwrap().repaired.is_empty());
+    assert_eq!(
+        one.node.scrubber().scrub_all().unwrap().repaired,
+        ["log/end"]
+    );
+    assert!(one.node.scrubber().scrub_all().unwrap().repaired.is_empty());
     one.node.stop().await;
     let one = Broker::run("one", one.directory, free_address()).await;
     assert_eq!(

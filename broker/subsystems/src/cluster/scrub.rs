@@ -45,7 +45,7 @@ impl Cluster {
         let Some(node) = self.node() else {
             return Ok(ScrubPass::default());
         };
-        let checked = node.scrub_metadata()?;
+        let checked = node.scrubber().scrub_all()?;
         Ok(ScrubPass {
             files: checked.files,
             bytes: checked.bytes,

@@ -6,16 +6,15 @@ use std::sync::{Arc, mpsc};
 
 use dunlin_log::{Disk, END_MARK, LogEnd, Scrub};
 
-use super::Node;
 use crate::joining::authority::NodeCredentials;
 use crate::joining::first_token::FirstToken;
 use crate::joining::join::MEMBERS_FILE;
 use crate::joining::retired::INSTANCE_FILE;
 use crate::metadata::failover_record::FAILOVER_FILE;
-use crate::metadata::handle::MetadataEvent;
+use crate::metadata::handle::{MetadataEvent, MetadataHandle};
 use crate::mirrored_file::{PORT_FILE, open_directory};
 
-/// Result of [`Node::scrub_metadata`].
+/// Result of [`MetadataScrubber::scrub_all`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MetadataScrub {
     /// Number of verified files.
@@ -29,19 +28,26 @@ pub struct MetadataScrub {
 /// Answer of the metadata thread after its repairs, with the further files that it has written again.
 type RepairReply = mpsc::Receiver<io::Result<Vec<String>>>;
 
-impl Node {
+/// Verifies the cluster directory of a running node once.
+pub struct MetadataScrubber<'a> {
+    pub(super) credentials: &'a NodeCredentials,
+    pub(super) metadata: &'a MetadataHandle,
+    pub(super) is_ready: bool,
+}
+
+impl MetadataScrubber<'_> {
     /// Verifies the metadata log and the other files in the node's directory, and writes damaged ones again. Blocks on
     /// the disk and on the metadata thread.
     ///
     /// # Errors
     /// Returns an error if a file cannot be written, or the node is stopping.
-    pub fn scrub_metadata(&self) -> io::Result<MetadataScrub> {
+    pub fn scrub_all(&self) -> io::Result<MetadataScrub> {
         let directory = self.credentials.directory();
         let log = open_directory(&directory.join("log"))?;
-        let (mut scrub, result) = self.scrub_metadata_log(Arc::new(log))?;
+        let (mut scrub, result) = self.scrub_log(Arc::new(log))?;
         let stopping = |_| io::Error::new(io::ErrorKind::Interrupted, "the node is stopping");
         scrub.repaired.extend(result.recv().map_err(stopping)??);
-        scrub.repaired.extend(repair_files(&self.credentials)?);
+        scrub.repaired.extend(repair_files(self.credentials)?);
         for entry in fs::read_dir(directory)? {
             // A file can be replaced meanwhile.
             if let Ok(file) = entry?.metadata()
@@ -58,12 +64,9 @@ impl Node {
     ///
     /// # Errors
     /// The disk failed.
-    pub fn scrub_metadata_log(
-        &self,
-        disk: Arc<dyn Disk>,
-    ) -> io::Result<(MetadataScrub, RepairReply)> {
+    pub fn scrub_log(&self, disk: Arc<dyn Disk>) -> io::Result<(MetadataScrub, RepairReply)> {
         // A new log, or one of release 0.3.0, gets its end mark with the first commit, which a ready node has made.
-        let needs_end_mark = self.not_ready_reason().is_none();
+        let needs_end_mark = self.is_ready;
         let mut scrub = MetadataScrub::default();
         for segment in Scrub::new(disk.clone())? {
             let segment = segment?;

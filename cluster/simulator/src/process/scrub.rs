@@ -33,7 +33,13 @@ pub async fn run(broker: Rc<Broker>) {
             .of(broker.node.id())
             .metadata
             .clone();
-        report(broker.node.scrub_metadata_log(Arc::new(metadata)).map(drop));
+        report(
+            broker
+                .node
+                .scrubber()
+                .scrub_log(Arc::new(metadata))
+                .map(drop),
+        );
         sleep(PAUSE).await;
     }
 }
