@@ -28,7 +28,7 @@ pub async fn report_changes(
             tracing::warn!(
                 state = wait.text,
                 ?missing,
-                "waiting for the cluster, refusing clients until this node is up to date and connected to a majority"
+                "waiting for the cluster, refusing clients until this node is up"
             );
         }
         if reported.as_ref() != Some(&wait) {
