@@ -108,6 +108,8 @@ pub enum SyncPoint {
     RecoveredNames,
     /// Sync of the end mark. No record depends on it, but without it, a power failure could hide damage.
     EndMark,
+    /// Sync of the [`KeptHeaders`](crate::KeptHeaders), before their segments are dropped. No record depends on it.
+    KeptHeaders,
 }
 
 impl SyncPoint {
@@ -211,6 +213,14 @@ pub(crate) fn rewrite(file: &dyn DiskFile, from: u64, to: u64) -> io::Result<()>
         at += piece.len() as u64;
     }
     Ok(())
+}
+
+/// Ignores the error of a write that the log can do without on a full disk.
+pub(crate) fn unless_full(written: io::Result<()>) -> io::Result<()> {
+    match written {
+        Err(error) if is_out_of_space(&error) => Ok(()),
+        written => written,
+    }
 }
 
 /// Whether an error means that the disk is full.

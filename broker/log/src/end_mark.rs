@@ -10,7 +10,7 @@
 use std::io;
 use std::sync::Arc;
 
-use crate::disk::{Disk, DiskFile, SyncPoint, is_out_of_space, open_or_create, read_readable};
+use crate::disk::{Disk, DiskFile, SyncPoint, open_or_create, read_readable, unless_full};
 use crate::format::{u32_at, u64_at};
 use crate::replicator::LogOffset;
 
@@ -123,13 +123,6 @@ fn write_synced(
         disk.sync_names(SyncPoint::EndMark)?;
     }
     Ok((file, slot))
-}
-
-fn unless_full(written: io::Result<()>) -> io::Result<()> {
-    match written {
-        Err(error) if is_out_of_space(&error) => Ok(()),
-        written => written,
-    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,7 +5,9 @@ use std::io;
 use std::ops::Range;
 
 use crate::disk::{BLOCK_BYTES, Disk, SECTOR_BYTES, SyncPoint, open_or_create, read_readable};
-use crate::format::{Frame, HEADER_BYTES, SegmentHeader, VALID_NUMBERS, file_name, segment_of};
+use crate::format::{
+    Frame, HEADER_BYTES, SegmentHeader, SegmentKind, VALID_NUMBERS, file_name, segment_of,
+};
 use crate::frames::{ValidFrame, find_frames};
 
 /// Replaces unreadable bytes in a file. Zeros would look like preallocated space, and hide the loss of a log's end.
@@ -85,9 +87,19 @@ impl SegmentImage {
         &self.bytes
     }
 
+    /// Returns whether the image begins with a valid header.
+    pub fn has_header(&self) -> bool {
+        self.header().is_some()
+    }
+
+    /// Returns whether the image has the valid header of an attachment.
+    pub fn is_attachment(&self) -> bool {
+        (self.header()).is_some_and(|header| header.kind == SegmentKind::Attachment)
+    }
+
     /// Returns whether both images have the same valid header. Their logs then have the same history before this segment.
     pub fn has_header_of(&self, other: &SegmentImage) -> bool {
-        self.header().is_some() && self.header() == other.header()
+        self.has_header() && self.header() == other.header()
     }
 
     /// Returns whether both images have valid headers that differ. Their logs then have different histories.

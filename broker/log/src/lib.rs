@@ -44,6 +44,7 @@ mod faulty;
 mod format;
 mod frames;
 mod image;
+mod kept_headers;
 mod latency;
 mod log;
 mod mapped_tail;
@@ -85,6 +86,7 @@ pub use faulty::{
 };
 pub use format::{MAX_RECORD_BYTES, file_name as segment_name, is_segment};
 pub use image::{SegmentImage, segment_numbers};
+pub use kept_headers::KeptHeaders;
 pub use latency::{SLOW_OPERATION, slow_file};
 pub use log::Log;
 pub use memory::MemoryDisk;

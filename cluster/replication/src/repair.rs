@@ -10,7 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use dunlin_log::{
-    Disk, EndState, LogEnd, LogOffset, LogPatcher, LogReplica, SegmentImage, is_segment_intact,
+    Disk, EndState, KeptHeaders, LogEnd, LogOffset, LogPatcher, LogReplica, SegmentImage,
+    is_segment_intact,
 };
 use dunlin_meta::NodeId;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -222,10 +223,12 @@ impl LocalCopy<'_> {
         if is_ahead && source.knows_end() {
             LogEnd::expect(self.disk, source.end)?;
         }
-        let first = if is_ahead || prevails {
-            self.compare_headers(source).await?.newest
+        let (first, is_same_history) = if is_ahead || prevails {
+            let common = self.compare_headers(source).await?;
+            // If headers show a fork, it may have begun in the part that is missing here.
+            (common.newest, source.is_current || !common.has_fork)
         } else {
-            own.valid.segment
+            (own.valid.segment, true)
         };
         let kept_until = acknowledged_end(&own, source).await;
         let patcher = LogPatcher(self.disk);
@@ -248,7 +251,7 @@ impl LocalCopy<'_> {
                 patcher.truncate(fork)?;
                 self.changed.insert(fork.segment);
             }
-            if patcher.patch(&image, true, u64::MAX, kept_until)? {
+            if patcher.patch(&image, is_same_history, u64::MAX, kept_until)? {
                 self.changed.insert(segment);
             }
         }
@@ -261,13 +264,20 @@ impl LocalCopy<'_> {
         source: &mut RemoteCopy<impl AsyncRead + AsyncWrite + Unpin>,
     ) -> io::Result<CommonHistory> {
         let mut common = CommonHistory::default();
-        for segment in dunlin_log::segment_numbers(self.disk)?.into_iter().rev() {
+        let kept = KeptHeaders::read(self.disk)?;
+        let mut segments = BTreeSet::from_iter(dunlin_log::segment_numbers(self.disk)?);
+        segments.extend(kept.segments());
+        for segment in segments.into_iter().rev() {
             let Some(other) = source.fetch(segment, LogReplica::HEADER_BYTES).await else {
                 continue;
             };
-            let own = SegmentImage::read_until(self.disk, segment, LogReplica::HEADER_BYTES)?;
+            let mut own = SegmentImage::read_until(self.disk, segment, LogReplica::HEADER_BYTES)?;
+            if !own.has_header() {
+                own = kept.image(segment).unwrap_or(own);
+            }
             if own.has_header_of(&other) {
                 common.newest = segment;
+                common.is_newest_whole = own.is_attachment();
                 break;
             }
             common.has_fork |= own.contradicts_header_of(&other);
@@ -281,6 +291,8 @@ impl LocalCopy<'_> {
 struct CommonHistory {
     /// Newest segment that has the same header in both copies, or 0.
     newest: u64,
+    /// Whether the header proves the content of that segment too. An attachment never gets another batch.
+    is_newest_whole: bool,
     /// Whether a later segment has different headers.
     has_fork: bool,
 }
@@ -288,9 +300,10 @@ struct CommonHistory {
 impl CommonHistory {
     /// Returns whether a file of the other copy belongs to the local log. The other log begins with the segment `oldest`.
     fn includes(&self, segment: u64, oldest: u64) -> bool {
-        // Compaction may have removed all later segments that both copies had. A log only drops committed segments, so its
-        // older files are in each later history, unless a promotion has given them up.
-        segment < self.newest || segment < oldest && !self.has_fork
+        let is_proven = segment < self.newest + u64::from(self.is_newest_whole);
+        // The kept headers may be lost too. A log only drops committed segments, so its older files are in each later
+        // history, unless a promotion has given them up.
+        is_proven || segment < oldest && !self.has_fork
     }
 }
 

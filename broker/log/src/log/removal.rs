@@ -6,6 +6,7 @@ use super::Log;
 use crate::disk::open_or_create;
 use crate::error::CommitError;
 use crate::format::{SegmentKind, file_name};
+use crate::kept_headers::KeptHeaders;
 use crate::writer::WriteError;
 
 impl Log {
@@ -30,6 +31,7 @@ impl Log {
                 "the newest segment cannot be dropped",
             ));
         }
+        KeptHeaders::write(&*self.disk, &self.segments.attachments(), segment)?;
         self.write_drop_marker(segment)?;
         let segments = self.segments.with_records().into_iter();
         for (number, _) in segments.take_while(|(number, _)| *number < segment) {

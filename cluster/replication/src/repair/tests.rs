@@ -209,7 +209,7 @@ async fn an_outdated_copy_is_used_only_for_the_common_history() {
 }
 
 #[tokio::test]
-async fn an_outdated_copy_restores_an_attachment_after_all_common_segments_are_dropped() {
+async fn an_outdated_copy_restores_an_attachment_after_all_common_headers_are_lost() {
     let own = filled();
     open(&own).drop_before(4).expect("older segments");
     let outdated = own.copy();
@@ -219,11 +219,51 @@ async fn an_outdated_copy_restores_an_attachment_after_all_common_segments_are_d
     let log = open(&own);
     log.drop_before(5).expect("older segments");
     drop(log);
+    own.remove("headers").expect("the kept headers");
     let original = own.read(&segment_name(3));
     change(&own, 3, Vec::clear);
     assert!(!repair(&own, &forked, false).await);
     assert!(repair(&own, &outdated, false).await);
     assert!(own.read(&segment_name(3)) == original);
+}
+
+#[tokio::test]
+async fn kept_headers_identify_the_newest_attachment_of_an_outdated_copy() {
+    for is_lost_before_compaction in [false, true] {
+        let own = filled();
+        let forked = own.copy();
+        for (disk, content) in [(&own, 8), (&forked, 9)] {
+            let log = open(disk);
+            assert_eq!(log.attach(&[content; 5000]), 5);
+            log.append(&[14; 600], Urgency::Now);
+            log.commit_all().expect("it is written");
+        }
+        let outdated = own.copy();
+        append(&own, 15..30);
+        let original = own.read(&segment_name(5));
+        let log = open(&own);
+        if is_lost_before_compaction {
+            change(&own, 5, Vec::clear);
+        }
+        log.drop_before(7).expect("older segments");
+        drop(log);
+        change(&own, 5, Vec::clear);
+        assert!(!repair(&own, &forked, false).await);
+        assert!(repair(&own, &outdated, false).await);
+        assert!(own.read(&segment_name(5)) == original);
+    }
+}
+
+#[tokio::test]
+async fn a_longer_outdated_copy_fills_no_gap_before_a_fork() {
+    let own = filled();
+    let forked = own.copy();
+    append(&own, 14..17);
+    append(&forked, 90..100);
+    change(&own, 4, |file| file.truncate(48 + 4 * 652));
+    let before = own.files();
+    assert!(!repair(&own, &forked, false).await);
+    assert!(own.files() == before);
 }
 
 #[tokio::test]
