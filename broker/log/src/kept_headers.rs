@@ -28,19 +28,14 @@ impl KeptHeaders {
     /// # Errors
     /// The disk failed.
     pub fn read(disk: &dyn Disk) -> io::Result<Self> {
-        let file = match disk.open(FILE) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound || is_unreadable(&error) => {
-                return Ok(Self::default());
-            }
-            file => file?,
-        };
-        let mut bytes = vec![0; file.len()? as usize];
-        read_readable(&*file, 0, &mut bytes)?;
+        let bytes = unless_lost(content(disk))?;
         let (entries, _) = bytes.as_chunks::<{ HEADER_BYTES as usize }>();
         let headers = entries.iter().flat_map(SegmentHeader::decode);
         let kept: BTreeMap<_, _> = headers.map(|header| (header.segment, header)).collect();
         match kept.last_key_value() {
-            Some((&oldest, &anchor)) if header_of(disk, oldest)? == Some(anchor) => Ok(Self(kept)),
+            Some((&oldest, &anchor)) if unless_lost(header_of(disk, oldest))? == Some(anchor) => {
+                Ok(Self(kept))
+            }
             _ => Ok(Self::default()),
         }
     }
@@ -55,17 +50,14 @@ impl KeptHeaders {
         Some(SegmentImage::new(segment, header.encode().to_vec()))
     }
 
-    /// Records the headers for these attachments, before the segment `oldest` becomes the oldest one. Does nothing on a
-    /// full disk.
+    /// Records the headers for these attachments, before the segment `oldest` becomes the oldest one. Gives up on a
+    /// full disk, or if the file can't be replaced.
     pub(crate) fn write(disk: &dyn Disk, attachments: &[u64], oldest: u64) -> io::Result<()> {
         let older = attachments.iter().filter(|number| **number < oldest);
         // The following segment stands in for an attachment whose damage hasn't been noticed yet.
         let mut numbers: Vec<_> = older.flat_map(|&number| [number, number + 1]).collect();
         if numbers.is_empty() {
-            return match disk.remove(FILE) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-                removed => removed,
-            };
+            return unless_lost(disk.remove(FILE));
         }
         numbers.push(oldest);
         numbers.dedup();
@@ -73,19 +65,36 @@ impl KeptHeaders {
         for number in numbers {
             let header = match kept.0.get(&number) {
                 Some(header) => Some(*header),
-                None => header_of(disk, number)?,
+                None => unless_lost(header_of(disk, number))?,
             };
             bytes.extend(header.iter().flat_map(SegmentHeader::encode));
         }
-        unless_full(match overwrite(disk, &bytes) {
+        let written = match overwrite(disk, &bytes) {
             // A part of a bad block can't be written.
             Err(error) if is_unreadable(&error) => {
-                disk.remove(FILE)?;
-                overwrite(disk, &bytes)
+                disk.remove(FILE).and_then(|()| overwrite(disk, &bytes))
             }
             written => written,
-        })
+        };
+        unless_lost(unless_full(written))
     }
+}
+
+/// Ignores that a file is missing or damaged. That must not prevent the removal of segments.
+fn unless_lost<T: Default>(result: io::Result<T>) -> io::Result<T> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound || is_unreadable(&error) => {
+            Ok(T::default())
+        }
+        result => result,
+    }
+}
+
+fn content(disk: &dyn Disk) -> io::Result<Vec<u8>> {
+    let file = disk.open(FILE)?;
+    let mut bytes = vec![0; file.len()? as usize];
+    read_readable(&*file, 0, &mut bytes)?;
+    Ok(bytes)
 }
 
 fn overwrite(disk: &dyn Disk, bytes: &[u8]) -> io::Result<()> {
