@@ -3,16 +3,22 @@
 //! If that node is lost, all others may be waiting too, so the operator has no running broker that could remove it.
 
 use std::cell::RefCell;
+use std::time::Duration;
 
 use dunlin_api::Nothing;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
 
 use super::view::ClusterCommand;
 
 /// Maximum number of requests that wait for the copier. Further callers wait for room.
 const MAX_QUEUED: usize = 4;
+
+/// Time limit for a removal, which waits for the leases of the lost node's failover instances. A copier answers one
+/// request at a time.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Request that a waiting node can answer.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -53,7 +59,9 @@ impl WaitRequest {
                 "{name} is running or not yet marked as down, and a starting node can only remove lost nodes"
             ));
         }
-        let removed = execute(ClusterCommand::Remove(name)).await;
+        let removed = timeout(REMOVAL_TIMEOUT, execute(ClusterCommand::Remove(name))).await;
+        let removed = removed
+            .map_err(|_| "the cluster has not responded in time, see `dunlin cluster status`")?;
         removed.map_err(|error| error.to_string())?;
         Ok(json!(Nothing {}))
     }

@@ -186,17 +186,25 @@ impl LocalMember {
         let waits_for_store = self.proposals.checks_store || self.proposals.is_failed_over;
         if let [command] = &commands[..]
             && waits_for_store
-            && state.check_lost_removal(command).is_ok()
         {
-            let proposal = Proposal::RemoveLost {
-                node: self.node_id(),
-                process: self.proposals.process(),
-                command: command.clone(),
-            };
-            self.lost_members.push(proposal, reply);
-        } else {
-            self.proposals.push_together(commands, reply);
+            match state.check_lost_removal(command) {
+                Ok(()) => {
+                    let proposal = Proposal::RemoveLost {
+                        node: self.node_id(),
+                        process: self.proposals.process(),
+                        command: command.clone(),
+                    };
+                    return self.lost_members.push(proposal, reply);
+                }
+                // A queued removal would be applied when this node is up, after the member may have returned.
+                Err(refusal) if matches!(command, Command::Remove { .. }) => {
+                    let _ = reply.send(Err(refusal));
+                    return;
+                }
+                Err(_) => {}
+            }
         }
+        self.proposals.push_together(commands, reply);
     }
 
     /// Proposes the next batch for the metadata log if none is in flight: waiting commands, and

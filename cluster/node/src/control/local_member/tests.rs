@@ -261,6 +261,15 @@ fn three_nodes_with_store(store: Arc<dyn Store>) -> LocalMember {
 }
 
 #[test]
+fn a_waiting_node_refuses_a_removal_that_it_cannot_propose() {
+    let mut member = three_nodes();
+    member.proposals.checks_store = true;
+    let (reply, mut outcome) = oneshot::channel();
+    member.request(vec![Command::Remove { node: id(2) }], reply);
+    assert!(matches!(outcome.try_recv(), Ok(Err(_))));
+}
+
+#[test]
 fn batches_of_a_node_are_refused_once_its_store_has_failed_over() {
     let member = &mut three_nodes();
     let routing = member.effects.routing.clone();
