@@ -7,7 +7,7 @@ mod live_stats;
 mod mqtt;
 pub mod records;
 mod tls;
-mod tokens;
+pub(crate) mod tokens;
 pub mod trends;
 
 pub use broker::Admin;

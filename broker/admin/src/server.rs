@@ -7,3 +7,4 @@ mod mqtt;
 mod requests;
 pub mod startup;
 mod waiting;
+mod waiting_tokens;

@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 use crate::http::guard::Caller;
 
 /// Name of the token created by the broker, as shown in the log.
-const CREATED_TOKEN: &str = "admin";
+pub(crate) const CREATED_TOKEN: &str = "admin";
 
 /// Tokens that are accepted on the admin address.
 pub struct AdminTokens {

@@ -58,6 +58,7 @@ struct Evictable {
 pub async fn listen(address: SocketAddr, startup: Rc<Startup>) -> std::io::Result<SocketAddr> {
     let listener = TcpListener::bind(with_ipv4_fallback(address)).await?;
     let address = listener.local_addr()?;
+    startup.set_address(address);
     tokio::task::spawn_local(accept(listener, startup));
     Ok(address)
 }

@@ -1,6 +1,7 @@
 //! Startup of the broker, during which the admin server already answers health checks.
 
-use std::cell::{OnceCell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -14,6 +15,7 @@ use dunlin_subsystems::storage::RestoreProgress;
 use hyper::{HeaderMap, Method};
 use tokio::task::spawn_local;
 
+use super::waiting_tokens::WaitingTokens;
 use crate::clients::bans;
 use crate::context::{Admin, AdminTls};
 use crate::http::guard;
@@ -29,8 +31,11 @@ pub struct Startup {
     member: OnceCell<(Cluster, Arc<Router>)>,
     /// Requests to the child process that is the member before.
     copier: CopierRequests,
-    /// Tokens that are valid during the startup. If the list is empty, requests need no token.
+    /// Tokens that are valid for metrics during the startup. If the list is empty, requests need no token.
     tokens: Vec<AdminToken>,
+    waiting_tokens: RefCell<WaitingTokens>,
+    /// The admin address, once the server listens on it.
+    address: Cell<Option<SocketAddr>>,
     tls: AdminTls,
     admin: OnceCell<Rc<Admin>>,
 }
@@ -67,6 +72,8 @@ impl Startup {
             member: OnceCell::new(),
             copier: CopierRequests::default(),
             tokens,
+            waiting_tokens: RefCell::new(WaitingTokens::new(config)),
+            address: Cell::default(),
             tls: AdminTls::default(),
             admin: OnceCell::new(),
         }
@@ -90,6 +97,15 @@ impl Startup {
     /// Sets the activity that health checks and other requests report.
     pub fn set_stage(&self, stage: StartupStage) {
         self.stage.replace(stage);
+        let mut tokens = self.waiting_tokens.borrow_mut();
+        match self.address.get() {
+            Some(address) if self.awaits_copy() => tokens.offer(address),
+            _ => tokens.withdraw(),
+        }
+    }
+
+    pub(super) fn set_address(&self, address: SocketAddr) {
+        self.address.set(Some(address));
     }
 
     /// Sets the source of the cluster's metrics.
@@ -126,8 +142,8 @@ impl Startup {
         })
     }
 
-    pub(super) fn tokens(&self) -> &[AdminToken] {
-        &self.tokens
+    pub(super) fn waiting_tokens(&self) -> Vec<AdminToken> {
+        self.waiting_tokens.borrow().accepted()
     }
 
     /// Returns whether this node waits for another one that has a copy of its store.

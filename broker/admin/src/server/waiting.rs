@@ -10,10 +10,10 @@ use tokio::time::timeout;
 
 use super::startup::Startup;
 use crate::api::dispatch;
-use crate::http::guard::{self, Caller, Refusal};
+use crate::http::guard::{self, Caller};
 use crate::http::reply::{self, Reply};
 
-/// Time limit for a removal, which waits for the leases of the lost node's failover instances.
+/// Time limit for a request, above that of a removal.
 const TIMEOUT: Duration = Duration::from_secs(25);
 
 /// Handles a request for the state of the cluster or for a removal. Returns `None` for other requests, and if this node
@@ -30,14 +30,14 @@ pub async fn handle(
     let (route, arguments) = dispatch::find(request.method(), path).ok()?;
     let question = match (route.path, arguments.into_iter().next()) {
         ("cluster", None) => WaitRequest::Status,
-        ("cluster/remove/{member}", Some((_, member))) => WaitRequest::Remove(member),
+        // A removal with `background` copies the data first, which needs a node that is up.
+        ("cluster/remove/{member}", Some((_, member))) if request.uri().query().is_none() => {
+            WaitRequest::Remove(member)
+        }
         _ => return None,
     };
-    let caller = match guard::check(request.method(), request.headers(), startup.tokens()) {
-        // A broker that other machines can reach only creates its token at the end of its start.
-        Ok(caller) if caller.name.is_none() && !address.ip().to_canonical().is_loopback() => {
-            return Some(Refusal::Token.reply());
-        }
+    let tokens = startup.waiting_tokens();
+    let caller = match guard::check(request.method(), request.headers(), &tokens) {
         Ok(caller) => Caller {
             address: Some(address),
             ..caller

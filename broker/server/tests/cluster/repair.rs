@@ -4,9 +4,9 @@ use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::Command;
 
-use dunlin_testkit::Daemon;
 use dunlin_testkit::backlog::{drain, fill};
 use dunlin_testkit::damage::{FileKind, damage_message, find_message, scrub};
+use dunlin_testkit::{Daemon, binary};
 use rustix::process::Signal;
 
 use crate::failover::{WAIT, create_session, expect_even_replicas, follower, resume};
@@ -105,6 +105,16 @@ fn a_truncated_log_waits_for_the_node_with_its_replica() {
 
 #[test]
 fn a_lost_node_is_removed_while_all_others_wait_for_it() {
+    remove_lost_node(None);
+}
+
+#[test]
+fn a_waiting_node_accepts_the_token_that_it_has_created_earlier() {
+    remove_lost_node(Some(&("0".repeat(48) + "\n")));
+}
+
+/// Removes a lost node with a command to a waiting one, which has `kept_token` in its data directory.
+fn remove_lost_node(kept_token: Option<&str>) {
     let settings = "cluster.name = \"n{node}\"\ncluster.copies = 3\ncluster.min_copies = 2\n";
     let mut nodes = three_nodes_with(settings);
     WAIT.until("each node has two replicas", || {
@@ -126,10 +136,26 @@ fn a_lost_node_is_removed_while_all_others_wait_for_it() {
         }
     }
     let [mut owner, mut holder, _lost] = nodes;
+    if let Some(token) = kept_token {
+        owner.write("dunlin-data/admin-token", token);
+    }
     owner.begin_again();
     holder.begin_again();
+    let local_command = |arguments: &[&str]| {
+        let mut command = Command::new(binary());
+        command.arg("cluster").args(arguments);
+        let output = command
+            .args(["--admin", &owner.admin().to_string()])
+            .output();
+        let output = output.expect("it runs");
+        let text = |bytes| String::from_utf8(bytes).expect("text");
+        let has_succeeded = output.status.success();
+        has_succeeded
+            .then(|| text(output.stdout))
+            .ok_or_else(|| text(output.stderr))
+    };
     WAIT.ok(|| {
-        let (_, text) = owner.http("GET", "/api/v1/cluster", "");
+        let text = local_command(&["status", "--json"])?;
         let status: serde_json::Value = serde_json::from_str(&text).map_err(|_| text.clone())?;
         let mut members = status["nodes"].as_array().into_iter().flatten();
         let are_down = members.all(|member| member["status"] == "down");
@@ -137,7 +163,15 @@ fn a_lost_node_is_removed_while_all_others_wait_for_it() {
             .then_some(())
             .ok_or(text)
     });
-    cluster_command(&owner, &["remove", "n2"]);
+    let path = "/api/v1/cluster/remove/n2";
+    assert_eq!(
+        owner.http("POST", &format!("{path}?background=true"), "").0,
+        503
+    );
+    if kept_token.is_none() {
+        assert_eq!(owner.http("POST", path, "").0, 401);
+    }
+    local_command(&["remove", "n2"]).expect("it is removed");
     owner.expect_start();
     holder.expect_start();
     drain(&mut resume(&holder, "away"), 0..MESSAGES);
