@@ -9,6 +9,7 @@ use crate::format::{
     Frame, HEADER_BYTES, SegmentHeader, SegmentKind, VALID_NUMBERS, file_name, segment_of,
 };
 use crate::frames::{ValidFrame, find_frames};
+use crate::withheld;
 
 /// Replaces unreadable bytes in a file. Zeros would look like preallocated space, and hide the loss of a log's end.
 const LOST_BYTE: u8 = 0xff;
@@ -79,6 +80,28 @@ impl SegmentImage {
             let end = image.len().min(sector + SECTOR_BYTES);
             let start = valid.clamp(sector, end);
             image.bytes[start as usize..end as usize].fill(LOST_BYTE);
+        }
+        Ok(image)
+    }
+
+    /// Reads a segment whose unreadable sectors are given up. What a repair has fetched for them takes their place.
+    ///
+    /// # Errors
+    /// Fails like [`SegmentImage::read`].
+    pub fn read_for_salvage(disk: &dyn Disk, number: u64) -> io::Result<Self> {
+        let mut image = Self::read(disk, number)?;
+        if image.unreadable.is_empty() {
+            return Ok(image);
+        }
+        let fetched = match disk.open(&withheld::name(number)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(image),
+            file => file?,
+        };
+        for &sector in &image.unreadable {
+            let end = image.len().min(sector + SECTOR_BYTES);
+            let place = &mut image.bytes[sector as usize..end as usize];
+            place.fill(LOST_BYTE);
+            read_readable(&*fetched, sector, place)?;
         }
         Ok(image)
     }
@@ -202,16 +225,28 @@ impl SegmentImage {
         }
     }
 
-    /// Keeps [`SegmentImage::save`] from overwriting unreadable bytes before `end` that were not restored.
-    pub(crate) fn keep_unreadable(&mut self, end: u64) {
-        let end = end.min(self.len());
+    /// Keeps [`SegmentImage::save`] from overwriting unreadable bytes before `end` that were not restored. Returns the
+    /// restored bytes that share a block with them, with their offsets.
+    pub(crate) fn keep_unreadable(&mut self, end: u64) -> Vec<(u64, &[u8])> {
+        let (end, mut kept_blocks) = (end.min(self.len()), Vec::new());
         for &sector in self.unreadable.range(..end) {
             let sector_end = end.min(sector + SECTOR_BYTES);
             let covers = |range: &Range<u64>| range.start <= sector && sector_end <= range.end;
-            if !self.restored.iter().any(covers) {
-                self.changed.remove(&(sector - sector % BLOCK_BYTES));
+            let block = sector - sector % BLOCK_BYTES;
+            if !self.restored.iter().any(covers) && self.changed.remove(&block) {
+                kept_blocks.push(block);
             }
         }
+        let mut parts = Vec::new();
+        for block in kept_blocks {
+            for range in &self.restored {
+                let (start, end) = (range.start.max(block), range.end.min(block + BLOCK_BYTES));
+                if start < end {
+                    parts.push((start, self.part(start, end - start)));
+                }
+            }
+        }
+        parts
     }
 
     /// Writes the changed blocks to the file. Whole blocks are written, because only that replaces a bad sector. Returns

@@ -72,6 +72,7 @@ mod stats;
 mod trim;
 mod watermark;
 mod window;
+mod withheld;
 mod writer;
 
 pub use attachment::Attachment;

@@ -8,6 +8,7 @@ use crate::format::{SegmentKind, file_name};
 use crate::image::{SegmentImage, header_of, segment_numbers};
 use crate::merge::Comparison;
 use crate::replicator::LogOffset;
+use crate::withheld;
 
 /// Repairs the log on a disk. All methods fail if the disk does, and can then be repeated.
 pub struct LogPatcher<'a>(pub &'a dyn Disk);
@@ -18,7 +19,8 @@ impl LogPatcher<'_> {
     /// changed. Valid batches never change, so the log may be in use beyond `limit`.
     ///
     /// A block with unreadable bytes before `kept_until` is only written if all of them are restored. They may be the only
-    /// copy of acknowledged changes, and the read error may be temporary.
+    /// copy of acknowledged changes, and the read error may be temporary. Its other bytes are kept for a
+    /// [`LogSalvage`](crate::LogSalvage).
     pub fn patch(
         &self,
         other: &SegmentImage,
@@ -36,11 +38,12 @@ impl LogPatcher<'_> {
         };
         comparison.merge(&mut own, other, trusted, next.unwrap_or(u64::MAX));
         clear_unused_space(&mut own, next);
-        own.keep_unreadable(match other.number.cmp(&kept_until.segment) {
+        let withheld = own.keep_unreadable(match other.number.cmp(&kept_until.segment) {
             Ordering::Less => u64::MAX,
             Ordering::Equal => kept_until.offset,
             Ordering::Greater => 0,
         });
+        withheld::save(self.0, other.number, &withheld)?;
         own.save(self.0)
     }
 

@@ -18,6 +18,7 @@ use crate::format::{
     record_bytes, tag,
 };
 use crate::options::Options;
+use crate::withheld::is_withheld;
 
 /// Rank of a repaired log among the copies of its store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -109,7 +110,10 @@ impl<'a> Successor<'a> {
         self.write_batch(SegmentKind::Records)?;
         let mut last = self.segment(SegmentKind::Records)?;
         last.sync()?;
-        let has_mark = self.disk.list()?.iter().any(|name| name == END_MARK);
+        let names = self.disk.list()?;
+        let has_mark = names.iter().any(|name| name == END_MARK);
+        self.replaced
+            .extend(names.into_iter().filter(|name| is_withheld(name)));
         if self.precedence == Precedence::BelowOtherCopies && has_mark {
             self.disk.remove(END_MARK)?;
             self.disk.sync_names(SyncPoint::Created)?;

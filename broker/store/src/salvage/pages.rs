@@ -29,7 +29,7 @@ impl<'a> PageSource<'a> {
     pub fn read(&mut self, page: &Page) -> io::Result<Vec<Option<PageEntry>>> {
         let index = self.cached.iter().position(|(file, _)| *file == page.file);
         if index.is_none() {
-            let image = SegmentImage::read(self.disk, page.file)?;
+            let image = SegmentImage::read_for_salvage(self.disk, page.file)?;
             let memory = MemoryDisk::default();
             memory.put(&segment_name(page.file), image.bytes().to_vec());
             self.cached.truncate(MAX_CACHED_FILES - 1);

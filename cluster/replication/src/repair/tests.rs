@@ -4,8 +4,8 @@ use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use dunlin_log::{
-    FaultyDisk, FileDamage, Log, LogSalvage, MemoryDisk, Options, Precedence, Scrub, Urgency,
-    inspect, segment_name, segment_numbers,
+    FaultyDisk, FileDamage, Log, LogSalvage, MemoryDisk, Options, Precedence, Salvaged, Scrub,
+    Urgency, inspect, segment_name, segment_numbers,
 };
 use dunlin_meta::StoreId;
 
@@ -377,6 +377,21 @@ async fn an_unreadable_sector_is_kept_behind_the_end_of_an_outdated_copy() {
     let before = own.content(&segment_name(4));
     assert!(!repair(&own, &outdated, false).await);
     assert!(own.content(&segment_name(4)) == before);
+
+    // If the operator gives the sector up, only the batch that the outdated copy lacks is lost.
+    let (salvage, mut salvaged) = (LogSalvage::scan(&own, &mut |_| ()), Vec::new());
+    let salvage = salvage.expect("a list");
+    let mut visit = |part: Salvaged<'_>| {
+        if let Salvaged::Record(record) = part {
+            salvaged.push(record[0]);
+        }
+        Ok(())
+    };
+    let damaged = salvage
+        .replay(&BTreeSet::new(), &mut visit)
+        .expect("it is readable");
+    assert_eq!(Vec::from_iter(damaged.into_keys()), [4]);
+    assert_eq!(salvaged, records(&outdated));
 }
 
 #[tokio::test]

@@ -1,0 +1,34 @@
+//! Bytes that a repair has fetched for unreadable sectors, but could not write without destroying their neighbours.
+//!
+//! They wait in the file `SEGMENT.fetched`, at their offsets in the segment, in case the operator gives those sectors up.
+
+use std::io;
+
+use crate::disk::{Disk, SyncPoint, open_or_create, unless_full};
+use crate::format::file_name;
+
+const SUFFIX: &str = ".fetched";
+
+/// Records parts of a segment with their offsets. Repeating this changes nothing.
+pub(crate) fn save(disk: &dyn Disk, segment: u64, parts: &[(u64, &[u8])]) -> io::Result<()> {
+    if parts.is_empty() {
+        return Ok(());
+    }
+    let write = || {
+        let file = open_or_create(disk, &name(segment))?;
+        for (offset, bytes) in parts {
+            file.write_at(*offset, bytes)?;
+        }
+        file.sync(SyncPoint::Recovered)?;
+        disk.sync_names(SyncPoint::RecoveredNames)
+    };
+    unless_full(write())
+}
+
+pub(crate) fn name(segment: u64) -> String {
+    file_name(segment) + SUFFIX
+}
+
+pub(crate) fn is_withheld(name: &str) -> bool {
+    name.ends_with(SUFFIX)
+}
