@@ -212,12 +212,6 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
                 )?;
             }
             TakeoverStep::TakeOver if !self.is_stopping() => {
-                if self.host.standby(store) == StandbyState::NotRunning {
-                    // An instance that can't load its store would keep the owner from returning with an intact one.
-                    self.check_copy(store, CheckDepth::Records).await?;
-                } else {
-                    self.check_copy(store, CheckDepth::End).await?;
-                }
                 self.create_instance(store, &name).await?;
                 upkeep.taken_over(store, Instant::now());
                 let node_or_store = store_name(view, store);
@@ -261,6 +255,13 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
     }
 
     async fn create_instance(&self, store: StoreId, name: &str) -> io::Result<()> {
+        // An instance that can't load its store would keep the owner from returning with an intact one. A standby has
+        // verified all but the end, where it takes damage for a batch that is still being written.
+        let depth = match self.host.standby(store) {
+            StandbyState::NotRunning => CheckDepth::Records,
+            StandbyState::Loading | StandbyState::Loaded => CheckDepth::End,
+        };
+        self.check_copy(store, depth).await?;
         self.host.create_instance(&self.node, store, name).await?;
         // The previous owner may be unaware of the failover, and the instance needs the replica for itself.
         self.node.replica_streams().close(store);
