@@ -32,6 +32,8 @@ const PAGE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time without a new page of retained messages after which this node accepts clients although
 /// messages may be missing.
 const NO_SOURCE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time after which this node copies from the nodes that know it, although others don't yet.
+const PRELIMINARY_COPY_DELAY: Duration = Duration::from_secs(1);
 /// Time for which tombstones (records of deleted retained messages) are kept after all nodes have
 /// them, because an older message may still be in transit.
 const TOMBSTONE_LIFETIME: Duration = Duration::from_secs(60);
@@ -42,6 +44,10 @@ pub(crate) struct RetainedSync {
     /// Epoch of this node in which the synchronization started. It restarts in each epoch.
     epoch: Epoch,
     source: Option<CopySource>,
+    /// Time since which some node that is up hasn't applied the start of this epoch.
+    unknown_since: Option<Instant>,
+    /// Whether the copy has begun before all nodes knew this one, and must therefore be repeated.
+    is_preliminary: bool,
     /// The latest unanswered request of each node: the topic after which its page starts.
     requests: BTreeMap<NodeId, String>,
     /// Nodes whose retained messages are completely copied.
@@ -78,6 +84,8 @@ impl RetainedSync {
             transport,
             epoch: Epoch::default(),
             source: None,
+            unknown_since: None,
+            is_preliminary: false,
             requests: BTreeMap::new(),
             copied_nodes: BTreeSet::new(),
             missed: BTreeSet::new(),
@@ -168,25 +176,32 @@ impl RetainedSync {
     ) -> bool {
         let members = || state.members().filter(|member| member.node.id != me);
         let others = members().filter(|member| member.status != MemberStatus::Down);
-        let others: Vec<_> = others
+        let mut others: Vec<_> = others
             .map(|member| {
                 let store = state.store(member.store);
                 let is_ready = store.is_some_and(|store| store.retained == RetainedState::Ready);
                 (member.node.id, is_ready)
             })
             .collect();
-        // Copying starts once the other nodes have applied the start of this node's epoch, because
+        // A copy only counts once the other nodes have applied the start of this node's epoch, because
         // they then send it new retained messages.
         let know = |(node, _): &(NodeId, bool)| applied.get(node) >= Some(&self.epoch.0);
-        if !others.iter().all(know) {
+        if others.iter().all(know) {
+            self.unknown_since = None;
+            self.end_preliminary_copy();
+        } else if now - *self.unknown_since.get_or_insert(now) < PRELIMINARY_COPY_DELAY {
             return false;
+        } else {
+            // A failed node may count as up for longer than this node waits before it accepts clients.
+            self.is_preliminary = true;
+            others.retain(know);
         }
         // If no node is known to have all retained messages, a majority of nodes together has all
         // acknowledged ones.
         let is_majority = (self.copied_nodes.len() + 1) * 2 > members().count() + 1;
         let mut ready = others.iter().filter(|(_, is_ready)| *is_ready);
         let has_all = is_majority || ready.any(|(node, _)| self.copied_nodes.contains(node));
-        if has_all && self.missed.is_empty() && self.offer(&others) {
+        if has_all && !self.is_preliminary && self.missed.is_empty() && self.offer(&others) {
             self.may_serve = true;
             // A failed node may have sent its last message to only one of the others. So copying
             // continues until this node has compared its messages with those of all nodes that are
@@ -218,6 +233,16 @@ impl RetainedSync {
         }
         self.request_page(now);
         false
+    }
+
+    /// Starts the copy again, as soon as no page of a preliminary one is on its way.
+    fn end_preliminary_copy(&mut self) {
+        let is_idle = (self.source.as_ref()).is_none_or(|source| source.requested_at.is_none());
+        if self.is_preliminary && is_idle {
+            self.is_preliminary = false;
+            self.source = None;
+            self.copied_nodes.clear();
+        }
     }
 
     /// Requests the next page of retained messages, unless the local disk is busy.

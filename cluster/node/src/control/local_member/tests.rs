@@ -469,3 +469,41 @@ fn a_request_for_retained_messages_waits_until_the_process_is_up() {
     };
     assert!(transport.take().contains(&(id(2), encode(&page))));
 }
+
+#[test]
+fn retained_messages_are_copied_twice_if_a_node_learns_late_of_this_one() {
+    let mut member = three_nodes();
+    let transport = Arc::new(MockTransport::default());
+    let mut sync = RetainedSync::new(member.router.clone(), transport.clone());
+    member.proposals.down();
+    up(&mut member, 1);
+    let (state, begin) = (member.state_machine.state(), Instant::now());
+    let request = encode(&BulkFrame::RequestRetained {
+        after: String::new(),
+    });
+    // Answers all requests with empty pages, and returns the nodes that were asked.
+    let mut copy = |knowing: &[u64], seconds| {
+        let applied = knowing.iter().map(|node| (id(*node), u64::MAX)).collect();
+        let (now, mut asked) = (begin + Duration::from_secs(seconds), Vec::new());
+        for _ in 0..3 {
+            sync.poll(state, id(1), &applied, now);
+            for (node, _) in transport
+                .take()
+                .into_iter()
+                .filter(|(_, frame)| *frame == request)
+            {
+                let page = BulkFrame::Retained {
+                    after: String::new(),
+                    messages: Vec::new(),
+                };
+                sync.receive(node, page, now).expect("a valid frame");
+                asked.push(node);
+            }
+        }
+        asked.sort();
+        (asked, sync.may_serve)
+    };
+    assert_eq!(copy(&[2], 0), (vec![], false));
+    assert_eq!(copy(&[2], 1), (vec![id(2)], false));
+    assert_eq!(copy(&[2, 3], 2), (vec![id(2), id(3)], true));
+}
