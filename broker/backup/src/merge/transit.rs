@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, HashSet};
 use std::num::NonZeroU32;
 
 use dunlin_codec::{PacketId, Qos};
-use dunlin_journal::{Change, DeliveryState, QueueEntry, SubscriptionState};
+use dunlin_journal::{
+    Change, DeliveryState, PageEntry, QueueEntry, SessionRecord, SubscriptionState,
+};
 use dunlin_router::{LOAN_QUEUE, Recipients, group_identifier};
 use dunlin_session::{Message, MessageId, Provenance, SessionId};
 use dunlin_topic::{
@@ -43,39 +45,56 @@ impl<'a> Arrivals<'a> {
 
     /// Notes the messages that a change in the log of a source adds to queues, even if they are delivered later.
     pub fn note(&mut self, source: usize, change: &Change<'_>, sessions: &Sessions<'_>) {
-        let mut add = |message: MessageId, session: SessionId, shared: bool| {
+        let mut add = |message: MessageId, session: SessionId, entry: &QueueEntry| {
             let id = self.scans[source]
                 .state
                 .message(message)
                 .and_then(global_id);
             if let Some(id) = id.filter(|id| self.in_transit.contains(id))
                 && let Some(position) = sessions.position(source, session)
+                && !answers_subscribe(entry, sessions.list[position].record)
             {
-                self.arrived.insert((id, position, shared));
+                self.arrived.insert((id, position, entry.shared));
             }
         };
         if let Some((message, queued)) = queued(change) {
             for one in queued {
-                add(message, one.session, one.entry.shared);
+                add(message, one.session, &one.entry);
             }
         } else if let Change::SessionSnapshot { session, record } = change {
             for entry in record.entries() {
                 if let Some(message) = entry.message {
-                    add(message, *session, entry.shared);
+                    add(message, *session, entry);
                 }
             }
         }
     }
 
     /// Notes a message in a page of the backlog of the session at `position`.
-    pub fn note_in_page(&mut self, position: usize, message: &Message, shared: bool) {
-        let id = global_id(message).filter(|id| self.in_transit.contains(id));
-        self.arrived.extend(id.map(|id| (id, position, shared)));
+    pub fn note_in_page(
+        &mut self,
+        position: usize,
+        page_entry: &PageEntry,
+        sessions: &Sessions<'_>,
+    ) {
+        let PageEntry { message, entry, .. } = page_entry;
+        if let Some(id) = global_id(message).filter(|id| self.in_transit.contains(id))
+            && !answers_subscribe(entry, sessions.list[position].record)
+        {
+            self.arrived.insert((id, position, entry.shared));
+        }
     }
 
     fn has(&self, id: Option<GlobalId>, position: usize, shared: bool) -> bool {
         id.is_some_and(|id| self.arrived.contains(&(id, position, shared)))
     }
+}
+
+/// Returns whether an entry is known to be a retained message for a new subscription, which doesn't replace the delivery
+/// through an earlier one.
+fn answers_subscribe(entry: &QueueEntry, session: &SessionRecord) -> bool {
+    let mut subscriptions = session.subscriptions.iter();
+    entry.retain && !subscriptions.any(|(_, it)| it.flags.retain_as_published())
 }
 
 /// A subscription of a selected session.

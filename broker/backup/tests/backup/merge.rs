@@ -4,7 +4,10 @@ use std::borrow::Cow;
 use std::num::{NonZeroU16, NonZeroU32};
 
 use dunlin_backup::{Locations, Part};
-use dunlin_journal::{Change, ProgressChange, RetainedChange};
+use dunlin_codec::Qos;
+use dunlin_journal::{
+    Change, DeliveryState, ProgressChange, QueueEntry, QueuedDelivery, RetainedChange,
+};
 use dunlin_router::group_identifier;
 use dunlin_session::{Identifiers, Message, MessageParts, SessionId};
 use dunlin_time::{ClockReading, WallTime};
@@ -104,6 +107,27 @@ fn a_message_between_nodes_that_its_client_already_has_is_not_delivered_again() 
     assert_eq!(queue_of(&state, "client"), [2]);
     let entry = &state.sessions.values().next().expect("a session").queue[0];
     assert_eq!(entry.identifiers.as_slice().len(), 2);
+}
+
+#[test]
+fn a_retained_copy_does_not_replace_a_message_between_nodes() {
+    let (mut from, mut to) = (Store::new(1), Store::new(2));
+    let (queue, session) = (from.session("$node.2", &[]), to.session("client", &["t"]));
+    from.queue(queue, 1);
+    let entry = QueueEntry {
+        message: None,
+        identifiers: Identifiers::None,
+        state: DeliveryState::Pending,
+        qos: Qos::ExactlyOnce,
+        retain: true,
+        shared: false,
+    };
+    to.record(Change::Published {
+        message: Cow::Owned(message(1, SessionId::SERVER)),
+        retained: RetainedChange::Untouched,
+        queued: vec![QueuedDelivery { session, entry }].into(),
+    });
+    assert_eq!(queue_of(&restore(&[&from, &to]), "client"), [1, 1]);
 }
 
 #[test]
