@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use dunlin_codec::ReasonCode;
 use dunlin_meta::{
     AccessDocument, Change, ClusterState, Command, DecodeError, MemberStatus, NodeId, Proposal,
-    StoreId, UnixTime,
+    Refusal, StoreId, UnixTime,
 };
 use dunlin_peer::{REMOVED_MESSAGE, Transport};
 use dunlin_router::{NODE_ISOLATED, Router};
@@ -184,7 +184,7 @@ impl LocalMember {
     pub fn request(&mut self, commands: Vec<Command>, reply: Reply) {
         let state = self.state_machine.state();
         let waits_for_store = self.proposals.checks_store || self.proposals.is_failed_over;
-        if let [command] = &commands[..]
+        if let [command @ (Command::Remove { .. } | Command::Replace { .. })] = &commands[..]
             && waits_for_store
         {
             match state.check_lost_removal(command) {
@@ -196,12 +196,14 @@ impl LocalMember {
                     };
                     return self.lost_members.push(proposal, reply);
                 }
-                // A queued removal would be applied when this node is up, after the member may have returned.
-                Err(refusal) if matches!(command, Command::Remove { .. }) => {
+                // Older clusters can replace a member once this node is up.
+                Err(Refusal::RequiresNewerVersion { .. })
+                    if matches!(command, Command::Replace { .. }) => {}
+                // A queued command would only be proposed when this node is up, which may depend on that very command.
+                Err(refusal) => {
                     let _ = reply.send(Err(refusal));
                     return;
                 }
-                Err(_) => {}
             }
         }
         self.proposals.push_together(commands, reply);

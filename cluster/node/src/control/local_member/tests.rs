@@ -1,9 +1,7 @@
 use std::cell::RefCell;
 
 use dunlin_log::{MemoryDisk, Options};
-use dunlin_meta::{
-    ClientHash, ClusterIdentity, Epoch, NodeInfo, Refusal, StoreId, TokenHash, Versions,
-};
+use dunlin_meta::{ClientHash, ClusterIdentity, Epoch, NodeInfo, StoreId, TokenHash, Versions};
 use dunlin_metrics::Registry;
 use dunlin_router::ports::{Barrier, NoStore, Store};
 use dunlin_router::{AttachRequest, DetachRequest};
