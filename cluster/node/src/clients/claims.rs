@@ -23,6 +23,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use dunlin_meta::NodeId;
+use dunlin_meta::wire::Versioned;
 use dunlin_peer::{Channel, SendError, Transport};
 use dunlin_session::SessionId;
 use parking_lot::Mutex;
@@ -60,7 +61,7 @@ pub(crate) struct Claims {
     requests: Mutex<ClaimRequests>,
     pub attaching: Arc<AttachingClients>,
     pub queued: Arc<QueuedClients>,
-    /// Cluster version. Version 2 has added the frames `Contested` and `Kept`, and version 4 `Follow`.
+    /// Cluster version. Version 2 has added the frames `Contested` and `Kept`, version 4 `Follow`, and version 5 `Overruled`.
     version: AtomicU16,
 }
 
@@ -295,7 +296,11 @@ impl Claims {
     }
 
     fn send_replies(&self, replies: Replies) {
+        let version = self.version.load(Ordering::Relaxed);
         for (node, frame) in replies {
+            if matches!(frame, ClaimFrame::Overruled { .. }) && frame.introduced_in() > version {
+                continue;
+            }
             // If a response to a claim is lost, the claiming node repeats the claim.
             let _ = self.send(node, frame);
         }

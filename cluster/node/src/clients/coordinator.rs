@@ -294,8 +294,18 @@ impl ClaimCoordinator {
     pub fn handle_kept(&mut self, from: NodeId, client_id: &str) -> Replies {
         let holder = self.holders.get_mut(client_id);
         let Some(holder) = holder.filter(|holder| holder.node == from) else {
-            // The client can't be sent to two nodes, so an extra holder loses the ID.
-            return self.handle_yielded(from, client_id);
+            // The client can't be sent to two nodes, so an extra holder loses the ID. If it reported the ID to the next
+            // coordinator, that one could close the connection of the owner.
+            let is_extra = |nodes: &BTreeSet<NodeId>| nodes.contains(&from);
+            let mut replies = Replies::new();
+            if self.extra_holders.get(client_id).is_some_and(is_extra)
+                && self.current(from).is_some()
+            {
+                let client_id = client_id.to_owned();
+                replies.push((from, ClaimFrame::Overruled { client_id }));
+            }
+            replies.extend(self.handle_yielded(from, client_id));
+            return replies;
         };
         match holder.next.take_if(|(node, _)| *node != from) {
             Some((to, request)) => vec![(

@@ -218,6 +218,12 @@ fn frames_about_client_ids_have_the_bytes_of_their_versions() {
             },
             "24 ac 02 'c'",
         ),
+        (
+            ClaimFrame::Overruled {
+                client_id: client_id.clone(),
+            },
+            "26 'c'",
+        ),
         (ClaimFrame::End { request, client_id }, "16 ac 02 'c'"),
         (ClaimFrame::Refused { request }, "17 ac 02"),
     ]);

@@ -61,6 +61,8 @@ pub(crate) enum ClaimFrame {
     Redirect { request: u64, node: NodeId },
     /// Response to `Contested`: asks for a `Redirect` to the owner instead of closing its connection.
     Follow { request: u64, client_id: String },
+    /// Response to `Kept`: another node owns the client ID, so the receiver must not report it again.
+    Overruled { client_id: String },
 }
 
 wire_enum! {
@@ -78,6 +80,7 @@ wire_enum! {
         34 Kept { client_id } since 2
         35 Redirect { request node } since 2
         36 Follow { request client_id } since 4
+        38 Overruled { client_id } since 5
     }
 }
 

@@ -79,7 +79,12 @@ impl Claims {
                     },
                 );
             }
-            ClaimFrame::Yield { client_id } if !self.obeys(from, &client_id) => return,
+            ClaimFrame::Yield { client_id } | ClaimFrame::Overruled { client_id }
+                if !self.obeys(from, &client_id) =>
+            {
+                return;
+            }
+            ClaimFrame::Overruled { client_id } => return self.queued.remove(&client_id),
             ClaimFrame::Yield { client_id } => {
                 let number = self.attaching.open_yield(client_id.as_str().into());
                 return self.evict(

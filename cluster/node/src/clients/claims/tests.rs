@@ -241,6 +241,24 @@ async fn a_client_is_sent_to_the_node_that_has_its_queued_messages() {
 }
 
 #[test]
+fn an_extra_holder_with_queued_messages_forgets_the_client_id() {
+    for (version, forgets) in [(4, false), (5, true)] {
+        let (nodes, client_id, mut evicted) = three_nodes();
+        let (id, publisher) = (Arc::<str>::from(client_id), SessionId::new(1, 1));
+        let extra = &nodes[1].0;
+        extra.queued.message_queued(3, publisher);
+        extra.keep_while_queued(&id, publisher);
+        nodes[2].0.set_version(version);
+        nodes[0].0.peer_connected(node(3), || vec![id.clone()]);
+        extra.peer_connected(node(3), Vec::new);
+        deliver(&nodes);
+        extra.confirm_eviction(&evicted.try_recv().expect("a request"), true);
+        deliver(&nodes);
+        assert_eq!(extra.queued.contains(&id), !forgets);
+    }
+}
+
+#[test]
 fn a_coordinator_is_only_obeyed_after_its_report_for_the_same_members() {
     let (nodes, client_id, mut evicted) = three_nodes();
     let members = LiveMembers {
