@@ -330,12 +330,15 @@ impl Connection {
         let Connection {
             client, publisher, ..
         } = self;
+        let is_retained = publish.retain;
         let incoming = client
             .mqtt
             .receive_publish(turn.now, publish, *known_topic, turn.out)?;
         if let Some(incoming) = incoming {
             publisher.publish(client, turn, incoming, known_topic)?;
             publisher.back_pressure.charge_plugin_time(client, turn);
+        } else if is_retained && !client.is_node() {
+            turn.hold_for_all_nodes();
         }
         Ok(())
     }

@@ -138,6 +138,14 @@ impl<'t, 'c> Turn<'t, 'c> {
         }
     }
 
+    /// Holds the PUBREC for a repeated retained message until all nodes have the original, which an earlier connection
+    /// may have published.
+    #[cold]
+    pub fn hold_for_all_nodes(&mut self) {
+        let acks = self.worker.dispatch.borrow_mut().request_all_acks();
+        self.conditions.hold_for_acks(acks);
+    }
+
     /// Adds the message counts to the metrics, and wakes the workers of the subscribers. In a cluster, the output waits
     /// until other nodes have acknowledged the messages that the client published.
     pub fn finish(&mut self) {
