@@ -26,7 +26,7 @@ use std::time::{Duration, Instant};
 
 use dunlin_connection::serve;
 use dunlin_log::{Disk, SLOW_OPERATION};
-use dunlin_meta::{ClusterState, NodeId};
+use dunlin_meta::{ClusterState, MemberStatus, NodeId};
 use dunlin_node::{Metadata, Node};
 use dunlin_peer::exit_notice::ExitSecret;
 use dunlin_router::Router;
@@ -233,6 +233,22 @@ impl Process {
     /// Returns the session store, or `None` if the process is a copier.
     pub fn store(&self) -> Option<&Arc<DiskStore>> {
         self.broker.store.as_ref()
+    }
+
+    /// Returns whether a follower of the process's store is down or has no link, or `None` if the process has never served it.
+    pub fn has_lost_follower(&self) -> Option<bool> {
+        let state = self.state().filter(|_| self.broker.has_started.get())?;
+        let followers = &state.store(self.node.store_id()?)?.followers;
+        let is_up = |node| {
+            state
+                .member(node)
+                .is_ok_and(|it| it.status != MemberStatus::Down)
+        };
+        Some(
+            !followers
+                .iter()
+                .all(|&node| is_up(node) && self.node.is_connected(node)),
+        )
     }
 
     /// Returns whether a connected client has messages in a backlog.

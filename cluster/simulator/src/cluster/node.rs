@@ -20,6 +20,9 @@ pub struct SimulatedNode {
     pub is_paused: bool,
     /// Whether the node was marked as down while its machine was suspended, and has not been marked as up since.
     pub has_missed_lease_end: bool,
+    /// Whether the last process that served a store had lost a follower which the metadata log still named. Its proposal
+    /// to declare that replica outdated may be committed later.
+    pub had_lost_follower: bool,
     /// Whether the node is down or removed according to the newest cluster state on any node.
     pub is_marked_down: bool,
     /// Whether the node has a fault that is recorded as an incident.
@@ -56,6 +59,7 @@ impl SimulatedNode {
             loader: None,
             is_paused: false,
             has_missed_lease_end: false,
+            had_lost_follower: false,
             is_marked_down: false,
             has_fault: false,
             has_outage: false,

@@ -235,6 +235,9 @@ impl Cluster {
         let node = &mut self.nodes[index];
         let is_silent = is_silent || self.environment.has_bug(Bug::StopNotAnnounced);
         let was_started = node.is_started();
+        if let Some(has_lost) = node.process.as_ref().and_then(Process::has_lost_follower) {
+            node.had_lost_follower = has_lost;
+        }
         let secret = node.process.take().map(|process| process.secret);
         let departure = secret
             .filter(|_| !is_silent)

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use dunlin_log::{Disk, FaultyDisk, FileDamage, is_segment, segment_name};
+use dunlin_log::{Disk, FaultyDisk, FileDamage, is_segment, segment_name, segment_numbers};
 
 use crate::cluster::{Cluster, LogId};
 use crate::incidents::MachineIndex;
@@ -85,7 +85,9 @@ impl DiskDamage {
             return None;
         }
         let place = Place::random(&copy_on(cluster, machine, log)?, rng)?;
-        if could_hit_only_copy(cluster, (machine, log), &place, kind) {
+        if could_hit_only_copy(cluster, (machine, log), &place, kind)
+            || could_hit_only_current_end(cluster, (machine, log), &place)
+        {
             return None;
         }
         damage(cluster, (machine, log), &place, place.damage(kind, rng));
@@ -211,6 +213,32 @@ fn could_hit_only_copy(
     let loses_later_writes =
         kind == DamageKind::MissingFile && cluster.environment.settings.replication.min_copies < 2;
     place.name == segment_name(log.end().segment) && (has_deferred || loses_later_writes)
+}
+
+/// Returns whether the damage concerns the end of the log of a stopped owner whose replica is about to be declared outdated.
+/// No node can know then that the replica has all acknowledged data, so the owner rightly leaves the decision to the operator.
+fn could_hit_only_current_end(
+    cluster: &Cluster,
+    (machine, log): (MachineIndex, LogId),
+    place: &Place,
+) -> bool {
+    let LogId::Store(store) = log else {
+        return false;
+    };
+    let owner = cluster.owner_of(store).map(|owner| &cluster.nodes[owner]);
+    if !owner.is_some_and(|it| it.machine == machine && it.had_lost_follower && !it.is_started()) {
+        return false;
+    }
+    let is_beyond_older_files = |holder: MachineIndex| {
+        let files =
+            copy_on(cluster, holder, log).and_then(|disk| segment_numbers(&disk.snapshot()).ok());
+        let newest = files.unwrap_or_default().pop().unwrap_or_default();
+        place.name >= segment_name(newest)
+    };
+    let mut replicas = holders(cluster, log)
+        .into_iter()
+        .filter(|holder| *holder != machine);
+    is_segment(&place.name) && replicas.all(is_beyond_older_files)
 }
 
 fn damage(
