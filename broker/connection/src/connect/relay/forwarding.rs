@@ -84,7 +84,11 @@ impl Forwarding {
         // Can be cancelled at each step without losing a byte.
         let downstream = async {
             loop {
-                timeout(read_timeout, write_out(&mut to_client, &mut unsent)).await??;
+                match timeout(read_timeout, write_out(&mut to_client, &mut unsent)).await? {
+                    // The client's last packets may be unread, such as acknowledgements or DISCONNECT.
+                    Err(error) if has_closed(&error) => unsent.clear(),
+                    written => written?,
+                }
                 unsent.reserve(CHUNK_BYTES);
                 match from_remote.read_buf(&mut unsent).await {
                     Ok(count @ 1..) => received_bytes += count as u64,
@@ -118,6 +122,14 @@ impl Forwarding {
             attached,
         }))
     }
+}
+
+/// Returns whether a write has failed because the client has closed its connection.
+fn has_closed(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset
+    )
 }
 
 /// Writes all of `bytes` and removes them. If it is cancelled, `bytes` contains the rest.
@@ -223,5 +235,40 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Upstream<'_, R, W> {
         }
         self.to_remote.shutdown().await?;
         pending().await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{duplex, join};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_last_packets_of_a_client_are_forwarded_after_a_write_to_it_has_failed() {
+        const DISCONNECT: [u8; 2] = [0xe0, 0];
+        let (remote, mut owner) = duplex(64);
+        let (mut sent_by_client, from_client) = duplex(64);
+        let (closed, to_client) = duplex(64);
+        drop(closed);
+        let forwarding = Forwarding {
+            remote: Box::new(remote),
+            unsent: Vec::new(),
+            forwarded_bytes: 0,
+            follower: None,
+        };
+        let mut input = Vec::new();
+        let relay = forwarding.run(join(from_client, to_client), &mut input, PAUSE_TIMEOUT);
+        let peers = async move {
+            owner.write_all(b"output").await?;
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            sent_by_client.write_all(&DISCONNECT).await?;
+            drop(sent_by_client);
+            let mut received = Vec::new();
+            owner.read_to_end(&mut received).await.map(|_| received)
+        };
+        let (ended, received) = tokio::join!(relay, peers);
+        assert!(ended.is_err());
+        assert_eq!(received.expect("the relay still runs"), DISCONNECT);
     }
 }
