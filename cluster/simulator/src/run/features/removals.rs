@@ -39,6 +39,8 @@ impl Workload for Removals {
                 .cluster
                 .log(|| format!("operator removes node {machine}"));
             world.leaving = Some(machine);
+            // An earlier planned stop is no longer the only event.
+            world.cluster.planned_stop = None;
         }
         self.reconnect(world, rng);
     }
