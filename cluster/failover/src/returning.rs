@@ -54,7 +54,11 @@ impl Returning {
                     is_unchanged: is_unchanged && is_complete,
                 }
             }
-            Some(store) if !is_unchanged && store.followers.contains(&view.me) => {
+            // A loaded log isn't compared with other copies again. So an older state of the cluster must not cause a load,
+            // because the directory may have been rolled back to that time.
+            Some(store)
+                if view.is_current && !is_unchanged && store.followers.contains(&view.me) =>
+            {
                 self.truncations_at_load = Some(truncations);
                 self.requested_loads += 1;
                 ReturnStep::Load
@@ -63,5 +67,28 @@ impl Returning {
                 is_loaded: is_unchanged && loads == self.requested_loads,
             },
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{follow, id, three_nodes, view_of};
+
+    #[test]
+    fn only_the_current_state_of_the_cluster_causes_a_load() {
+        let mut state = three_nodes();
+        let store = state.member(id(1)).expect("a member").store;
+        follow(&mut state, store, 1, 2);
+        let since = state.store(store).expect("a store").incarnation;
+        let mut returning = Returning::new(FailoverRecord { store, since });
+        let mut view = view_of(&state, 2);
+        view.is_current = false;
+        assert_eq!(
+            returning.poll(&view, 0, 0),
+            ReturnStep::Wait { is_loaded: false }
+        );
+        view.is_current = true;
+        assert_eq!(returning.poll(&view, 0, 0), ReturnStep::Load);
     }
 }

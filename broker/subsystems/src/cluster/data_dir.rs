@@ -44,7 +44,8 @@ pub async fn prepare_data_dir(
         if let Some(record) = failover()? {
             let preload = take_store_back(loaded, record, requests, &on_wait).await?;
             prepared.preload = keep_if_usable(loaded, preload).await?;
-            prepared.is_unchecked = false;
+            // Otherwise this process may have received nothing, and the directory may be an old copy.
+            prepared.is_unchecked = has_copies && prepared.preload.is_none();
         }
         // A preloaded store was checked while its clients were still served.
         if !has_copies || prepared.preload.is_some() || !is_damaged(loaded).await? {
