@@ -20,6 +20,10 @@ struct StoreCopies {
     current: Vec<NodeId>,
     /// While the store has no follower: the machine that was the last other one with all changes, and until when.
     last_replica: Option<(NodeId, SimTime)>,
+    /// Time at which the number of current copies last grew.
+    grown_at: Option<SimTime>,
+    /// Number of current copies before that.
+    count_before: usize,
 }
 
 /// Effect of the loss of a machine on the session stores.
@@ -51,8 +55,20 @@ impl Copies {
                     .map(|it| (it, now));
             }
             copies.last_replica = copies.last_replica.filter(|(node, _)| is_kept(node));
+            if current.len() > copies.current.len() {
+                (copies.grown_at, copies.count_before) = (Some(now), copies.current.len());
+            }
             copies.current = current;
         }
+    }
+
+    /// Returns the last time at which a store had fewer than `count` current copies, as far as its latest changes show.
+    pub fn last_below(&self, store: StoreId, count: usize, now: SimTime) -> Option<SimTime> {
+        let copies = self.by_store.get(&store)?;
+        if copies.current.len() < count {
+            return Some(now);
+        }
+        copies.grown_at.filter(|_| copies.count_before < count)
     }
 
     /// Returns the worst effect that the loss of a further machine would have on a store.

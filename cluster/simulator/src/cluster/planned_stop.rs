@@ -24,7 +24,8 @@ pub struct PlannedStop {
 }
 
 impl PlannedStop {
-    /// Checks a CONNECT that `node` has refused at `now`, after the client has waited for `waited`.
+    /// Checks a CONNECT that `node` has refused at `now`, after the client has waited for `waited`. `delayed_at` is the
+    /// last time at which a full link refused a frame, or the session's store held acknowledgements for `min_copies`.
     ///
     /// # Errors
     /// The node did not hold the CONNECT, or held it although the session was available again.
@@ -35,7 +36,7 @@ impl PlannedStop {
         waited: Duration,
         now: SimTime,
         incidents: &Incidents,
-        congested_at: Option<SimTime>,
+        delayed_at: Option<SimTime>,
     ) -> Result<(), Violation> {
         let mut since_stop = incidents.during(self.started_at, now);
         // The remaining nodes may have lost their majority, or may have joined after the stop.
@@ -46,9 +47,7 @@ impl PlannedStop {
             return Ok(());
         }
         let since = now.saturating_sub(GRACE_TIME);
-        // Each claim or response that a full link refuses delays the client until it is repeated.
-        let is_delayed =
-            incidents.during(since, now).next().is_some() || congested_at >= Some(since);
+        let is_delayed = incidents.during(since, now).next().is_some() || delayed_at >= Some(since);
         if waited >= MIN_HOLD_TIME && is_delayed {
             return Ok(());
         }

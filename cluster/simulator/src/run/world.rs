@@ -125,6 +125,12 @@ impl World {
     /// Checks the response to the CONNECT of a persistent session during a planned stop.
     fn check_holding(&mut self, client_id: &str, node: MachineIndex, event: &ClientEvent) {
         let cluster = &self.cluster;
+        let min_copies = cluster.environment.settings.replication.min_copies;
+        let held_at = |node| {
+            cluster
+                .copies
+                .last_below(cluster.store_of(node)?, min_copies, cluster.now)
+        };
         if let (Some(stop), ClientEvent::Refused { waited }) = (&cluster.planned_stop, event)
             && let Err(violation) = stop.check_refusal(
                 client_id,
@@ -132,7 +138,7 @@ impl World {
                 *waited,
                 cluster.now,
                 &cluster.incidents,
-                cluster.network.congested_at(),
+                cluster.network.congested_at().max(held_at(stop.node)),
             )
         {
             self.violations.add(violation);
