@@ -141,9 +141,9 @@ impl<'t, 'c> Turn<'t, 'c> {
     /// Holds the PUBREC for a repeated retained message until all nodes have the original, which an earlier connection
     /// may have published.
     #[cold]
-    pub fn hold_for_all_nodes(&mut self) {
-        let acks = self.worker.dispatch.borrow_mut().request_all_acks();
-        self.conditions.hold_for_acks(acks);
+    pub fn hold_for_all_nodes(&self) {
+        // The counter stays with the dispatch, because later messages of this turn add to it.
+        self.worker.dispatch.borrow_mut().expect_all_acks();
     }
 
     /// Adds the message counts to the metrics, and wakes the workers of the subscribers. In a cluster, the output waits

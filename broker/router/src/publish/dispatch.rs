@@ -389,8 +389,15 @@ impl Dispatch {
     /// Requests acknowledgements from other nodes for all messages published so far, and returns the counter of those
     /// that are still missing.
     pub fn request_all_acks(&mut self) -> Option<Arc<PendingAcks>> {
-        self.fan_out.forwarder.as_mut()?.request_all_acks();
+        self.expect_all_acks();
         self.take_pending_acks()
+    }
+
+    /// Like [`Dispatch::request_all_acks`], but leaves the counter to the next [`Dispatch::take_pending_acks`].
+    pub fn expect_all_acks(&mut self) {
+        if let Some(forwarder) = &mut self.fan_out.forwarder {
+            forwarder.request_all_acks();
+        }
     }
 
     /// Returns the counter of acknowledgements that other nodes still owe for messages published since the last call.
