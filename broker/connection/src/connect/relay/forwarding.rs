@@ -70,7 +70,7 @@ impl Forwarding {
     ) -> io::Result<Box<Continuation>> {
         let (mut unsent, status) = (self.unsent, Status::default());
         let mut received_bytes = unsent.len() as u64;
-        client.write_all(&unsent).await?;
+        unless_closed(client.write_all(&unsent).await)?;
         unsent.clear();
         let (from_client, mut to_client) = split(client);
         let (mut from_remote, to_remote) = split(self.remote);
@@ -84,11 +84,10 @@ impl Forwarding {
         // Can be cancelled at each step without losing a byte.
         let downstream = async {
             loop {
-                match timeout(read_timeout, write_out(&mut to_client, &mut unsent)).await? {
-                    // The client's last packets may be unread, such as acknowledgements or DISCONNECT.
-                    Err(error) if has_closed(&error) => unsent.clear(),
-                    written => written?,
-                }
+                unless_closed(
+                    timeout(read_timeout, write_out(&mut to_client, &mut unsent)).await?,
+                )?;
+                unsent.clear();
                 unsent.reserve(CHUNK_BYTES);
                 match from_remote.read_buf(&mut unsent).await {
                     Ok(count @ 1..) => received_bytes += count as u64,
@@ -124,12 +123,13 @@ impl Forwarding {
     }
 }
 
-/// Returns whether a write has failed because the client has closed its connection.
-fn has_closed(error: &io::Error) -> bool {
-    matches!(
-        error.kind(),
-        io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset
-    )
+/// Ignores that a write has failed because the client has closed its connection. Its last packets may still be unread, such
+/// as acknowledgements or DISCONNECT.
+fn unless_closed(written: io::Result<()>) -> io::Result<()> {
+    match written.as_ref().map_err(io::Error::kind) {
+        Err(io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset) => Ok(()),
+        _ => written,
+    }
 }
 
 /// Writes all of `bytes` and removes them. If it is cancelled, `bytes` contains the rest.
