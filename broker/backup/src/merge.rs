@@ -137,7 +137,7 @@ impl Merge<'_> {
             files.replay(&scan.loaded_pages, &mut copy_needed)?;
             let pages = self.needed_pages(&sessions, index);
             new_pages.push(files.copy(pages, &output, |position, it| {
-                arrivals.note_in_page(position, it, &sessions);
+                arrivals.note_in_page(position, it);
                 convert(&it.message)
             })?);
             summary.damaged += scan.damaged + files.damaged;

@@ -4,9 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::num::NonZeroU32;
 
 use dunlin_codec::{PacketId, Qos};
-use dunlin_journal::{
-    Change, DeliveryState, PageEntry, QueueEntry, SessionRecord, SubscriptionState,
-};
+use dunlin_journal::{Change, DeliveryState, PageEntry, QueueEntry, SubscriptionState};
 use dunlin_router::{LOAN_QUEUE, Recipients, group_identifier};
 use dunlin_session::{Message, MessageId, Provenance, SessionId};
 use dunlin_topic::{
@@ -52,7 +50,7 @@ impl<'a> Arrivals<'a> {
                 .and_then(global_id);
             if let Some(id) = id.filter(|id| self.in_transit.contains(id))
                 && let Some(position) = sessions.position(source, session)
-                && !answers_subscribe(entry, sessions.list[position].record)
+                && !may_answer_subscribe(entry)
             {
                 self.arrived.insert((id, position, entry.shared));
             }
@@ -71,15 +69,10 @@ impl<'a> Arrivals<'a> {
     }
 
     /// Notes a message in a page of the backlog of the session at `position`.
-    pub fn note_in_page(
-        &mut self,
-        position: usize,
-        page_entry: &PageEntry,
-        sessions: &Sessions<'_>,
-    ) {
+    pub fn note_in_page(&mut self, position: usize, page_entry: &PageEntry) {
         let PageEntry { message, entry, .. } = page_entry;
         if let Some(id) = global_id(message).filter(|id| self.in_transit.contains(id))
-            && !answers_subscribe(entry, sessions.list[position].record)
+            && !may_answer_subscribe(entry)
         {
             self.arrived.insert((id, position, entry.shared));
         }
@@ -90,11 +83,10 @@ impl<'a> Arrivals<'a> {
     }
 }
 
-/// Returns whether an entry is known to be a retained message for a new subscription, which doesn't replace the delivery
-/// through an earlier one.
-fn answers_subscribe(entry: &QueueEntry, session: &SessionRecord) -> bool {
-    let mut subscriptions = session.subscriptions.iter();
-    entry.retain && !subscriptions.any(|(_, it)| it.flags.retain_as_published())
+/// Returns whether an entry may be a retained message for a new subscription, which doesn't replace the delivery through an
+/// earlier one. With Retain As Published, the two look the same, so the message is restored twice rather than lost.
+fn may_answer_subscribe(entry: &QueueEntry) -> bool {
+    entry.retain
 }
 
 /// A subscription of a selected session.
