@@ -223,6 +223,16 @@ pub(crate) fn unless_full(written: io::Result<()>) -> io::Result<()> {
     }
 }
 
+/// Ignores that a file which the log can do without is missing or damaged.
+pub(crate) fn unless_lost<T: Default>(result: io::Result<T>) -> io::Result<T> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound || is_unreadable(&error) => {
+            Ok(T::default())
+        }
+        result => result,
+    }
+}
+
 /// Whether an error means that the disk is full.
 pub(crate) fn is_out_of_space(error: &io::Error) -> bool {
     matches!(

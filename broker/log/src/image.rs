@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 use std::io;
 use std::ops::Range;
 
-use crate::disk::{BLOCK_BYTES, Disk, SECTOR_BYTES, SyncPoint, open_or_create, read_readable};
+use crate::disk::{
+    BLOCK_BYTES, Disk, SECTOR_BYTES, SyncPoint, open_or_create, read_readable, unless_lost,
+};
 use crate::format::{
     Frame, HEADER_BYTES, SegmentHeader, SegmentKind, VALID_NUMBERS, file_name, segment_of,
 };
@@ -93,9 +95,8 @@ impl SegmentImage {
         if image.unreadable.is_empty() {
             return Ok(image);
         }
-        let fetched = match disk.open(&withheld::name(number)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(image),
-            file => file?,
+        let Some(fetched) = unless_lost(disk.open(&withheld::name(number)).map(Some))? else {
+            return Ok(image);
         };
         for &sector in &image.unreadable {
             let end = image.len().min(sector + SECTOR_BYTES);
@@ -216,6 +217,12 @@ impl SegmentImage {
             offset += length;
             bytes = rest;
         }
+    }
+
+    /// Returns whether the file has unreadable sectors, and [`SegmentImage::save`] will overwrite them all.
+    pub(crate) fn replaces_unreadable(&self) -> bool {
+        let is_replaced = |sector: &u64| self.changed.contains(&(sector - sector % BLOCK_BYTES));
+        !self.unreadable.is_empty() && self.unreadable.iter().all(is_replaced)
     }
 
     /// Makes [`SegmentImage::save`] overwrite all unreadable sectors.

@@ -12,7 +12,9 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use crate::disk::{Disk, SyncPoint, is_unreadable, open_or_create, read_readable, unless_full};
+use crate::disk::{
+    Disk, SyncPoint, is_unreadable, open_or_create, read_readable, unless_full, unless_lost,
+};
 use crate::format::{HEADER_BYTES, SegmentHeader};
 use crate::image::{SegmentImage, header_of};
 
@@ -77,16 +79,6 @@ impl KeptHeaders {
             written => written,
         };
         unless_lost(unless_full(written))
-    }
-}
-
-/// Ignores that a file is missing or damaged. That must not prevent the removal of segments.
-fn unless_lost<T: Default>(result: io::Result<T>) -> io::Result<T> {
-    match result {
-        Err(error) if error.kind() == io::ErrorKind::NotFound || is_unreadable(&error) => {
-            Ok(T::default())
-        }
-        result => result,
     }
 }
 

@@ -44,7 +44,7 @@ impl LogPatcher<'_> {
             Ordering::Greater => 0,
         });
         withheld::save(self.0, other.number, &withheld)?;
-        own.save(self.0)
+        self.save(own)
     }
 
     /// Overwrites the unreadable sectors of a segment with invalid data, and returns whether there were any. The log must
@@ -52,7 +52,16 @@ impl LogPatcher<'_> {
     pub fn give_up_unreadable(&self, segment: u64) -> io::Result<bool> {
         let mut own = SegmentImage::read_for_repair(self.0, segment, u64::MAX)?;
         own.give_up_unreadable();
-        own.save(self.0)
+        self.save(own)
+    }
+
+    fn save(&self, image: SegmentImage) -> io::Result<bool> {
+        let (segment, replaces_unreadable) = (image.number, image.replaces_unreadable());
+        let has_changed = image.save(self.0)?;
+        if replaces_unreadable {
+            withheld::remove(self.0, segment)?;
+        }
+        Ok(has_changed)
     }
 
     /// Returns the offset from which this log contradicts a segment of another copy.

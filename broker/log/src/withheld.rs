@@ -4,12 +4,12 @@
 
 use std::io;
 
-use crate::disk::{Disk, SyncPoint, open_or_create, unless_full};
+use crate::disk::{Disk, SyncPoint, open_or_create, unless_full, unless_lost};
 use crate::format::file_name;
 
 const SUFFIX: &str = ".fetched";
 
-/// Records parts of a segment with their offsets. Repeating this changes nothing.
+/// Records parts of a segment with their offsets, unless the disk is full or the file damaged. Repeating this changes nothing.
 pub(crate) fn save(disk: &dyn Disk, segment: u64, parts: &[(u64, &[u8])]) -> io::Result<()> {
     if parts.is_empty() {
         return Ok(());
@@ -22,7 +22,12 @@ pub(crate) fn save(disk: &dyn Disk, segment: u64, parts: &[(u64, &[u8])]) -> io:
         file.sync(SyncPoint::Recovered)?;
         disk.sync_names(SyncPoint::RecoveredNames)
     };
-    unless_full(write())
+    unless_lost(unless_full(write()))
+}
+
+/// Removes the fetched bytes of a segment that no longer needs them.
+pub(crate) fn remove(disk: &dyn Disk, segment: u64) -> io::Result<()> {
+    unless_lost(disk.remove(&name(segment)))
 }
 
 pub(crate) fn name(segment: u64) -> String {
