@@ -235,7 +235,7 @@ impl Process {
         self.broker.store.as_ref()
     }
 
-    /// Returns whether a follower of the process's store is down or has no link, or `None` if the process has never served it.
+    /// Returns whether the process's store has followers that are all down or unlinked, or `None` if the process has never served it.
     pub fn has_lost_follower(&self) -> Option<bool> {
         let state = self.state().filter(|_| self.broker.has_started.get())?;
         let followers = &state.store(self.node.store_id()?)?.followers;
@@ -244,11 +244,8 @@ impl Process {
                 .member(node)
                 .is_ok_and(|it| it.status != MemberStatus::Down)
         };
-        Some(
-            !followers
-                .iter()
-                .all(|&node| is_up(node) && self.node.is_connected(node)),
-        )
+        let is_lost = |&node| !is_up(node) || !self.node.is_connected(node);
+        Some(!followers.is_empty() && followers.iter().all(is_lost))
     }
 
     /// Returns whether a connected client has messages in a backlog.
