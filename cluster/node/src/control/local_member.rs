@@ -392,6 +392,10 @@ impl ConsensusHandler for LocalMember {
         let Committed::Proposal(index, bytes) = entry else {
             return Ok(());
         };
+        // A leader may apply further entries between announcing a snapshot and encoding its state.
+        if index <= self.state_machine.state().last_applied() {
+            return Ok(());
+        }
         // If this node cannot decode the entry, newer nodes have applied it, because leaders only
         // accept proposals that they can decode. Skipping the entry would make this node differ
         // from them.

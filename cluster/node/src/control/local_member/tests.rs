@@ -150,6 +150,20 @@ fn a_batch_contained_in_a_snapshot_is_complete() {
 }
 
 #[test]
+fn entries_that_a_snapshot_already_contains_are_skipped() {
+    let mut member = three_nodes();
+    let index = member.state_machine.state().last_applied();
+    let up = Proposal::Up {
+        node: node(3),
+        previous_epoch: Epoch(index),
+        process: 1,
+    };
+    let applied = member.apply(Committed::Proposal(index - 1, up.encode()));
+    applied.expect("this version wrote it");
+    assert_eq!(member.state_machine.state().last_applied(), index);
+}
+
+#[test]
 fn an_entry_of_a_newer_version_is_a_fatal_error() {
     let member = &mut three_nodes();
     let before = member.state_machine.state().last_applied();
