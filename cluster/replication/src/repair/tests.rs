@@ -294,7 +294,7 @@ async fn the_last_batch_of_an_outdated_copy_needs_no_remains_if_the_log_was_not_
         if is_reopened {
             log = open(&own);
         }
-        append(&log, 3);
+        (3..10).for_each(|record| append(&log, record));
         change(&own, 1, |file| file[48 + 652..][..652].fill(0));
         assert_eq!(repair(&own, &outdated, false).await, !is_reopened);
     }
