@@ -2,11 +2,10 @@
 //!
 //! ```text
 //! slot = magic[8] version:u8 is_durable:u8 segment:u64 offset:u64 boot:u64 file:u64 crc:u32
-//! opening = position:u64 crc:u32
 //! ```
 //!
 //! The slot at byte 512 is overwritten after each commit. The one at byte 0 only changes together with a sync, so it
-//! survives a power failure that tears the other one. Only the owner of a log writes `opening`, at byte 64.
+//! survives a power failure that tears the other one.
 
 use std::io;
 use std::sync::Arc;
@@ -21,7 +20,6 @@ pub const END_MARK: &str = "end";
 const MAGIC_AND_VERSION: &[u8; 9] = b"dunlnend\x01";
 const CHECKED_BYTES: usize = 42;
 const SLOT_BYTES: usize = CHECKED_BYTES + 4;
-const OPENING: usize = 64;
 const LATEST_SLOT: usize = 512;
 
 /// Decoded content of a log's end mark.
@@ -33,9 +31,6 @@ pub(crate) struct EndMark {
     pub is_exact: bool,
     /// Whether the mark was written to another file, so that the log may be an older copy.
     pub is_copied: bool,
-    /// Position of the last batch when the log was last opened. One process has written all later ones, so they have no
-    /// alternatives in other copies.
-    pub opened_after: Option<u64>,
 }
 
 impl EndMark {
@@ -55,10 +50,7 @@ impl EndMark {
         };
         let is_same_boot = slot.boot != 0 && slot.boot == disk.boot_id();
         let is_valid = slot.is_durable || is_same_boot;
-        let opened_after = u64_at(&bytes, OPENING);
-        let has_opening = bytes[OPENING..].starts_with(&encode_opening(opened_after));
         Ok(Some(EndMark {
-            opened_after: has_opening.then_some(opened_after),
             end: if is_valid {
                 slot.end
             } else {
@@ -73,19 +65,13 @@ impl EndMark {
 /// Keeps the end mark of a log up to date. On a full disk, the mark stays behind, so that consumers can still free space.
 pub(crate) struct EndMarkWriter {
     disk: Arc<dyn Disk>,
-    /// See [`EndMark::opened_after`].
-    opened_after: Option<u64>,
     /// The file, and the slot that was written last.
     open: Option<(Box<dyn DiskFile>, Slot)>,
 }
 
 impl EndMarkWriter {
-    pub fn new(disk: Arc<dyn Disk>, opened_after: Option<u64>) -> Self {
-        EndMarkWriter {
-            disk,
-            opened_after,
-            open: None,
-        }
+    pub fn new(disk: Arc<dyn Disk>) -> Self {
+        EndMarkWriter { disk, open: None }
     }
 
     /// Records that the log is written up to `end`, and whether that part is synced. Syncs once per segment.
@@ -96,8 +82,7 @@ impl EndMarkWriter {
                 slot.is_durable = is_durable;
                 file.write_at(LATEST_SLOT as u64, &slot.encode())
             }
-            _ => write_synced(&*self.disk, end, is_durable, self.opened_after)
-                .map(|open| self.open = Some(open)),
+            _ => write_synced(&*self.disk, end, is_durable).map(|open| self.open = Some(open)),
         };
         unless_full(written)
     }
@@ -113,14 +98,13 @@ impl EndMarkWriter {
 
 /// Moves the mark of a log durably, also backwards.
 pub(crate) fn set(disk: &dyn Disk, end: LogOffset) -> io::Result<()> {
-    unless_full(write_synced(disk, end, true, None).map(drop))
+    unless_full(write_synced(disk, end, true).map(drop))
 }
 
 fn write_synced(
     disk: &dyn Disk,
     end: LogOffset,
     is_durable: bool,
-    opened_after: Option<u64>,
 ) -> io::Result<(Box<dyn DiskFile>, Slot)> {
     let file = open_or_create(disk, END_MARK)?;
     let is_new = file.is_empty()?;
@@ -131,8 +115,6 @@ fn write_synced(
         file: file.identity(),
     };
     let mut bytes = slot.encode().to_vec();
-    bytes.resize(OPENING, 0);
-    bytes.extend(opened_after.into_iter().flat_map(encode_opening));
     bytes.resize(LATEST_SLOT, 0);
     bytes.extend(slot.encode());
     file.write_at(0, &bytes)?;
@@ -141,11 +123,6 @@ fn write_synced(
         disk.sync_names(SyncPoint::EndMark)?;
     }
     Ok((file, slot))
-}
-
-fn encode_opening(position: u64) -> Vec<u8> {
-    let position = position.to_le_bytes();
-    [&position[..], &crc32fast::hash(&position).to_le_bytes()].concat()
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -201,6 +178,5 @@ mod tests {
         let bytes = b"dunlnend\x01\x01\x02\0\0\0\0\0\0\0\x03\0\0\0\0\0\0\0\x04\0\0\0\0\0\0\0\x05\0\0\0\0\0\0\0\x38\xf2\x0e\x3f";
         assert_eq!(&slot.encode(), bytes);
         assert_eq!(Slot::decode(bytes), Some(slot));
-        assert_eq!(encode_opening(6), b"\x06\0\0\0\0\0\0\0\xee\xd6\x4d\xa3");
     }
 }

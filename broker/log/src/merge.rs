@@ -16,8 +16,6 @@ pub(crate) struct Comparison {
     frames: Vec<(u64, Frame)>,
     /// Length up to which both images are known to have the same history.
     pub shared_bytes: u64,
-    /// Position of the last batch within that length, or 0.
-    pub shared_position: u64,
     /// Offset at which the images have different valid data.
     pub fork: Option<u64>,
 }
@@ -28,7 +26,6 @@ impl Comparison {
             header: None,
             frames: Vec::new(),
             shared_bytes: 0,
-            shared_position: 0,
             fork: None,
         };
         match (own.header(), other.header()) {
@@ -81,7 +78,7 @@ impl Comparison {
             is_after_gap = false;
             // Different histories can have equal markers.
             if is_shared && frame.records > 0 {
-                (self.shared_bytes, self.shared_position) = (offset, position);
+                self.shared_bytes = offset;
             }
         }
     }

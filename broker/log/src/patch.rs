@@ -4,7 +4,6 @@ use std::cmp::Ordering;
 use std::io;
 
 use crate::disk::{Disk, SyncPoint};
-use crate::end_mark::EndMark;
 use crate::format::{SegmentKind, file_name};
 use crate::image::{SegmentImage, header_of, segment_numbers};
 use crate::merge::Comparison;
@@ -32,7 +31,7 @@ impl LogPatcher<'_> {
         let mut own = SegmentImage::read_for_repair(self.0, other.number, limit)?;
         let next = header_of(self.0, other.number + 1)?.map(|header| header.first);
         let comparison = Comparison::new(&own, other);
-        let trusted = if is_same_history || self.has_written_since(comparison.shared_position)? {
+        let trusted = if is_same_history {
             limit
         } else {
             limit.min(comparison.shared_bytes)
@@ -54,14 +53,6 @@ impl LogPatcher<'_> {
         let mut own = SegmentImage::read_for_repair(self.0, segment, u64::MAX)?;
         own.give_up_unreadable();
         self.save(own)
-    }
-
-    /// Returns whether one process has written the batch at this position and all later ones of this log. A copy with that
-    /// batch can then have no others behind it.
-    fn has_written_since(&self, position: u64) -> io::Result<bool> {
-        let mark = EndMark::read(self.0)?.filter(|mark| !mark.is_copied);
-        let opened_after = mark.and_then(|mark| mark.opened_after);
-        Ok(opened_after.is_some_and(|opened_after| position > opened_after))
     }
 
     fn save(&self, image: SegmentImage) -> io::Result<bool> {

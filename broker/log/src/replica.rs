@@ -52,7 +52,7 @@ impl LogReplica {
     /// Opens the replica stored on `disk`, or starts an empty one.
     pub fn new(disk: Arc<dyn Disk>) -> Self {
         LogReplica {
-            end_mark: EndMarkWriter::new(disk.clone(), None),
+            end_mark: EndMarkWriter::new(disk.clone()),
             disk,
             current: None,
         }

@@ -106,7 +106,7 @@ impl Writer {
                 .map_err(|error| failed("removing", name, error))?;
         }
         Ok(Writer {
-            end_mark: EndMarkWriter::new(disk.clone(), Some(position)),
+            end_mark: EndMarkWriter::new(disk.clone()),
             disk,
             counters,
             segments,

@@ -281,26 +281,6 @@ async fn the_last_batch_of_an_outdated_copy_is_recognized_by_its_remains() {
 }
 
 #[tokio::test]
-async fn the_last_batch_of_an_outdated_copy_needs_no_remains_if_the_log_was_not_opened_since() {
-    for is_reopened in [false, true] {
-        let own = MemoryDisk::default();
-        let mut log = open(&own);
-        let append = |log: &Log, record| {
-            log.append(&[record; 600], Urgency::Now);
-            log.commit_all().expect("it is written");
-        };
-        (1..3).for_each(|record| append(&log, record));
-        let outdated = own.copy();
-        if is_reopened {
-            log = open(&own);
-        }
-        (3..10).for_each(|record| append(&log, record));
-        change(&own, 1, |file| file[48 + 652..][..652].fill(0));
-        assert_eq!(repair(&own, &outdated, false).await, !is_reopened);
-    }
-}
-
-#[tokio::test]
 async fn damage_after_the_end_of_a_complete_copy_is_cut_off() {
     let own = filled();
     let follower = own.copy();
