@@ -13,7 +13,7 @@ use crate::api::dispatch;
 use crate::http::guard::{self, Caller};
 use crate::http::reply::{self, Reply};
 
-/// Time limit for a request, above that of a removal.
+/// Time limit for a request. It exceeds the limit for a removal, so that its error arrives.
 const TIMEOUT: Duration = Duration::from_secs(25);
 
 /// Handles a request for the state of the cluster or for a removal. Returns `None` for other requests, and if this node

@@ -44,7 +44,7 @@ pub async fn prepare_data_dir(
         if let Some(record) = failover()? {
             let preload = take_store_back(loaded, record, requests, &on_wait).await?;
             prepared.preload = keep_if_usable(loaded, preload).await?;
-            // Otherwise this process may have received nothing, and the directory may be an old copy.
+            // Without a preload, this process may not have received the log, and the directory may be an old copy.
             prepared.is_unchecked = has_copies && prepared.preload.is_none();
         }
         // A preloaded store was checked while its clients were still served.

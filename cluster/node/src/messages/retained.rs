@@ -32,7 +32,7 @@ const PAGE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time without a new page of retained messages after which this node accepts clients although
 /// messages may be missing.
 const NO_SOURCE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time after which this node copies from the nodes that know it, although others don't yet.
+/// Time after which this node starts to copy although some nodes haven't applied the start of its epoch.
 const PRELIMINARY_COPY_DELAY: Duration = Duration::from_secs(1);
 /// Time for which tombstones (records of deleted retained messages) are kept after all nodes have
 /// them, because an older message may still be in transit.
