@@ -76,7 +76,7 @@ pub(crate) fn describe(item: &Item) -> DeadLetter {
             letter.provenance(),
         ),
         reason: value(REASON).into(),
-        worker: value(CONSUMER).into(),
+        consumer: value(CONSUMER).into(),
         deliveries: value(DELIVERIES).parse().unwrap_or_default(),
         failed_ms: value(TIME).parse().unwrap_or_default(),
     }

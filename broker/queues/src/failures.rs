@@ -12,7 +12,7 @@ pub struct FailedDelivery<'a> {
     pub queue: &'a str,
     pub message: &'a Message,
     /// Client ID of the consumer.
-    pub worker: &'a str,
+    pub consumer: &'a str,
     /// Number of this delivery, starting at 1.
     pub delivery: u32,
     pub reason: &'a str,

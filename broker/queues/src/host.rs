@@ -378,7 +378,7 @@ impl<P: Placement> Host<P> {
     async fn serve_link(self: Rc<Self>, peer: Peer) {
         // Without the boxes, the task of each link would be as large as that of the largest kind.
         match (&self.engine, peer.request.clone()) {
-            (Engine::Queue(queue), Request::Work(consumer, window)) => {
+            (Engine::Queue(queue), Request::Consume(consumer, window)) => {
                 Box::pin(queue.serve(peer, consumer, window)).await
             }
             (Engine::Stream(stream), Request::Read(consumer, cursor)) => {
@@ -389,7 +389,7 @@ impl<P: Placement> Host<P> {
                 let reply = Box::pin(self.execute(command, &peer)).await;
                 peer.offer(Offer::Reply(reply.unwrap_or_else(Reply::Failed)));
             }
-            (_, Request::Work(..) | Request::Read(..)) => {
+            (_, Request::Consume(..) | Request::Read(..)) => {
                 debug_assert!(false, "{} is of another kind", self.id)
             }
         }

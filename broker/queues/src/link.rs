@@ -25,7 +25,7 @@ pub enum Request {
     /// Reports the topics that the feed takes from all nodes.
     Watch,
     /// Takes messages from a queue, with at most this number unacknowledged.
-    Work(Consumer, u16),
+    Consume(Consumer, u16),
     /// Reads a stream.
     Read(Consumer, Cursor),
     Manage(Command),

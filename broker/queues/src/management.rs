@@ -155,7 +155,7 @@ pub struct DeadLetter {
     /// Cause of the last failure.
     pub reason: String,
     /// Client ID of the last consumer.
-    pub worker: String,
+    pub consumer: String,
     pub deliveries: u32,
     /// Time of the last failure, in milliseconds since 1970.
     pub failed_ms: u64,

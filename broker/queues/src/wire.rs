@@ -49,7 +49,7 @@ pub(crate) trait Frame: Sized {
 
 impl Frame for (FeedId, Request) {
     fn put(&self, _: WallTime, out: &mut Vec<u8>) {
-        if let Request::Work(consumer, _) | Request::Read(consumer, _) = &self.1
+        if let Request::Consume(consumer, _) | Request::Read(consumer, _) = &self.1
             && let Some(tenant) = &consumer.tenant
         {
             out.put_u8(TENANT_REQUEST);
@@ -57,7 +57,7 @@ impl Frame for (FeedId, Request) {
         }
         match &self.1 {
             Request::Watch => out.put_u8(1),
-            Request::Work(consumer, window) => {
+            Request::Consume(consumer, window) => {
                 out.put_u8(2);
                 put_json(out, &(&consumer.client_id, &consumer.filter));
                 out.put_u16(*window);
@@ -97,7 +97,7 @@ impl Frame for (FeedId, Request) {
         };
         let request = match input.try_get_u8()? {
             1 => Request::Watch,
-            2 => Request::Work(consumer(input)?, input.try_get_u16()?),
+            2 => Request::Consume(consumer(input)?, input.try_get_u16()?),
             3 => {
                 let consumer = consumer(input)?;
                 let tag = input.try_get_u8()?;
@@ -126,7 +126,7 @@ impl Frame for (FeedId, Request) {
 
     fn for_version_4(&self) -> Option<Self> {
         let mut frame = self.clone();
-        if let Request::Work(consumer, _) | Request::Read(consumer, _) = &mut frame.1 {
+        if let Request::Consume(consumer, _) | Request::Read(consumer, _) = &mut frame.1 {
             consumer.tenant = None;
         }
         Some(frame)

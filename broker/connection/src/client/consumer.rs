@@ -32,12 +32,12 @@ pub(crate) struct Consumer {
 }
 
 pub(crate) enum Role {
-    Worker(WorkerState),
+    QueueConsumer(QueueConsumerState),
     Reader(ReaderState),
 }
 
 #[derive(Default)]
-pub(crate) struct WorkerState {
+pub(crate) struct QueueConsumerState {
     pub window: u16,
     /// Results that were not sent to the host yet.
     outcomes: Vec<(u64, Outcome)>,
@@ -62,10 +62,10 @@ pub(crate) struct ReaderState {
 }
 
 impl Role {
-    pub fn worker(window: u16) -> Self {
-        Role::Worker(WorkerState {
+    pub fn queue_consumer(window: u16) -> Self {
+        Role::QueueConsumer(QueueConsumerState {
             window,
-            ..WorkerState::default()
+            ..QueueConsumerState::default()
         })
     }
 
@@ -82,7 +82,7 @@ impl Role {
     /// Returns the request with which the consumer continues.
     fn request(&self, description: &dunlin_queues::Consumer) -> Request {
         match self {
-            Role::Worker(worker) => Request::Work(description.clone(), worker.window),
+            Role::QueueConsumer(state) => Request::Consume(description.clone(), state.window),
             Role::Reader(reader) => {
                 let cursor = reader.read.map(|(opened, next)| opened.cursor_at(next));
                 Request::Read(
@@ -138,14 +138,14 @@ impl Consumer {
     }
 
     pub fn is_retired(&self) -> bool {
-        matches!(&self.role, Role::Worker(worker) if worker.is_retired)
+        matches!(&self.role, Role::QueueConsumer(state) if state.is_retired)
     }
 
     /// Returns until when SUBACK waits for this consumer, or `None` if it doesn't.
     pub fn opens_until(&self) -> Option<Monotonic> {
         match &self.role {
             Role::Reader(reader) => reader.opens_until,
-            Role::Worker(_) => None,
+            Role::QueueConsumer(_) => None,
         }
     }
 
@@ -162,7 +162,7 @@ impl Consumer {
     ) -> Result<(), Failure> {
         while let Poll::Ready(offer) = self.link.poll_offer(context) {
             match (offer, &mut self.role) {
-                (Some(Offer::Messages { items, .. }), Role::Worker(_)) => {
+                (Some(Offer::Messages { items, .. }), Role::QueueConsumer(_)) => {
                     self.pending.extend(items)
                 }
                 (Some(Offer::Messages { items, next }), Role::Reader(reader)) => {
@@ -190,12 +190,12 @@ impl Consumer {
                     ));
                 }
                 (Some(_), _) => {}
-                (None, Role::Worker(worker)) => {
+                (None, Role::QueueConsumer(state)) => {
                     self.number = new_number();
                     self.pending.clear();
-                    worker.outcomes.clear();
-                    worker.renewal = None;
-                    if worker.is_retired {
+                    state.outcomes.clear();
+                    state.renewal = None;
+                    if state.is_retired {
                         break;
                     }
                     self.reopen(feeds);
@@ -230,18 +230,18 @@ impl Consumer {
 
     /// Records the outcome of a queue's message, for the next report to the host. Does nothing for the reader of a stream.
     pub fn settle(&mut self, number: u64, outcome: Outcome) {
-        if let Role::Worker(worker) = &mut self.role {
-            worker.outcomes.push((number, outcome));
+        if let Role::QueueConsumer(state) = &mut self.role {
+            state.outcomes.push((number, outcome));
         }
     }
 
     /// Notes that the client has acknowledged a message of another consumer, so that the timeouts of this consumer's later
     /// messages restart. `next_sent` returns the number of the first such message that was already sent to the client.
     pub fn renew(&mut self, next_sent: impl FnOnce() -> Option<u64>) {
-        if let Role::Worker(worker) = &mut self.role
-            && worker.renewal.is_none()
+        if let Role::QueueConsumer(state) = &mut self.role
+            && state.renewal.is_none()
         {
-            worker.renewal = next_sent().or(self.pending.front().map(|item| item.number));
+            state.renewal = next_sent().or(self.pending.front().map(|item| item.number));
         }
     }
 
@@ -257,12 +257,12 @@ impl Consumer {
     ) -> Option<StreamPosition> {
         let reader = match &mut self.role {
             Role::Reader(reader) => reader,
-            Role::Worker(worker) => {
-                if !worker.outcomes.is_empty() {
+            Role::QueueConsumer(state) => {
+                if !state.outcomes.is_empty() {
                     self.link
-                        .answer(Answer::Settled(std::mem::take(&mut worker.outcomes)));
+                        .answer(Answer::Settled(std::mem::take(&mut state.outcomes)));
                 }
-                if let Some(from) = worker.renewal.take() {
+                if let Some(from) = state.renewal.take() {
                     self.link.answer(Answer::Renew(from));
                 }
                 return None;

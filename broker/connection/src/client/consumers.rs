@@ -94,10 +94,10 @@ impl Consumers {
                 return true;
             }
             consumer.answer(Answer::Stop);
-            let Role::Worker(worker) = &mut consumer.role else {
+            let Role::QueueConsumer(state) = &mut consumer.role else {
                 return false;
             };
-            worker.is_retired = true;
+            state.is_retired = true;
             true
         });
     }

@@ -108,7 +108,7 @@ pub(super) fn start(
     if has_consumer(client, &subscription) {
         return update_options(client, worker);
     }
-    let (mut role, mut first_cursor) = (Role::worker(client.mqtt.window()), None);
+    let (mut role, mut first_cursor) = (Role::queue_consumer(client.mqtt.window()), None);
     if address.id.kind() == FeedKind::Stream {
         let ((text, start), now_ms) = (
             start.unwrap_or(("".into(), Start::Latest)),
@@ -193,7 +193,7 @@ pub(crate) fn review(client: &mut Client, worker: &Worker, default_start: Start)
             continue;
         }
         let role = match address.id.kind() {
-            FeedKind::Queue => Role::worker(client.mqtt.window()),
+            FeedKind::Queue => Role::queue_consumer(client.mqtt.window()),
             FeedKind::Stream => {
                 let positions =
                     positions.get_or_insert_with(|| router.progress(&client.session).positions);

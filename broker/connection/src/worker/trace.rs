@@ -104,17 +104,17 @@ impl Traces {
         let FailedDelivery {
             queue,
             message,
-            worker,
+            consumer,
             delivery,
             reason,
             is_last,
         } = failure;
         let (watchers, topic) = (self.watchers.read(), message.topic());
-        let matches = |one: &&Arc<Watcher>| one.may_match(worker) && one.matches(Some(topic));
+        let matches = |one: &&Arc<Watcher>| one.may_match(consumer) && one.matches(Some(topic));
         for watcher in watchers.iter().filter(matches) {
             let packet = TracedPacket {
                 at,
-                client_id: worker.into(),
+                client_id: consumer.into(),
                 is_incoming: true,
                 packet: if is_last { "DEAD LETTER" } else { "RETRY" },
                 packet_id: None,

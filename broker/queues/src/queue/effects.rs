@@ -26,7 +26,7 @@ impl Queue {
             self.observer.report(FailedDelivery {
                 queue: self.name(),
                 message: &message,
-                worker: &consumer,
+                consumer: &consumer,
                 delivery,
                 reason: &cause.to_string(),
                 is_last: false,
@@ -87,7 +87,7 @@ impl Queue {
         self.observer.report(FailedDelivery {
             queue: self.name(),
             message: &job.message,
-            worker: consumer,
+            consumer,
             delivery: job.attempts(),
             reason: &reason,
             is_last: true,

@@ -44,7 +44,7 @@ fn requests_keep_their_bytes() {
     let retry = Command::RetryDeadLetters(Selection::Ids(vec!["x".into()]));
     for (request, expected) in [
         (Request::Watch, "01"),
-        (Request::Work(consumer(), 10), r##"02 '["c","#"] 000a"##),
+        (Request::Consume(consumer(), 10), r##"02 '["c","#"] 000a"##),
         (
             read(Cursor::Time(2)),
             r##"03 '["c","#"] 00 0000000000000000 0000000000000002"##,
@@ -149,7 +149,7 @@ fn nodes_with_cluster_version_4_get_only_frames_that_they_know() {
     };
     let request = (
         FeedId::new(FeedKind::Queue, "q").unwrap(),
-        Request::Work(consumer, 10),
+        Request::Consume(consumer, 10),
     );
     check(&request, r#"06 't 02 '["c","f"] 000a '$queue.q"#);
     check(
