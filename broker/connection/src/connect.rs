@@ -1,6 +1,8 @@
 //! Start of a connection: from an accepted socket to an accepted or refused client.
 
 mod abandoned;
+mod accept;
+mod admission_checks;
 mod attach;
 mod authenticate;
 mod connecting;

@@ -1,44 +1,27 @@
-//! Assignment of a session to an authenticated client, and retransmission of the session's unacknowledged messages.
+//! Assignment of a session to an authenticated client.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
+use std::task::Poll;
 
-use crate::connect::{presence, tenants};
-use crate::quotas::TenantSlot;
-use crate::subscriber::feeds;
-use dunlin_auth::{Decision, Login, LoginStatus, Principal};
+use dunlin_auth::{Login, LoginStatus, Principal};
 use dunlin_codec::ReasonCode;
 use dunlin_metrics::{Counter, Incident};
-use dunlin_net::Peer;
-use dunlin_queues::Start;
-use dunlin_router::ports::PendingAcks;
 use dunlin_router::{
-    AttachError, AttachRequest, Attached, CheckScope, ClientInfo, NODE_ISOLATED, Presence,
-    Revocation, Router, Session,
+    AttachError, AttachRequest, Attached, ClientInfo, NODE_ISOLATED, Presence, Revocation, Router,
+    Session,
 };
-use dunlin_session::{AcceptOptions, Failure, Negotiated};
+use dunlin_session::{Failure, Negotiated};
 
 use crate::ConnectionLimits;
-use crate::client::Client;
-use crate::client::permissions::Permissions;
-use crate::client::rate_limits::RateLimits;
-use crate::client::sampler::Sampler;
 use crate::connect::authenticate::Authenticated;
 use crate::connect::connecting::{ConnectingClient, Refusal};
+use crate::connect::{presence, tenants};
 use crate::connection::Connection;
-use crate::connection::draining::Draining;
 use crate::connection::finish::finish_unstarted;
-use crate::listener::{ListenerContext, is_reserved_client_id};
-use crate::output::Output;
-use crate::output::socket::Socket;
-use crate::publisher::Publisher;
-use crate::read_access::{record_identity, session_listener};
-use crate::reauthentication::Reauthentication;
-use crate::subscriber::{Subscriber, releases};
-use crate::worker::timer::ConnectionTimer;
-use crate::worker::turn::Turn;
+use crate::listener::is_reserved_client_id;
+use crate::read_access::record_identity;
 
 /// Maximum length of a user name in the log message about a session takeover, in bytes.
 const MAX_USER_NAME_BYTES: usize = 256;
@@ -302,127 +285,6 @@ impl ConnectingClient {
             revocation: None,
         }
     }
-
-    /// Creates the connection of a client that has its session. CONNACK and retransmitted messages are sent when the
-    /// connection is polled. Without `may_acknowledge`, the connection is about to close, and sends nothing.
-    fn connection(
-        self,
-        authenticated: Authenticated,
-        attached: Attached,
-        limits: &ConnectionLimits,
-        slot: Option<TenantSlot>,
-        may_acknowledge: bool,
-    ) -> Connection {
-        let Authenticated {
-            mut negotiated,
-            principal,
-            grant,
-            recheck,
-            certificate,
-            continuation,
-            ..
-        } = authenticated;
-        let listener = self.listener;
-        if limits.log_connections && continuation.is_none() {
-            log_connect(&listener, &self.peer, &negotiated, &principal, &attached);
-        }
-        let worker = self.worker;
-        let mut out = Vec::new();
-        // No waker is needed, because the connection is polled right after this.
-        let context = &mut Context::from_waker(Waker::noop());
-        let turn = &mut Turn::new(&worker, context, &mut out);
-        let now = turn.now.monotonic;
-        let will = negotiated.will.take().map(Box::new);
-        let resumes = attached.state.is_some();
-        let accept_options = AcceptOptions {
-            state: attached.state,
-            authentication_data: grant.data.map(Into::into),
-        };
-        turn.conditions.hold_for_commit(attached.commit);
-        let mut rates = RateLimits::new(slot);
-        rates.configure(
-            limits,
-            listener.access.load().tenancy(),
-            &principal,
-            self.admission.shared_rates(),
-            now,
-        );
-        let has_assigned_id = negotiated.has_assigned_client_id();
-        let mut client = Client {
-            kind: limits.client_kind(),
-            protocol: self.peer.protocol,
-            session: attached.session,
-            mqtt: negotiated.accept(turn.now, accept_options, turn.out),
-            permissions: Permissions::new(listener.access.load_full(), principal),
-            rates,
-            consumers: None,
-            sampler: Sampler::default(),
-            listener,
-        };
-        if client.is_node() {
-            // A store that has lost its latest changes may lack the whole queue for a node, including the mark that says
-            // that the node may still hold unknown packet IDs. So always assume that it does.
-            client.mqtt.assume_unknown_ids();
-        }
-        client.resume_rates(self.admission.recent_rates(), has_assigned_id);
-        // The metrics don't count connections of other cluster nodes as clients.
-        let counters = &worker.counters;
-        counters.add(Counter::ConnectionsOpened, u64::from(!client.is_node()));
-        worker.count_connection(1);
-        let mut output = Output::default();
-        if let Some(continuation) = continuation {
-            // The client has already received CONNACK and the inflight messages from the other node.
-            turn.out.clear();
-            client.install_read_permissions(CheckScope::All);
-            client.permissions.recheck_deliveries();
-            let aliases = continuation
-                .aliases
-                .iter()
-                .map(|(alias, topic)| (*alias, &**topic));
-            client.mqtt.continue_connection(aliases);
-            output.push_released(&continuation.unsent);
-            // The receiver is only dropped at shutdown.
-            let _ = continuation.attached.send(());
-        } else if resumes {
-            client.install_read_permissions(CheckScope::All);
-            resume(&mut client, turn);
-        } else {
-            client.install_read_permissions(CheckScope::Marked);
-        }
-        if resumes {
-            // A stored session lacks a position in a stream only if it subscribed before the stream was declared.
-            let start = if client.session.is_stored() {
-                Start::Earliest
-            } else {
-                Start::Latest
-            };
-            feeds::review(&mut client, &worker, start);
-        }
-        let publisher = Publisher::new(will);
-        publisher.save_will(&mut client, turn);
-        if !may_acknowledge {
-            let never = Arc::<PendingAcks>::default();
-            never.add();
-            turn.conditions.hold_for_acks(Some(never));
-        }
-        output.push(turn, client.mqtt.version());
-        let expires_at = grant.expires_in.map(|expires| now + expires);
-        Connection {
-            subscriber: Subscriber::new(counters.turn_start_us()),
-            socket: Socket::new(self.stream, counters.traffic(&client.listener.name)),
-            client,
-            publisher,
-            reauthentication: Reauthentication::new(expires_at, certificate)
-                .with_recheck(recheck, now),
-            partial_packet: self.input.into(),
-            output,
-            timer: ConnectionTimer::default(),
-            draining: Draining::default(),
-            number: self.number,
-            admission: self.admission,
-            worker,
-        }
-    }
 }
 
 /// Ends a session that was left by a deleted user with the same user name as the client. The check of all sessions that
@@ -470,33 +332,6 @@ async fn wait_for_earlier_connections(router: &Router, session: &Session) {
     .await;
 }
 
-/// Retransmits the session's unacknowledged messages, except those that the client may no longer receive.
-fn resume(client: &mut Client, turn: &mut Turn<'_, '_>) {
-    releases::check_connections(client, turn.worker);
-    let now = turn.now;
-    let has_read_checks = session_listener(&client.session).is_some();
-    let Client {
-        mqtt, permissions, ..
-    } = client;
-    let mount_point = mqtt.options().mount_point.clone();
-    if permissions.is_restricted() || has_read_checks {
-        // The session's subscriptions may have been made by another user or under older access rules.
-        permissions.recheck_deliveries();
-    }
-    let denied = mqtt.remove_deliveries(|delivery| {
-        // If a plugin can't decide, the message is retransmitted, because it was allowed when it was first sent.
-        let decision = permissions.may_receive(delivery, now.monotonic);
-        !mount_point.contains(delivery.message.topic_bytes())
-            || !matches!(decision, Decision::Allow | Decision::Unavailable)
-    });
-    client.drop_inflight(turn, denied, Counter::DeliveriesDenied);
-    let too_large = client.mqtt.resume(now.wall, turn.out);
-    if !too_large.is_empty() {
-        client.report_too_large(&turn.worker.counters);
-    }
-    client.drop_inflight(turn, too_large, Counter::DroppedTooLarge);
-}
-
 fn attach_failure(error: &AttachError) -> Failure {
     let reason = match error {
         // Server busy (0x89) replaces reason code 0x8E (Session taken over), which isn't allowed in CONNACK.
@@ -508,26 +343,4 @@ fn attach_failure(error: &AttachError) -> Failure {
         AttachError::Store(_) | AttachError::UnconfirmedWill => ReasonCode::ServerUnavailable,
     };
     Failure::new(reason, error.to_string())
-}
-
-fn log_connect(
-    listener: &ListenerContext,
-    peer: &Peer,
-    negotiated: &Negotiated,
-    principal: &Principal,
-    attached: &Attached,
-) {
-    let user = listener.access.load().tenancy().user_of(principal);
-    tracing::info!(
-        client_id = principal.client_id(),
-        user = user.as_deref(),
-        address = peer.address.map(tracing::field::display),
-        listener = %listener.name,
-        protocol = %peer.protocol,
-        version = ?negotiated.version,
-        clean_start = negotiated.clean_start,
-        session_present = attached.state.is_some(),
-        keep_alive = negotiated.keep_alive,
-        "client connected"
-    );
 }

@@ -1,0 +1,144 @@
+//! Checks that can refuse a connecting client regardless of its credentials: bans, memory pressure, a changed address and
+//! connection limits.
+
+use std::task::{Context, Poll, Waker};
+
+use dunlin_auth::{AccessPolicy, network_of};
+use dunlin_codec::ReasonCode;
+use dunlin_metrics::Counter;
+use dunlin_router::MemoryPressure;
+use dunlin_session::{Failure, Negotiated};
+use dunlin_topic::tenant;
+
+use crate::admission::bans::BanTarget;
+use crate::connect::connecting::{ConnectingClient, Refusal};
+
+impl ConnectingClient {
+    /// Refuses a client whose address, client ID or user name is banned. Called before authentication, so that banned
+    /// clients can't test passwords, and again afterwards, because the user name may differ and bans may have been
+    /// added.
+    pub fn check_bans(&self, negotiated: &Negotiated, user: Option<&str>) -> Result<(), Refusal> {
+        let access = self.listener.access.load();
+        let tenant = tenant::of(&negotiated.client_id);
+        if let Some((tenant, user)) = tenant.zip(user) {
+            let now = self.worker.now().wall;
+            self.admission
+                .shared()
+                .check_short_name(&access, tenant, user, now);
+        }
+        let user = user.map(|user| access.tenancy().full_name(tenant, user));
+        self.check_bans_of(negotiated, &negotiated.client_id, user.as_deref())
+    }
+
+    /// Like [`Self::check_bans`], but skips the client ID and the user name if their tenant is only known after the login.
+    pub(super) fn check_bans_before_login(
+        &self,
+        access: &AccessPolicy,
+        negotiated: &Negotiated,
+        user: Option<&str>,
+    ) -> Result<(), Refusal> {
+        let client_id = if access.tenancy().is_enabled() {
+            ""
+        } else {
+            &negotiated.client_id
+        };
+        let tenancy = access.tenancy();
+        let user = user.filter(|user| !access.plugin_may_choose_tenant(user));
+        let user = user.map(|user| {
+            if access.has_user(user) {
+                tenancy.name_of_file_user(user)
+            } else {
+                tenancy.full_name(tenancy.listener.as_deref(), user)
+            }
+        });
+        self.check_bans_of(negotiated, client_id, user.as_deref())
+    }
+
+    pub(super) fn check_bans_of(
+        &self,
+        negotiated: &Negotiated,
+        client_id: &str,
+        user: Option<&str>,
+    ) -> Result<(), Refusal> {
+        let (bans, now) = (self.admission.bans(), self.worker.now().wall);
+        let address = self.peer.address.map(|address| address.ip());
+        let id = || client_id.into();
+        let reason = address
+            .and_then(|address| {
+                let device = || BanTarget::Device(id(), network_of(address));
+                let reason = bans.reason_for_address(address, now);
+                reason.or_else(|| bans.reason(device, now))
+            })
+            .or_else(|| bans.reason(|| BanTarget::Client(id()), now))
+            .or_else(|| user.and_then(|user| bans.reason(|| BanTarget::User(user.into()), now)));
+        match reason {
+            Some(reason) => {
+                let failure = Failure::new(ReasonCode::Banned, reason);
+                Err(Refusal::new(negotiated, failure))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Returns whether a client may own an offline session with queued messages. Only that client can free their memory, by
+    /// receiving them.
+    fn would_free_memory(&self, client_id: &str, user: Option<&str>) -> bool {
+        let named = user.and_then(tenant::split_user);
+        let of_tenant = named.map(|(name, _)| tenant::client_id(name, client_id));
+        let candidates = of_tenant.as_deref().into_iter().chain([client_id]);
+        let mut sessions = candidates.filter_map(|id| self.worker.router.session(id));
+        sessions.any(|session| !session.is_connected() && session.queue_len() > 0)
+    }
+
+    /// Refuses a client if memory is exhausted. Called before the password check, which needs memory itself.
+    pub(super) fn check_memory_pressure(
+        &self,
+        negotiated: &Negotiated,
+        user: Option<&str>,
+    ) -> Result<(), Refusal> {
+        let pressure = self.worker.router.memory_pressure();
+        if pressure < MemoryPressure::Exhausted
+            || self.would_free_memory(&negotiated.client_id, user)
+        {
+            return Ok(());
+        }
+        let counters = &self.worker.counters;
+        counters.add(Counter::ConnectionsShortOfMemory, 1);
+        let failure = Failure::new(ReasonCode::QuotaExceeded, pressure.as_str());
+        Err(Refusal::new(negotiated, failure))
+    }
+
+    /// Refuses a QUIC client that has moved to another host since its handshake, because the broker would authenticate
+    /// it for an address that it no longer has.
+    pub(super) fn check_address(&mut self, negotiated: &Negotiated) -> Result<(), Refusal> {
+        let context = &mut Context::from_waker(Waker::noop());
+        let Poll::Ready(to) = self.stream.poll_address_change(context) else {
+            return Ok(());
+        };
+        if self.peer.address.is_some_and(|from| from.ip() == to.ip()) {
+            self.peer.address = Some(to);
+            return Ok(());
+        }
+        let cause = "the client changed its address before CONNECT, and must connect again";
+        let failure = Failure::new(ReasonCode::ServerUnavailable, cause);
+        Err(Refusal::new(negotiated, failure))
+    }
+
+    /// Waits for a free slot if the client was accepted while a connection limit was reached. If the client has an old
+    /// connection, it replaces that one without waiting, because a dead connection may look alive for a long time.
+    pub(super) async fn find_slot(&mut self, negotiated: &Negotiated) -> Result<(), Refusal> {
+        if self.admission.has_slot() {
+            return Ok(());
+        }
+        let session = self.worker.router.session(&negotiated.client_id);
+        if session.is_some_and(|session| session.is_connected()) {
+            self.admission.take_over_slot();
+            return Ok(());
+        }
+        self.admission.wait_for_slot().await.map_err(|refused| {
+            self.worker.counters.add(refused.counter(), 1);
+            let failure = Failure::new(ReasonCode::QuotaExceeded, refused.as_str());
+            Refusal::new(negotiated, failure)
+        })
+    }
+}
