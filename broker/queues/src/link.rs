@@ -3,7 +3,7 @@
 //! | [`Request`] | Offers of the host | Answers |
 //! |---|---|---|
 //! | `Watch` | `Filters`, now and after each change | |
-//! | `Work` | `Messages`, as long as the consumer's window has room; `Evicted` | `Settled`, `Renew`, `Permitted`, `Stop`, `Leave` |
+//! | `Consume` | `Messages`, as long as the consumer's window has room; `Evicted` | `Settled`, `Renew`, `Permitted`, `Stop`, `Leave` |
 //! | `Read` | `Opened`, then two batches of `Messages` ahead; `Recall` | `Next` for each batch; `Rewind` |
 //! | `Manage` | `Messages` for a list, then `Reply` | |
 //!
