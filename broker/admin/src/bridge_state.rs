@@ -23,11 +23,11 @@ pub struct BridgeState {
     /// Number of messages that wait for the remote system: those in the queue, and those that the bridge has taken from
     /// the queue but not yet delivered.
     pub queued: usize,
-    /// Number of the messages in `queued` that have left the queue.
+    /// Number of the messages in `queued` that the bridge has taken from the queue but not yet delivered.
     pub taken: usize,
     /// Maximum number of messages in the queue.
     pub queue_limit: usize,
-    /// Size of the messages in the queue, without those that have left it.
+    /// Size of the messages in the queue, without those that the bridge has already taken from it.
     pub bytes: usize,
     /// Maximum for `bytes`.
     pub bytes_limit: usize,
@@ -35,10 +35,10 @@ pub struct BridgeState {
     pub queues_qos_0: bool,
     /// Whether the queue has no room for new messages.
     pub is_queue_full: bool,
-    /// Whether `limits.disk` is the reason for this.
+    /// Whether the queue is full because `limits.disk` is reached.
     pub is_disk_full: bool,
     pub when_full: WhenFull,
-    /// Fate of a message with QoS 1, if the queue is full.
+    /// What happens to a new message with QoS 1; `None` unless the queue is full.
     pub verdict: Option<Verdict>,
     pub forecast: QueueForecast,
     /// Number of messages that didn't fit into the queue.
@@ -58,8 +58,8 @@ pub fn failing_or_busy(admin: &Admin) -> Vec<BridgeState> {
     states
 }
 
-/// Returns the number of queued messages of a session for lists of clients. For a remote system, it is
-/// [`BridgeState::queued`], so that all pages show the same number.
+/// Returns the number of queued messages of a session, as shown in lists of clients. For the session of a bridge or
+/// webhook, this is [`BridgeState::queued`], so that all dashboard pages show the same number.
 pub fn queued_messages(admin: &Admin, session: &Session) -> usize {
     let name = session.client_id.strip_prefix(BRIDGE_CLIENT_ID_PREFIX);
     match name.and_then(|name| admin.bridges.borrow().stats_of(name)) {
@@ -105,7 +105,7 @@ impl BridgeState {
             .map(|(verdict, _)| verdict);
         state.is_queue_full = state.verdict.is_some();
         state.forecast = QueueForecast::read(admin, &session);
-        // The oldest message has left the queue while the remote system retries it.
+        // While the bridge retries the oldest message, that message is no longer in the queue.
         let blocking = state.stats.status.blocking.as_ref();
         let blocked_for = blocking.and_then(|it| it.timestamp).map(seconds_since);
         state.forecast.age = state.forecast.age.max(blocked_for);
@@ -126,13 +126,13 @@ impl BridgeState {
             && self.bytes_limit < usize::MAX
     }
 
-    /// Returns how much of the nearer limit of the queue is in use.
+    /// Returns how full the queue is, in percent of its message limit or its byte limit, whichever gives more.
     pub fn queue_percent(&self) -> usize {
         let percent = |used: usize, limit: usize| used.saturating_mul(100) / limit.max(1);
         percent(self.queued, self.queue_limit).max(percent(self.bytes, self.bytes_limit))
     }
 
-    /// Returns the last error. If it is about a message for which others wait, the text names that message.
+    /// Returns the last error. If the error is about a message that blocks the queue, the text names that message.
     pub fn error_text(&self) -> Option<String> {
         let status = &self.stats.status;
         let Some(blocking) = &status.blocking else {
@@ -159,8 +159,8 @@ impl BridgeState {
         self.stats.kind == "webhook"
     }
 
-    /// Returns whether the remote system is an MQTT broker. Other kinds get batches, and keep QoS 0 messages while
-    /// they fail.
+    /// Returns whether the remote system is an MQTT broker. Webhooks and connectors differ: they get messages in
+    /// batches, and their QoS 0 messages are queued while they fail.
     pub fn is_mqtt(&self) -> bool {
         !matches!(self.stats.kind, "webhook" | "connector")
     }
@@ -224,7 +224,8 @@ impl BridgeState {
         }
     }
 
-    /// Returns the fate of a message with QoS 1 in the full queue: now, or else once the remote system makes no progress.
+    /// Returns what happens to a new message with QoS 1 when the queue is full. If the queue is not full now, assumes
+    /// that the remote system makes no progress.
     pub fn verdict_when_full(&self) -> Verdict {
         self.verdict
             .unwrap_or_else(|| verdicts::when_stalled(self.when_full))

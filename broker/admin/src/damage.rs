@@ -8,9 +8,10 @@ use dunlin_text::display::format_thousands;
 
 use crate::context::Admin;
 
-/// Maximum number of files that a description names.
+/// Maximum number of damaged files that a problem description lists by name.
 const MAX_NAMED: usize = 3;
-/// Time for which lost messages are reported. Their file is often deleted within seconds.
+/// Time for which messages lost to a damaged file are reported as a problem. The file itself is often deleted within
+/// seconds, too soon for an operator to notice it.
 const LOSS_REPORT_TIME: Duration = Duration::from_secs(3600);
 
 /// Returns the problems of this node's files.
@@ -43,7 +44,7 @@ pub fn problems(admin: &Admin) -> Vec<Problem> {
     problems
 }
 
-/// Names the files that are not repaired yet, and the remedy. Returns `None` if there are none.
+/// Describes the damaged files that are not repaired yet, and the remedy. Returns `None` if there are none.
 pub fn describe(admin: &Admin) -> Option<String> {
     let mut status = admin.scrubber.status(&admin.name);
     if status.damaged.is_empty() && status.waiting_for.is_empty() {

@@ -21,7 +21,7 @@ pub async fn hosted(admin: &Admin, is_wanted: impl Fn(&FeedId) -> bool) -> Vec<F
     all
 }
 
-/// Returns the number of messages that the workers of a queue still have time to acknowledge.
+/// Returns the number of delivered messages of a queue that are neither acknowledged nor past `ack_timeout`.
 pub fn inflight(status: &FeedStatus) -> u64 {
     status.consumers.iter().map(|it| it.inflight).sum()
 }

@@ -9,7 +9,7 @@ use dunlin_text::timestamps::unix_millis;
 
 use crate::context::Admin;
 
-/// Times of one queue, in seconds.
+/// Age of a queue's oldest message, and estimated times until the queue is full or empty, in seconds.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct QueueForecast {
     /// Age of the oldest message.
@@ -24,7 +24,7 @@ pub struct QueueForecast {
 #[derive(Clone, Copy, Debug)]
 pub struct DiskForecast {
     pub space: BacklogSpace,
-    /// Bytes until the largest queue or the disk itself is full.
+    /// Number of bytes that backlogs can still grow before the largest queue or the disk itself is full.
     room: u64,
     bytes_per_second: f64,
 }
@@ -44,7 +44,7 @@ impl QueueForecast {
             limits.are_reached(usage).then_some(0),
             until(limits.messages, size.messages, growth.messages),
             until(limits.total_bytes(), size.bytes, growth.bytes),
-            // A short queue is not on disk yet, so its growth is not part of the disk's.
+            // A short queue is still in memory, so the disk's growth doesn't include it. Use the higher of both rates.
             disk.and_then(|it| seconds(it.room, it.bytes_per_second.max(growth.bytes))),
         ];
         QueueForecast {
@@ -56,7 +56,7 @@ impl QueueForecast {
 }
 
 impl DiskForecast {
-    /// Returns `None` without a store on disk.
+    /// Returns the current use and growth of `limits.disk`, or `None` without a store on disk.
     pub fn read(admin: &Admin) -> Option<Self> {
         let Storage::Disk(disk) = &admin.storage else {
             return None;
@@ -80,7 +80,7 @@ impl DiskForecast {
     }
 }
 
-/// Notes the disk space that backlogs use. Call it every few seconds.
+/// Records the disk space that backlogs use. Call this every few seconds.
 pub fn sample_disk(admin: &Admin) {
     let size = admin.storage.backlog_space().map(size_of_space);
     let mut trends = admin.live_stats.trends.borrow_mut();
@@ -111,7 +111,7 @@ fn size_of_space(space: BacklogSpace) -> Amount {
     Amount::one(usize::try_from(space.used).unwrap_or(usize::MAX))
 }
 
-/// Returns the time in which `amount` is reached, if `per_second` is positive.
+/// Returns the seconds until `amount` is reached at the rate `per_second`, or `None` if the rate is not positive.
 fn seconds(amount: u64, per_second: f64) -> Option<u64> {
     (per_second > 0.0).then(|| (amount as f64 / per_second).ceil() as u64)
 }

@@ -14,7 +14,7 @@ const NEARLY_FULL_PERCENT: usize = 80;
 /// whenever the client reads, so its length alone doesn't show that most messages are lost.
 const DROPPING_TIME: Duration = Duration::from_secs(10);
 
-/// Effect of a full queue whose verdict is [`Verdict::Wait`].
+/// Text for operators that describes the effect of a full queue whose verdict is [`Verdict::Wait`].
 pub const BACK_PRESSURE_TEXT: &str =
     "Publishers of QoS 1 and 2 wait while the client makes progress; other messages are dropped.";
 
@@ -26,7 +26,7 @@ pub struct ClientQueueState {
     pub backlog: Amount,
     pub limits: QueueLimits,
     pub drops: Option<IncidentRecord>,
-    /// Fate of a message with QoS 1, if the queue is full.
+    /// What happens to a new message with QoS 1; `None` unless the queue is full.
     pub verdict: Option<Verdict>,
 }
 
@@ -62,7 +62,7 @@ impl ClientQueueState {
         self.is_full() || self.is_dropping()
     }
 
-    /// Returns whether the queue is overloaded or is about to be.
+    /// Returns whether the queue is full, was full a moment ago, or is close to one of its limits.
     pub fn is_nearly_full(&self) -> bool {
         self.nearest_limit().0 >= NEARLY_FULL_PERCENT || self.is_overloaded()
     }

@@ -56,7 +56,7 @@ pub struct Route {
     pub content: Option<(&'static str, Describe)>,
     /// Schema of one line, if the route can also respond with JSON Lines.
     pub line: Option<Describe>,
-    /// Schema of the response with status 428, if that has more than an error message.
+    /// Schema of the response that asks for a confirmation (status 428), if it contains more than an error message.
     pub question: Option<Describe>,
     pub handler: BoxedHandler,
     /// Function that merges the replies of all nodes; `None` if one node handles the request alone.

@@ -11,7 +11,7 @@ const NAMES: [(Verdict, &str); 5] = [
     (Verdict::DropOldest, "drop_oldest"),
 ];
 
-/// Returns the fate of a message with QoS 1 once a queue is full and its consumer makes no progress.
+/// Returns what happens to a new message with QoS 1 once a queue is full and its consumer makes no progress.
 pub fn when_stalled(when_full: WhenFull) -> Verdict {
     decide(Case {
         when_full,
@@ -24,7 +24,7 @@ pub fn is_queued(verdict: Verdict) -> bool {
     !matches!(verdict, Verdict::Refuse | Verdict::DropNew)
 }
 
-/// Returns the effect of a verdict as a clause.
+/// Describes the effect of a verdict on a message, worded to be part of a sentence.
 pub fn effect(verdict: Verdict) -> &'static str {
     match verdict {
         Verdict::Accept => "new messages are queued beyond the limit",

@@ -77,7 +77,7 @@ responses! {
         pub cannot_create_rules: Option<String>,
         /// How creating the first managed user would restrict anonymous clients and the access of operators.
         pub first_user_effects: Vec<String>,
-        /// What the next rule would change for topics that it doesn't match.
+        /// How creating the first managed rule would change the access to topics that the rule doesn't match.
         pub first_rule_effect: Option<String>,
         /// What the deletion of the only rule would change.
         pub last_rule_effect: Option<String>,
@@ -155,7 +155,7 @@ responses! {
     pub struct UserCreated {
         #[serde(flatten)]
         pub change: AccessChanged,
-        /// What the user changes for other clients and for operators.
+        /// Effects of the new user on other clients and on operators.
         pub effects: Vec<String>,
     } optional {
         /// Notes about rules that exist already for this name, or about an unknown tenant.

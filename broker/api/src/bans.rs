@@ -24,7 +24,7 @@ pub struct Request {
     #[serde(default)]
     #[schemars(range(max = u32::MAX))]
     pub seconds: Option<u32>,
-    /// Reason for the list of bans.
+    /// Reason for the ban, which is shown in the list of bans.
     #[serde(default)]
     pub reason: Option<String>,
 }

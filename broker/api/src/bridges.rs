@@ -13,15 +13,15 @@ responses! {
     pub struct Bridge {
         /// Name in the configuration.
         pub name: String,
-        /// Node that runs it.
+        /// Node that runs the bridge, webhook or connector.
         pub node: String,
         /// Address of the remote system.
         pub address: String,
-        /// Topics that it forwards.
+        /// Topics that are forwarded.
         pub topics: Vec<String>,
         /// Whether the remote system is reachable.
         pub connected: bool,
-        /// Last error, which may be over.
+        /// Last error. Its cause may already be resolved.
         pub last_error: Option<String>,
         /// Topic of the last skipped message.
         pub last_skipped_topic: Option<String>,
@@ -29,7 +29,7 @@ responses! {
         pub last_skipped_reason: Option<String>,
         /// Topic on which skipped messages are published.
         pub dead_letter_topic: Option<String>,
-        /// MQTT features that a bridge does without, because the remote broker has rejected them.
+        /// MQTT features that a bridge has stopped using, because the remote broker has rejected them.
         pub fallbacks: Vec<String>,
         /// Number of reconnections.
         pub reconnects: u64,
@@ -70,7 +70,7 @@ responses! {
         pub dropped: Option<u64>,
         /// Time of the last delivery in milliseconds since 1970; null if there was none.
         pub last_success_at: Option<Option<u64>>,
-        /// Failed message for which the others wait.
+        /// Failed message that blocks the rest of the queue.
         pub blocking_message: Option<Option<BlockingMessage>>,
     }
 
@@ -98,7 +98,7 @@ responses! {
         pub id: Option<String>,
         /// Time at which the broker accepted the message, in milliseconds since 1970.
         pub accepted_at: Option<u64>,
-        /// Number of messages that have failed together, of which this is the first.
+        /// Number of messages in the failed batch that begins with this message.
         pub messages: usize,
         /// Error of the remote system.
         pub reason: String,

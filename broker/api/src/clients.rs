@@ -135,9 +135,9 @@ responses! {
         pub shared: Option<String>,
         /// Maximum QoS.
         pub qos: u8,
-        /// Option No Local.
+        /// No Local option of the subscription.
         pub no_local: bool,
-        /// Option Retain As Published.
+        /// Retain As Published option of the subscription.
         pub retain_as_published: bool,
     }
 

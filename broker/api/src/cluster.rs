@@ -17,7 +17,7 @@ responses! {
         pub name: String,
         /// ID of the node; null without a cluster.
         pub id: Option<String>,
-        /// Whether this node has answered the request.
+        /// Whether this is the node that has answered the API request.
         pub this: bool,
         /// `ready`, `starting`, `draining`, `short` of memory or disk space, or `away`.
         pub state: String,
@@ -126,7 +126,7 @@ responses! {
         pub on_one_host: bool,
         /// Version of the formats that all nodes understand.
         pub cluster_version: u16,
-        /// End of the trust in the previous certificate authority, in seconds since 1970.
+        /// Time at which nodes stop trusting the previous certificate authority, in seconds since 1970.
         pub overlap_ends_at: Option<u64>,
     }
 
@@ -154,7 +154,7 @@ responses! {
         pub leader: bool,
         /// Whether this is a process that serves the sessions of a failed node.
         pub failover_instance: bool,
-        /// Whether this node has answered the request.
+        /// Whether this is the node that has answered the API request.
         pub this: bool,
         /// Index of the last entry of the metadata log that the node has applied.
         pub applied: Option<u64>,
@@ -162,7 +162,7 @@ responses! {
         pub sessions: Option<usize>,
         /// Number of topic filters for which the node gets messages.
         pub filters: Option<usize>,
-        /// First of `replicas`.
+        /// First entry of `replicas`, the nodes that have a current replica of this node's sessions.
         pub copy: Option<String>,
         /// Nodes that have a current replica of this node's sessions.
         pub replicas: Vec<String>,
@@ -184,8 +184,8 @@ responses! {
     pub struct OutdatedReplica {
         /// Node that has the replica.
         pub node: String,
-        /// Time until which the replica is complete, in seconds since 1970; null if it is complete until the sessions
-        /// moved away from this node or from its replica.
+        /// Time up to which the replica has all changes, in seconds since 1970; null if it has all changes up to the
+        /// moment when the sessions moved away from this node or from its replica.
         pub since: Option<u64>,
     }
 

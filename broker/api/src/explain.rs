@@ -1,7 +1,7 @@
 //! Explanations of whether a message would be delivered.
 
 responses! {
-    /// Checks that a message would pass on its way from publisher to subscriber.
+    /// Results of the checks on a message's way from publisher to subscriber.
     pub struct Explanation {
         /// Whether the message passes all steps.
         pub arrives: bool,
@@ -10,9 +10,9 @@ responses! {
         /// Checks in the order in which the broker makes them.
         pub steps: Vec<Step>,
     } optional {
-        /// Whether the client has no session, so that its names were assumed.
+        /// Whether the client has no session, so that the checks used an assumed user name and listener.
         pub assumed: Option<bool>,
-        /// Name of a node. No release sends this field.
+        /// Unused name of a node. No release sends this field.
         pub node: Option<String>,
         /// Nodes that didn't reply.
         pub missing: Option<Vec<String>>,
@@ -47,7 +47,8 @@ responses! {
 
     /// Subscribers on one node that have a matching subscription which is not shared.
     pub struct Recipients {
-        /// Name of the node, which another node notes here after it has asked.
+        /// Name of the node that has these subscribers. Set by the node that has requested the list, and never
+        /// serialized.
         #[serde(skip)]
         pub node: Option<String>,
         /// Some of the clients: those with full or dropping queues, then offline ones, then those with the longest queues.
@@ -60,19 +61,19 @@ responses! {
         pub bridges: Vec<BridgeDelivery>,
         /// Client IDs of subscribers that may not read the topic.
         pub denied: Vec<String>,
-        /// Declared queues and streams that take the topic.
+        /// Declared queues and streams whose filters match the topic.
         pub queues_and_streams: Vec<Storing>,
     }
 
-    /// Declared queue or stream that takes a topic.
+    /// Outcome of a message in a declared queue or stream whose filters match its topic.
     pub struct Storing {
         /// Kind and name, such as `queue jobs`.
         pub name: String,
         /// Short reason why no worker gets the message now, such as `full`.
         pub obstacle: Option<String>,
-        /// Whether it stores the message.
+        /// Whether the queue or stream stores the message.
         pub stores: bool,
-        /// Whether it makes the broker refuse the message.
+        /// Whether the queue or stream makes the broker refuse the message.
         pub refuses: bool,
         /// Sentences about what happens to the message.
         pub text: String,
@@ -91,9 +92,9 @@ responses! {
         /// Number of queued messages.
         pub queued_messages: usize,
     } optional {
-        /// Fate of the message if the queue is full: `accept`, `wait`, `refuse`, `drop_new` or `drop_oldest`.
+        /// Outcome for the message if the queue is full: `accept`, `wait`, `refuse`, `drop_new` or `drop_oldest`.
         pub verdict: Option<String>,
-        /// Setting that the full queue has reached.
+        /// Name of the setting whose limit the full queue has reached.
         pub limit: Option<String>,
     }
 
@@ -106,7 +107,7 @@ responses! {
         /// Sentences about what happens to the message.
         pub text: String,
     } optional {
-        /// Fate of the message if the queue is full: `accept`, `wait`, `refuse`, `drop_new` or `drop_oldest`.
+        /// Outcome for the message if the queue is full: `accept`, `wait`, `refuse`, `drop_new` or `drop_oldest`.
         pub verdict: Option<String>,
     }
 }
@@ -123,8 +124,8 @@ impl Step {
         }
     }
 
-    /// Creates a step at which some subscribers get the message late or not at all. The message passes if it
-    /// `reaches_others`.
+    /// Creates a step at which some subscribers get the message late or not at all. The step passes if `reaches_others`
+    /// is true, which means that other subscribers still get the message.
     pub fn obstacle(title: &str, reaches_others: bool, text: impl Into<String>) -> Self {
         Step {
             warning: Some(reaches_others),

@@ -39,7 +39,7 @@ pub struct Patch<Settings> {
 responses! {
     /// Settings of a queue, written as in `[[queues]]` of the configuration. Missing ones have their defaults.
     pub struct QueueDefinition {
-        /// 1 to 64 topic filters of the messages that the queue takes.
+        /// 1 to 64 topic filters of the messages that the queue stores.
         pub topics: Vec<String>,
     } optional {
         /// Age at which a waiting message is dropped, such as `12h`; default `unlimited`.
@@ -77,13 +77,14 @@ responses! {
     pub struct Summary {
         /// Name, unique among the queues or among the streams.
         pub name: String,
-        /// `running`; `undeclared` if only its messages are left; or `unavailable`, with all counts 0, while no node has its messages ready.
+        /// `running`; `undeclared` if the definition was removed but messages remain; or `unavailable`, with all counts
+        /// 0, while no node can serve the messages.
         pub state: String,
         /// Origin of the definition: `configuration`, or `managed` for the API; null without a definition.
         pub source: Option<String>,
         /// Node that has the messages; null while unavailable.
         pub node: Option<String>,
-        /// Number of stored messages, including those that workers have.
+        /// Number of stored messages, including those that were delivered to workers but not yet acknowledged.
         pub messages: u64,
         /// Size of the stored messages.
         pub bytes: u64,
@@ -91,7 +92,8 @@ responses! {
         pub limit_bytes: Option<u64>,
         /// Time at which the oldest message was accepted, in milliseconds since 1970.
         pub oldest_at: Option<u64>,
-        /// Number of messages passed to consumers, including retries. Like all totals, it restarts with its node.
+        /// Number of messages passed to consumers, including retries. Like all totals, it is reset when the node
+        /// restarts.
         pub delivered: u64,
         /// Number of messages that were dropped because there was no room.
         pub dropped: u64,
@@ -113,9 +115,10 @@ responses! {
         pub definition: Option<QueueDefinition>,
         /// Whether `when_full` applies to new messages.
         pub full: bool,
-        /// Whether idle workers get no messages, because too many older ones wait for their key, a retry or another worker.
+        /// Whether idle workers get no messages, because too many older messages wait for an earlier one with the same
+        /// key, for a retry, or for another worker.
         pub blocked: bool,
-        /// Number of messages that workers still have time to acknowledge.
+        /// Number of delivered messages that are neither acknowledged nor past `ack_timeout`.
         pub inflight: u64,
         /// Number of messages that wait for a retry.
         pub retrying: u64,
@@ -137,11 +140,11 @@ responses! {
     pub struct Worker {
         /// Client ID.
         pub client_id: String,
-        /// Topic filter that restricts its messages.
+        /// Topic filter that restricts the messages of this worker.
         pub filter: Option<String>,
-        /// Number of messages that it still has time to acknowledge.
+        /// Number of messages of this worker that are neither acknowledged nor past `ack_timeout`.
         pub inflight: u64,
-        /// Number of messages that it has not acknowledged within `ack_timeout`.
+        /// Number of messages that this worker has not acknowledged within `ack_timeout`.
         pub overdue: u64,
     }
 
@@ -173,22 +176,23 @@ responses! {
     pub struct Reader {
         /// Client ID; `$admin` for a request to this API.
         pub client_id: String,
-        /// Topic filter that restricts its messages.
+        /// Topic filter that restricts the messages of this reader.
         pub filter: Option<String>,
-        /// Number of stored messages that were not read for it yet.
+        /// Number of stored messages that this reader has yet to read.
         pub lag: u64,
     }
 
-    /// Result of declaring a queue or stream, which now takes messages from all nodes.
+    /// Result of declaring a queue or stream, which now receives messages from all nodes.
     pub struct Declared {
         /// Whether the name had neither a definition nor stored messages before.
         pub created: bool,
         /// Nodes that have not confirmed the definition. They apply it when they are back.
         pub missing: Vec<String>,
     } optional {
-        /// Settings that have got another value, if the name had a definition.
+        /// Settings whose values have changed, if the queue or stream was already declared.
         pub changes: Option<Vec<ChangedSetting>>,
-        /// Number of messages and dead letters that were stored without a definition; null if their node is unavailable.
+        /// Number of messages and dead letters that remained from an earlier definition with this name; null if their
+        /// node is unavailable.
         pub kept: Option<Option<u64>>,
     }
 
@@ -218,7 +222,8 @@ responses! {
         /// Number of deleted messages, including dead letters.
         pub deleted: u64,
     } optional {
-        /// True if the node with the messages is unavailable. They are deleted when it or its failover instance is up.
+        /// True if the node with the messages is unavailable. The messages are deleted once that node or its failover
+        /// instance is up.
         pub pending: Option<bool>,
     }
 
@@ -242,7 +247,7 @@ responses! {
         pub bytes: usize,
         #[serde(flatten)]
         pub content: Payload,
-        /// Property Content Type.
+        /// Content Type property of the message.
         pub content_type: Option<String>,
         /// User Properties, in their order.
         pub user_properties: Vec<UserProperty>,
@@ -252,7 +257,7 @@ responses! {
     pub struct UserProperty {
         /// Name, which may occur several times.
         pub name: String,
-        /// Value.
+        /// Value of the property.
         pub value: String,
     }
 

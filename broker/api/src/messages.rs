@@ -126,7 +126,7 @@ responses! {
         pub summary: RetainedSummary,
         #[serde(flatten)]
         pub content: Payload,
-        /// Property Content Type.
+        /// Content Type property of the message.
         pub content_type: Option<String>,
     }
 
@@ -157,16 +157,16 @@ responses! {
         pub address: Option<String>,
         /// Topic of the message.
         pub topic: Option<String>,
-        /// What has happened, such as `Client refused`.
+        /// Kind of incident, such as `Client refused`.
         pub reason: String,
-        /// Why it has happened.
+        /// Cause of the incident.
         pub text: String,
         /// Number of occurrences.
         pub count: u64,
     } optional {
         /// Listener of the client.
         pub listener: Option<Option<String>>,
-        /// Node on which it has happened.
+        /// Node on which the incident has occurred.
         pub node: Option<String>,
     }
 

@@ -73,7 +73,7 @@ responses! {
         pub name: String,
         /// Node that has the listener.
         pub node: String,
-        /// Address on which it listens.
+        /// Address on which the listener accepts connections.
         pub address: String,
         /// Protocol, as in the configuration.
         pub protocol: String,

@@ -77,7 +77,7 @@ responses! {
         pub status: String,
     }
 
-    /// Client that publishes much.
+    /// Client with a high publish rate.
     pub struct BusyClient {
         /// Client ID.
         pub client_id: String,

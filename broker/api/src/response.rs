@@ -8,8 +8,8 @@ use serde_json::{Map, Value};
 /// Declares structs that are part of responses.
 ///
 /// The fields in the first block are always written, and `None` is `null`. The fields in the block `optional` are left
-/// out if they are `None`, so `Option<Option<T>>` tells a missing field from `null`. A new field is optional if a node
-/// has to pass on what a node of an earlier release has sent without it.
+/// out if they are `None`, so `Option<Option<T>>` distinguishes a missing field from `null`. Make a new field optional
+/// if a node has to pass on replies of earlier releases, which lack the field.
 macro_rules! responses {
     ($(
         $(#[$attribute:meta])* pub struct $name:ident { $($(#[$meta:meta])* pub $field:ident: $kind:ty,)* }
@@ -35,7 +35,7 @@ pub trait Optional: Sized {
     /// Reads a field that is present. A value of another type counts as missing.
     fn read<'de, D: Deserializer<'de>>(field: D) -> Result<Self, D::Error>;
 
-    /// Removes `null` from the schema of the field, unless it is one of its values.
+    /// Removes `null` from the schema of the field, unless `null` is a valid value of the field.
     fn describe(schema: &mut Schema);
 }
 
@@ -45,7 +45,7 @@ impl<T: DeserializeOwned> Optional for Option<T> {
     }
 
     fn describe(schema: &mut Schema) {
-        // The types of an `Option` are a list in which `null` comes last.
+        // In the schema of an `Option`, `type` is a list in which `null` comes last.
         if T::deserialize(Value::Null).is_err()
             && let Some(types) = schema.get_mut("type").filter(|types| types.is_array())
         {
@@ -57,7 +57,7 @@ impl<T: DeserializeOwned> Optional for Option<T> {
 /// Reason why a request has failed.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Error {
-    /// Message for people.
+    /// Human-readable error message.
     pub error: String,
 }
 

@@ -21,7 +21,7 @@ responses! {
         pub last: Option<ScrubPass>,
         /// Files that are damaged now, relative to `data_dir`.
         pub damaged: Vec<String>,
-        /// Nodes with a copy for which a repair waits.
+        /// Nodes that a pending repair waits for, because they have a replica of the damaged data.
         pub waiting_for: Vec<String>,
     }
 

@@ -23,11 +23,11 @@ responses! {
         pub queued_bytes: u64,
         /// Size of the tenant's messages in streams.
         pub stream_bytes: u64,
-        /// Size of the queues of clean sessions, as far as they exceed 64 KiB each.
+        /// Size of the queues of clean sessions, not counting the first 64 KiB of each queue.
         pub buffered_bytes: u64,
-        /// Retained states of the tenant's clients.
+        /// Number of retained presence states (online or offline) of the tenant's clients.
         pub states: u64,
-        /// Size of the retained states.
+        /// Size of the retained presence states of the tenant's clients.
         pub state_bytes: u64,
         /// Retained messages.
         pub retained_messages: u64,

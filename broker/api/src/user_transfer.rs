@@ -43,11 +43,12 @@ responses! {
     pub struct ImportPlan {
         #[serde(flatten)]
         pub counts: ImportCounts,
-        /// Names of the managed users that have another hash. The import fails because of them unless it has `replace`.
+        /// Names of the existing managed users whose hash differs from the imported one. They make the import fail
+        /// unless `replace` is set.
         pub existing: Vec<String>,
         /// Users of password files with the name of a new user. The import fails because of them.
         pub in_files: Vec<User>,
-        /// Other reason why the import would fail, such as a limit.
+        /// Reason why the import would fail other than conflicting users, such as a limit.
         pub obstacle: Option<String>,
         /// Effects of the new users on other clients and on operators.
         pub effects: Vec<String>,

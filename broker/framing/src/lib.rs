@@ -35,7 +35,7 @@ impl Framing {
         self.read_within(self.stall_timeout, stream).await
     }
 
-    /// Like [`read`](Self::read), but with another limit for the time until the frame begins.
+    /// Like [`read`](Self::read), but with a separate time limit for the wait until the frame begins.
     ///
     /// # Errors
     /// The stream has failed, ended or stalled, or the frame is too long.

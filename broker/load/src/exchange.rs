@@ -107,8 +107,8 @@ impl<'a> Exchange<'a> {
         Ok(())
     }
 
-    /// In a closed loop without unfinished messages, sends as many as may be unfinished. Used at the start, and after
-    /// all unfinished messages were lost.
+    /// In a closed loop, sends messages until all windows are full. Called when no message is unfinished: at the start,
+    /// and after all unfinished messages were lost.
     pub fn fill_windows(&mut self, fleet: &mut Fleet) -> Result<(), Error> {
         let publishers = self.plan.topology.publishers();
         let messages = match self.plan.pace {

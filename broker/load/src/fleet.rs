@@ -344,7 +344,7 @@ fn socket_error(error: io::Error, action: &str, client: usize) -> Error {
 
 struct Connacks {
     first_client: usize,
-    /// Start of each connection, beginning with that of `first_client`.
+    /// Start time of each connection, indexed from the client `first_client`.
     started: Vec<Instant>,
     latencies: Histogram,
     accepted: usize,

@@ -2,7 +2,7 @@
 
 use crate::stamp::Stamp;
 
-/// Start of a JSON payload, which the stamp follows in hexadecimal digits.
+/// Start of a JSON payload. The message's [`Stamp`] follows in hexadecimal digits.
 const JSON_START: &str = r#"{"id":""#;
 
 /// Format of the payloads of a run. They all have the same length.

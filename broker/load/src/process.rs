@@ -34,7 +34,8 @@ impl Process {
     }
 
     fn with_socket(tables: [&str; 2], state: &str, port: u16) -> Option<Process> {
-        /// The kernel may skip a line of a table if other sockets are closed while the table is read.
+        /// Number of attempts to find the socket. The kernel may skip a line of a table in `/proc/net` if other sockets
+        /// are closed while the table is read.
         const ATTEMPTS: usize = 3;
         (0..ATTEMPTS).find_map(|_| Process::find_socket(tables, state, port))
     }

@@ -40,7 +40,8 @@ pub(crate) struct Reactor {
     ready: Vec<usize>,
 }
 
-/// Connection that is read and written like a non-blocking socket. Both fail with `WouldBlock` during the handshakes.
+/// Connection that is read and written like a non-blocking socket. Reads and writes fail with `WouldBlock` during the
+/// handshakes.
 pub(crate) struct AsyncSocket {
     state: SocketState,
     waker: Waker,

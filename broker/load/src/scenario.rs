@@ -103,7 +103,7 @@ pub struct Idle {
     /// New connections per second [default: as many as the broker accepts].
     #[arg(long, value_name = "PER_SECOND", value_parser = rate)]
     rate: Option<f64>,
-    /// Only connect.
+    /// Connect without subscribing.
     #[arg(long)]
     no_subscribe: bool,
 }

@@ -35,7 +35,7 @@ pub struct IncidentLog {
 
 const SETS: usize = 128;
 const WAYS: usize = 8;
-/// Number of repetitions of a tracked incident that are added to the history at once, between two calls of
+/// Number of repetitions of a tracked incident that are added to the history immediately, between two calls of
 /// [`IncidentLog::recent`]. Further repetitions are only counted, so that a flood needs no clock and no lock.
 const MAX_TIMED_REPETITIONS: u64 = 16;
 
@@ -46,7 +46,8 @@ struct Slot {
     key: AtomicU64,
     /// Number of repetitions of the slot's incident that have not been logged yet.
     count: AtomicU64,
-    /// Number of repetitions since the history was last read: see [`MAX_TIMED_REPETITIONS`].
+    /// Number of repetitions since the history was last read. Only the first [`MAX_TIMED_REPETITIONS`] are added to the
+    /// history immediately.
     burst: AtomicU64,
     // Locked when a new incident is recorded, when incidents are read, and once a minute to log repetitions. Not locked
     // to count a repetition, unless another thread records the same incident at that moment.
@@ -209,7 +210,7 @@ impl IncidentLog {
         self.history.add(key, 1, SystemTime::now(), describe);
     }
 
-    /// Adds the repetitions that were only counted to the history.
+    /// Adds the slot's repetitions beyond [`MAX_TIMED_REPETITIONS`] to the history. So far, they were only counted.
     fn end_burst(&self, slot: &Slot, logged: &Logged) {
         let burst = slot.burst.swap(0, Relaxed);
         if burst > MAX_TIMED_REPETITIONS {

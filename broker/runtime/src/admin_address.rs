@@ -52,10 +52,10 @@ async fn listen_on_free_port(default: SocketAddr, startup: &Rc<Startup>) -> io::
         };
         if address != default {
             match local_nodes::register(address) {
-                // Like the admin server, the registration lasts until the process ends.
+                // Never drop the registration file, because the admin server listens until the process ends.
                 Ok(file) => std::mem::forget(file),
                 Err(error) => {
-                    tracing::warn!(%error, %address, "cannot register the admin address; commands need --admin for this node")
+                    tracing::warn!(%error, %address, "cannot register the admin address for local commands; pass --admin to reach this node")
                 }
             }
         }

@@ -19,15 +19,15 @@ pub const READY_STATUS: &str = "ready for clients";
 
 /// A running broker.
 pub struct Broker {
-    /// Router, listeners, bridges and other parts that the API shows and controls, too.
+    /// Router, listeners, bridges and other parts of the broker, which are shared with the admin API.
     pub admin: Rc<Admin>,
     /// Configuration in effect.
     pub loaded: LoadedConfig,
-    /// `None` if the broker belongs to no cluster.
+    /// Failover state of this node; `None` if the broker belongs to no cluster.
     pub failover: Option<Rc<Failover>>,
     /// Address of the admin server, if it listens.
     pub admin_address: Option<SocketAddr>,
-    /// `None` if the broker is embedded in a program that has its own log.
+    /// Handle of the log; `None` if the broker is embedded in a program that has its own log.
     pub log: Option<LogHandle>,
     pub clock: Clock,
     pub supervisor: Rc<Supervisor>,

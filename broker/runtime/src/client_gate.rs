@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use dunlin_connection::{LocateError, Relays, SessionLocation, SessionLocator, SessionRequest};
 use dunlin_subsystems::managed_access::store::AccessBarrier;
 
-/// Searches for sessions only after the node has started.
+/// [`SessionLocator`] that refuses clients until the node has started, and then passes them to the wrapped locator.
 pub struct ClientGate {
     locator: Arc<dyn SessionLocator>,
     /// Set when the start of the node is complete. A node that waits for its cluster already has open listeners, but
@@ -40,8 +40,9 @@ impl SessionLocator for ClientGate {
     ) -> Pin<Box<dyn Future<Output = Result<SessionLocation, LocateError>> + 'a>> {
         Box::pin(async move {
             let barrier = self.barrier.get().ok_or(LocateError::Starting)?;
-            // A node that was cut off learns of missed changes when it becomes ready, which `locate` may wait for.
-            // Connections check their user again after this call.
+            // Locate the session before waiting for current users and rules: `locate` may wait until a node that was
+            // cut off is ready again, and only then does the node learn of missed changes. Connections check their user
+            // again after this call.
             let location = self.locator.locate(request).await?;
             if barrier.wait().await {
                 Ok(location)

@@ -43,7 +43,7 @@ struct Started {
     addresses: Vec<SocketAddr>,
     admin_address: Option<SocketAddr>,
     router: Weak<Router>,
-    /// `None` if the store is in memory.
+    /// Data directory of the broker; `None` if the store is in memory.
     data_dir: Option<PathBuf>,
 }
 
@@ -121,7 +121,9 @@ impl Drop for EmbeddedBroker {
         let deadline = Instant::now() + RELEASE_TIMEOUT;
         while self.started.router.strong_count() > 0 {
             if Instant::now() > deadline {
-                tracing::warn!("threads of the stopped broker still run, not waiting for them");
+                tracing::warn!(
+                    "threads of the stopped broker did not end in time, no longer waiting for them"
+                );
                 return;
             }
             thread::sleep(Duration::from_millis(1));

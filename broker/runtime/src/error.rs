@@ -24,7 +24,7 @@ pub enum Error {
     Config(#[from] InvalidConfig),
     /// A reload has found this configuration file empty.
     #[error(
-        "{0} is empty, probably because saving it failed; the default settings could grant access to more clients; restart the broker if you want them"
+        "{0} is empty, probably because saving it failed; the default settings could grant access to more clients; restart the broker if you want the default settings"
     )]
     BlankConfig(PathBuf),
     /// The check of `--fallback-config` has found an invalid file that the configuration refers to.
@@ -65,7 +65,8 @@ pub enum Error {
     StoreThreads(io::Error),
     #[error("cannot start the workers: {0}")]
     Workers(io::Error),
-    /// Nodes of a cluster start copies of their program for a failover.
+    /// An embedded broker was configured as a cluster node. That is unsupported, because a node starts a copy of its
+    /// own program for a failover.
     #[error(
         "an embedded broker cannot be a node of a cluster: remove `cluster.join` and use another `data_dir`, or run `dunlin`"
     )]

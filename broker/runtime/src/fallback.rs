@@ -29,7 +29,8 @@ impl InitialConfig {
         let saved = AcceptedConfig::find(request);
         let current = loaded.and_then(|loaded| {
             let accepted = AcceptedConfig::capture(&loaded, &loaded.config.data_dir);
-            // Without an alternative, the start itself finds the errors, and plugins are loaded only once.
+            // Check the referenced files only if a different configuration is saved to fall back to. Otherwise, the
+            // start itself finds the errors, and plugins needn't be loaded twice.
             if saved.as_ref().is_ok_and(|saved| *saved != accepted) {
                 check_referenced_files(&loaded.config)?;
             }
@@ -51,7 +52,7 @@ impl InitialConfig {
         })
     }
 
-    /// Logs the warnings of the configuration, or the errors because of which it was replaced.
+    /// Logs the warnings of the configuration, or the errors that have caused the fallback to the last accepted one.
     pub fn log_problems(&self) {
         for warning in &self.loaded.warnings {
             tracing::warn!("{warning}");

@@ -73,7 +73,8 @@ pub async fn reload(
     is_accepted
 }
 
-/// Logs and sends the result of a reload. If it was accepted, this happens after the review of the sessions.
+/// Logs and sends the result of a reload. For an accepted reload, first waits until the new access rules apply to all
+/// sessions.
 fn finish(
     outcome: Result<Reloaded, String>,
     reply: Option<ReloadRequest>,

@@ -61,7 +61,8 @@ fn run_failover_instance(request: &ConfigRequest) -> Result<(), Error> {
 
 /// Logs why a failover instance ends, so that the line has the name of the instance. Returns the result of the process.
 fn end_failover_instance(error: Error) -> Result<(), Error> {
-    // The removal of an instance is its regular end. It comes during the start if the store has moved on meanwhile.
+    // A failover instance normally ends by being removed from the cluster. That can already happen during its start, if
+    // the store has moved to another process meanwhile.
     if matches!(
         error,
         Error::Removed(_) | Error::Cluster(ClusterError::Removed)

@@ -51,10 +51,11 @@ pub async fn shut_down(mut broker: Broker, signals: &mut Signals) {
         };
         let mut deadline = deadline;
         if let (Some(prepared), Some(failover)) = (prepared, &broker.failover) {
-            // The move closes the links of a failover instance, so its clients must get their DISCONNECT before.
+            // Moving the sessions closes a failover instance's links to other nodes, so its clients must get their
+            // DISCONNECT before the move.
             admin.router.set_moving(!broker.loaded.is_failover);
             admin.router.shut_down(reason, SHUTDOWN_REASON);
-            // If a connection is slower, its session moves like after a crash, with all acknowledged changes.
+            // If a connection misses this timeout, its session moves as after a crash, with all acknowledged changes.
             let _ = timeout(DETACH_TIMEOUT, wait_until_detached(&admin.router)).await;
             failover.move_sessions(prepared).await;
             admin.router.set_moving(false);
@@ -111,7 +112,8 @@ async fn drain_clean_sessions(admin: &Admin, drain_timeout: Duration) {
         let mut sessions = admin.router.list_sessions(usize::MAX);
         sessions.retain(|session| session.is_connected() && !session.is_persistent());
         drain::disconnect_gradually(&sessions, SHUTDOWN_REASON, drain_timeout / 2, || true).await;
-        // Their wills must be finished before the queues for other nodes close and this node is marked as down.
+        // Finish the wills of the disconnected clients before the queues for other nodes close and this node is marked
+        // as down.
         admin.cluster.finish_wills().await;
     }
 }
@@ -126,7 +128,8 @@ async fn close_quic_connections(admin: &Admin) {
     }
 }
 
-/// Waits until no connection is attached to a session, and their published wills have left the store.
+/// Waits until no connection is attached to a session, and all published wills are confirmed and removed from the
+/// store.
 async fn wait_until_detached(router: &Router) {
     let mut sessions = router.list_sessions(usize::MAX);
     wait_until(|| {

@@ -68,7 +68,7 @@ pub async fn start(
     let pid_file = serve_clients(&parts, &loaded, &startup).await?;
     serve_nodes(&parts, config, &startup);
 
-    // The API controls the remaining parts, but not these.
+    // Take out the parts that `Broker` owns. All other parts move into `Admin`.
     let clock = parts.core.clock;
     let heartbeats = std::mem::take(&mut parts.core.heartbeats);
     let store_threads = parts.store_threads.take();
@@ -88,7 +88,7 @@ pub async fn start(
     startup.finish(admin.clone());
 
     if !loaded.is_failover {
-        // If the bans take longer, the node still has to run failovers and to handle signals.
+        // Limit the wait for the ban list, because the node must run failovers and handle signals even without it.
         let bans = admin.admissions.bans();
         let _ = timeout(CLUSTER_WAIT, bans.gate().wait_until_open()).await;
     }

@@ -4,10 +4,12 @@ use std::time::Duration;
 
 use crate::now::WallTime;
 
-/// Longest time between two processes that counts as elapsed at once.
+/// Longest downtime between two broker processes that counts as elapsed time immediately. A longer one could be a jump
+/// of the system clock.
 pub const MAX_TRUSTED_PAUSE: Duration = Duration::from_secs(10 * 60);
 
-/// Longest plausible time between two processes. A larger difference means that the system clock was adjusted.
+/// Longest plausible downtime between two broker processes. A larger difference means that the system clock was
+/// adjusted.
 const MAX_DOWNTIME: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// The broker's wall-clock time and the time of the system clock at the same moment. A reading is persisted, so that
@@ -38,9 +40,11 @@ impl ClockReading {
         let last = WallTime(self.system_ms);
         let mut pause = now - last;
         if pause > MAX_TRUSTED_PAUSE && self.wall - now <= MAX_TRUSTED_PAUSE {
-            // If the system clock had fallen behind the wall-clock time, it has been corrected.
+            // If the system clock was behind the broker's wall-clock time, part of the pause is a correction of the
+            // system clock. Count only the time beyond the wall-clock time.
             pause = pause.min(now - self.wall);
-            // The wall-clock time lacks all earlier long downtimes, which must not count again.
+            // The system clock was corrected, but its distance from the wall-clock time also includes all earlier long
+            // downtimes, which must not count again. The length of this pause is therefore unknown.
             if pause > MAX_TRUSTED_PAUSE && self.wall - last > MAX_TRUSTED_PAUSE {
                 return Pause::Unknown;
             }
@@ -68,8 +72,8 @@ impl ClockReading {
         at.shifted(self.date_shift_ms()).0
     }
 
-    /// Returns the milliseconds that turn a wall-clock time into a date. They are whole seconds, so that successive
-    /// readings give the same dates.
+    /// Returns the offset in milliseconds from the broker's wall-clock time to the system clock. It is truncated to
+    /// whole seconds, so that successive readings give the same dates.
     pub fn date_shift_ms(self) -> i64 {
         WallTime(self.system_ms).ms_since(self.wall) / 1000 * 1000
     }

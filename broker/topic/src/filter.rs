@@ -123,8 +123,8 @@ impl<'a> TopicFilter<'a> {
         }
     }
 
-    /// Returns an equivalent filter in which `#` may match no level. Because no topic name is empty, `#` alone always
-    /// matches at least one level, and so does the `#` in `/#`.
+    /// Returns an equivalent filter in which `#` can match zero levels: `#` becomes `+/#`, and `/#` becomes `/+/#`. In
+    /// these two filters, `#` always matches at least one level, because no topic name is empty.
     fn normalized(self) -> &'a str {
         match self.0 {
             MULTI_LEVEL => "+/#",

@@ -52,7 +52,8 @@ impl MountPoint {
         self.is_empty() || topic.starts_with(self.0.as_bytes()) || self.has_dollar_topic(topic)
     }
 
-    /// Returns whether this is the mount point of a tenant, whose clients see the topic with a leading `$`.
+    /// Returns whether this is a tenant's mount point and `topic` is one of that tenant's `$` topics, such as
+    /// `$tenant/acme:$SYS/clients`.
     #[cold]
     fn has_dollar_topic(&self, topic: &[u8]) -> bool {
         self.tenant()

@@ -164,7 +164,7 @@ impl<V: Clone> Default for NameTree<V> {
 enum ScanAction {
     /// The key matches: return it and continue with the next key.
     Match,
-    /// No key before this one matches, so continue here.
+    /// Skip ahead to this key, because no key before it can match.
     SkipTo(String),
     /// No further key matches, so stop.
     Stop,

@@ -13,19 +13,20 @@ pub const PREFIX: &str = "$tenant/";
 /// Maximum length of a tenant's name in bytes.
 pub const MAX_NAME_BYTES: usize = 64;
 
-/// Returns whether a text is valid as the name of a tenant. Dots aren't, so email addresses never name a tenant.
+/// Returns whether a text is a valid tenant name. Dots are invalid, so that an email address is never read as
+/// `USER@TENANT`.
 pub fn is_name(text: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
     (1..=MAX_NAME_BYTES).contains(&text.len()) && text.bytes().all(is_allowed)
 }
 
-/// Returns the broker's name for a topic or topic filter of a tenant.
+/// Returns the broker-wide name of a tenant's topic or topic filter, such as `$tenant/acme/pump/1` for `pump/1`.
 pub fn topic(tenant: &str, topic: &str) -> String {
     let separator = if topic.starts_with('$') { ":" } else { "/" };
     [PREFIX, tenant, separator, topic].concat()
 }
 
-/// Returns the broker's name for a client ID of a tenant.
+/// Returns the broker-wide name of a tenant's client ID, such as `$tenant/acme/pump` for `pump`.
 pub fn client_id(tenant: &str, client_id: &str) -> String {
     [PREFIX, tenant, "/", client_id].concat()
 }

@@ -17,20 +17,20 @@ use crate::http::parameter::{Parameter, ParameterType};
 use crate::http::reply::{self, Reply};
 use crate::peers::request::NodeRequest;
 
-/// Number of imported user names in an entry of the audit log. An entry for each user would overflow the log's queue.
+/// Number of imported user names per audit log entry. One entry per user would overflow the log's queue.
 const NAMES_PER_ENTRY: usize = 25;
 
-/// Parameter with the version on which a change is based.
+/// Query parameter with the version of the managed users and rules on which a change is based.
 pub const VERSION: Parameter = Parameter::new(
     "version",
     ParameterType::Number,
     "Fail with 409 unless users and rules have this version; without it, the change applies to the newest version",
 );
 
-/// Returns the current document, for checks before a change is committed.
+/// Returns the current document of managed users, rules, queues and streams, for checks before a change is committed.
 ///
 /// # Errors
-/// An error response, if there is an `obstacle` or the request names another version.
+/// An error response, if `obstacle` gives a reason why no change is possible, or the request names another version.
 pub async fn base(call: &Call, obstacle: Option<&str>) -> Result<Arc<Document>, Reply> {
     if let Some(obstacle) = obstacle {
         return Err(reply::error(StatusCode::FORBIDDEN, obstacle));
@@ -52,7 +52,7 @@ pub async fn base(call: &Call, obstacle: Option<&str>) -> Result<Arc<Document>, 
     Err(reply::conflict(&what))
 }
 
-/// Returns the next version of `base`.
+/// Returns the document that results from applying `edit` to `base`, without committing it.
 ///
 /// # Errors
 /// An error response, if the change is invalid or not possible.
@@ -64,8 +64,8 @@ pub fn prepare(base: &Document, edit: &Edit) -> Result<Document, Reply> {
     })
 }
 
-/// Commits a change if `check` accepts the document that it changes, and waits until the change is in effect on all
-/// reachable nodes. Returns that document and the body of the response.
+/// Commits `edit` if `check` accepts the current document, and waits until the change is in effect on all reachable
+/// nodes. Returns the document from before the change, and the body of the response.
 ///
 /// # Errors
 /// An error response, if the change is not possible or cannot be stored.
@@ -104,7 +104,7 @@ fn requested_version(call: &Call) -> Option<u64> {
     call.text(VERSION.name)?.parse().ok()
 }
 
-/// Writes the audit log entry of a change of `base`. It contains neither the password nor its hash.
+/// Writes the audit log entry for applying `edit` to `base`. The entry never contains a password or its hash.
 fn audit(call: &Call, base: &Document, edit: &Edit, is_confirmed: bool) {
     let (change, user, rule) = match edit {
         Edit::CreateUser { name, .. } => ("create user", Some(name), None),
@@ -166,7 +166,7 @@ fn audit_imported(base: &Document, users: &BTreeMap<String, String>) {
     }
 }
 
-/// Writes the audit log entry for a queue or stream that gets `settings`, or loses its definition.
+/// Writes the audit log entry for a queue or stream whose definition is set to `settings`, or deleted.
 fn audit_feed(call: &Call, id: &FeedId, verb: &str, settings: Option<Value>, is_confirmed: bool) {
     tracing::info!(
         target: "audit",

@@ -13,7 +13,7 @@ use crate::http::parameter::{AFTER, LIMIT, NODE, Parameter, ParameterType};
 use crate::http::reply::{self, Answer};
 use crate::peers::replies::page;
 
-/// Parameters of both lists.
+/// Query parameters for listing users or access rules.
 pub const PARAMETERS: &[Parameter] = &[
     Parameter::new(
         "search",

@@ -65,7 +65,7 @@ impl Scope {
         }
     }
 
-    /// Returns why no change is possible.
+    /// Returns why managed users and rules cannot be changed, or `None` if they can.
     pub fn obstacle(&self) -> Option<&'static str> {
         (!self.is_writable).then_some(NO_DATA_DIR)
     }
@@ -86,7 +86,8 @@ impl Scope {
             .then_some("no listener would apply a managed rule, because each has its own acl_file"))
     }
 
-    /// Returns whether a name is missing from the users, unless all names come from plugins or certificates.
+    /// Returns whether no listener knows a user with this name. Returns false if clients log in only through plugins or
+    /// certificates, because the broker has no list of their names.
     pub fn lacks_user(&self, name: &str) -> bool {
         let is_external = self.listeners(AccessPolicy::has_passwords).is_empty()
             && !self.listeners(AccessPolicy::supports_login).is_empty();
@@ -128,7 +129,7 @@ impl Scope {
         effects
     }
 
-    /// Describes what the next rule would change for topics that it doesn't match.
+    /// Describes how creating the first managed rule would change the access to topics that the rule doesn't match.
     pub fn first_rule_effect(&self, document: &Document) -> Option<String> {
         let listeners = self.without_acl_file()?;
         document.rules.is_empty().then(|| {
@@ -146,7 +147,7 @@ impl Scope {
         })
     }
 
-    /// Names the listeners whose only rules are the managed ones.
+    /// Returns the comma-separated names of the listeners that use managed rules and have no ACL file.
     fn without_acl_file(&self) -> Option<String> {
         let names = self.listeners(|it| it.uses_managed_rules() && it.acl_file().is_none());
         (!names.is_empty()).then(|| names.join(", "))

@@ -52,7 +52,7 @@ const REPLACE: Parameter = Parameter::new(
     ParameterType::Flag,
     "Change the passwords of existing users, instead of failing with 409",
 );
-/// Enough for the maximum number of users with the longest names and hashes.
+/// Maximum size of an import request. Fits the maximum number of users with the longest names and hashes.
 const MAX_BODY_BYTES: usize = 32 << 20;
 
 /// Password hashes by user name.

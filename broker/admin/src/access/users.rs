@@ -53,7 +53,7 @@ pub fn routes() -> Vec<Route> {
     ]
 }
 
-/// Lets one password be hashed at a time, which takes 19 MiB.
+/// Allows only one password to be hashed at a time, because each hash needs 19 MiB of memory.
 static HASHING: Semaphore = Semaphore::const_new(1);
 
 fn list(listing: &Listing) -> Users {
@@ -191,8 +191,8 @@ async fn delete(call: &Call) -> Answer<UserDeleted> {
     })
 }
 
-/// Returns the admin token for a caller that needed none. The first user ends such access to the API, which must not lock
-/// out the caller.
+/// Returns the admin token that the broker has created, if the caller has sent no token. Creating the first user makes
+/// the API require a token, and the caller must not be locked out.
 pub(super) fn token_for(call: &Call) -> Option<String> {
     let had_no_token = call.caller.name.is_none() && !call.caller.is_node;
     let token = call.admin.tokens.created().filter(|_| had_no_token);

@@ -12,7 +12,7 @@ use crate::route::Route;
 
 /// Returns the OpenAPI document for these routes. `needs_token` is set if requests need an admin token.
 pub fn document(routes: &[Route], needs_token: bool) -> Value {
-    // Responses are described as they are written, because reading them tolerates missing fields.
+    // Generate the schemas for serialization. Those for deserialization would mark all fields as optional.
     let mut settings = SchemaSettings::draft2020_12().for_serialize();
     settings.definitions_path = "/components/schemas".into();
     let mut schemas = settings
@@ -77,8 +77,8 @@ fn operation(route: &Route, schemas: &mut SchemaGenerator) -> Value {
     operation
 }
 
-/// Gives a struct exactly its fields, and removes what is only true of the Rust type: the defaults of missing fields,
-/// and the widths of numbers.
+/// Makes the schema of a struct forbid additional fields, and removes details that only apply to the Rust type: the
+/// defaults of missing fields, and the bit widths of numbers.
 fn tighten(schema: &mut Schema) {
     let Some(schema) = schema.as_object_mut() else {
         return;

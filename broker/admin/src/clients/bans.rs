@@ -47,16 +47,16 @@ pub fn routes() -> Vec<Route> {
 const ALL: &str = "all";
 /// Interval at which this node fetches the bans from the other nodes.
 const SYNC_INTERVAL: Duration = Duration::from_secs(10);
-/// Interval at which a node without a ban list asks the other nodes.
+/// Interval at which a node that has no ban list yet requests one from the other nodes.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
-/// Time for which a change waits for the ban list of a node that has just started.
+/// Maximum time that a request to set or lift a ban waits until a newly started node has its ban list.
 const LIST_TIMEOUT: Duration = Duration::from_secs(1);
 
 async fn list(call: &Call) -> Answer<Bans> {
     let clock = call.admin.router.read_clock();
     let now = clock.wall;
     let bans = call.admin.admissions.bans();
-    // Another node would take an incomplete list for the whole one.
+    // Don't send an incomplete ban list to another node, which would treat it as complete.
     match bans.gate().missing().filter(|_| call.caller.is_node) {
         Some(MissingBans::NeverStored) => return Err(reply::not_found(BanGate::REASON)),
         Some(MissingBans::Lost) => return Err(reply::conflict(BanGate::REASON)),
@@ -121,7 +121,8 @@ pub async fn sync_from_nodes(admin: Rc<Admin>) {
         for part in answers.iter().filter_map(NodeReply::parse::<Bans>) {
             has_list = true;
             let known = part.bans.into_iter().filter_map(from_record);
-            // A ban keeps its remaining time, whatever the clock of the other node shows.
+            // Convert the times with the other node's clock, so that a ban keeps its remaining time if the clocks
+            // differ.
             let mut clock = admin.router.read_clock();
             clock.system_ms = part.now_at.unwrap_or(clock.system_ms);
             for (who, mut ban) in known.filter(|(_, ban)| ban.operator.is_some()) {
@@ -161,7 +162,7 @@ async fn has_cluster_no_list(admin: &Admin, replies: &[NodeReply]) -> bool {
     }
     let mut others = nodes.others;
     others.retain(|node| node.failover_instance != Some(true));
-    // Names needn't be unique, so only the numbers are compared.
+    // Node names needn't be unique, so compare the number of replies with the number of nodes.
     let is_node = |name: &str| others.iter().any(|node| node.name == name);
     let replied = replies.iter().filter(|reply| is_node(&reply.node)).count();
     let links = nodes.own.round_trips.iter();
@@ -175,7 +176,8 @@ async fn has_cluster_no_list(admin: &Admin, replies: &[NodeReply]) -> bool {
             )
         })
         .count();
-    // A start can take long, and a minority of the nodes must not block a new or updated cluster.
+    // Require replies from all running nodes, but only from half of the linked ones, which include starting nodes. A
+    // start can take long, and a minority of the nodes must not block a new or updated cluster.
     replied >= running && 2 * replied >= linked
 }
 
@@ -217,7 +219,7 @@ async fn add(call: &Call, request: Request) -> Answer<BanSet> {
         let what = format!("limit of {MAX_BANS} manual bans reached: lift some first");
         return Err(reply::conflict(&what));
     }
-    // A task of its own continues if the caller closes its connection. It only fails if the runtime stops.
+    // Use a separate task, which continues if the caller closes its connection. It only fails if the runtime stops.
     let shared = Rc::clone(admin);
     let _ = spawn_local(async move { disconnect(&shared, &who).await }).await;
     if let Err(cause) = admin.save_bans().await {
@@ -273,7 +275,7 @@ async fn lift(call: &Call) -> Answer<Nothing> {
     if !who.is_ok_and(|who| bans.lift(&who, now)) {
         return Err(reply::not_found("no such ban"));
     }
-    // The ban is lifted in any case. The next attempt to write the file logs the error.
+    // Ignore a failure to save: the ban is lifted in memory, and the next attempt to write the file logs the error.
     let _ = call.admin.save_bans().await;
     Ok(Nothing {})
 }

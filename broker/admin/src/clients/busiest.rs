@@ -13,7 +13,7 @@ use crate::context::Admin;
 /// Number of clients that are listed for their message rate. The client with the highest byte rate is listed too,
 /// because a few large messages can overload a broker as well.
 const MAX_CLIENTS: usize = 5;
-/// Number of sessions that are read before other tasks get a turn.
+/// Number of sessions that are read before yielding to other tasks.
 const SESSIONS_PER_STEP: usize = 1000;
 
 /// Client with its messages and bytes per second.

@@ -102,7 +102,7 @@ async fn details_of(call: &Call) -> Answer<NodeClientDetails> {
             session_expiry_seconds: expiry.filter(|seconds| *seconds < u32::MAX),
             inflight: details.map(|details| details.inflight),
             inflight_limit: details.map(|details| details.inflight_limit),
-            // Scripts expect a number with the default settings.
+            // If only `limits.disk` limits the queue, as by default, report `u32::MAX`: scripts expect a number.
             queue_limit: finite(queue.limits.messages).or(queue
                 .limits
                 .lifted

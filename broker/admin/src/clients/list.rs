@@ -125,16 +125,16 @@ impl<'c> Search<'c> {
     }
 }
 
-/// Returns the first `count` sessions after a cursor, in the default order. Returns `None` if very long client IDs are
-/// involved, because their keys have another order than the index.
+/// Returns the first `count` sessions after a cursor, in the default order. Returns `None` if the cursor or a client ID
+/// is very long, because the truncated sort keys of long IDs are ordered differently from the index.
 async fn from_index(router: &Router, after: &str, count: usize) -> Option<Vec<Arc<Session>>> {
     let listing = Listing::of(router);
     while listing.index_clients() {
         yield_now().await;
     }
     let (mut sessions, mut after) = (Vec::new(), Arc::<str>::from(after));
-    // Sessions may end after their IDs were read. Their successors fill the page, which would otherwise seem to be the
-    // last one.
+    // Sessions may end after their IDs were read. Read more IDs until the page is full, because a short page would look
+    // like the last one.
     while sessions.len() < count {
         let ids = listing.client_ids(&after, count - sessions.len());
         if !ids.iter().chain([&after]).all(|id| order::is_short(id)) {
@@ -181,7 +181,8 @@ async fn list(call: &Call) -> Answer<Clients> {
     }
     let next = finish_page(&mut page, limit);
     let clients = page.into_values().map(|(session, value, is_connected)| {
-        // The session may have changed during the scan. The list must agree with its order and its totals.
+        // The session may have changed since the scan. Report the sort value and state from the scan, so that the entry
+        // agrees with the order and the totals of the list.
         let mut client = json!(summary(admin, &session, now));
         client[order.field] = value;
         let mut client: Client =

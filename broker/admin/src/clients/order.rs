@@ -24,8 +24,8 @@ pub const FIELDS: &[&str] = &[
 /// Fields that contain text. By default, they are sorted in ascending order, and the others in descending order.
 const TEXT_FIELDS: [&str; 4] = ["client_id", "user", "node", "version"];
 
-/// Number of bytes of a text that decide its position. Cursors must fit into a URL, but client IDs and user names can
-/// have 65,535 bytes.
+/// Number of leading bytes of a text that are used for sorting. Cursors must fit into a URL, but client IDs and user
+/// names can have 65,535 bytes.
 const MAX_COMPARED_BYTES: usize = 1024;
 
 /// Sort order of a list of clients. Clients with the same value are sorted by client ID.
@@ -58,7 +58,7 @@ impl Order {
         if self.is_descending { "desc" } else { "asc" }
     }
 
-    /// Returns the key of a client. `value` is the client's value in the sorted field.
+    /// Returns the sort key of a client. `value` is the client's value in the sorted field.
     pub fn key(self, value: &Value, client_id: &str) -> String {
         let mut key = String::with_capacity(17 + client_id.len().min(MAX_COMPARED_BYTES));
         if self != Self::BY_CLIENT_ID {
@@ -71,7 +71,8 @@ impl Order {
                 let number = value.as_f64().unwrap_or_default();
                 push_hex(&mut key, &number.to_be_bytes(), mask);
             }
-            // `.` sorts before hexadecimal digits and `~` after them, which places a text relative to its extensions.
+            // The terminator `.` sorts before all hexadecimal digits and `~` after them, so a text comes before longer
+            // texts that start with it in ascending order, and after them in descending order.
             key.push(if self.is_descending { '~' } else { '.' });
         }
         key.push_str(compared_part(client_id));
@@ -82,8 +83,8 @@ impl Order {
     }
 }
 
-/// Returns whether a client ID or a cursor is so short that, in the default order, it compares with every key as it does
-/// with the client ID of that key.
+/// Returns whether a client ID or cursor is too short to be affected by the truncation of sort keys. In the default
+/// order, comparing it with a full client ID then gives the same result as comparing it with the sort key of that ID.
 pub fn is_short(text: &str) -> bool {
     // A long client ID is cut at a character boundary, up to three bytes early.
     text.len() < MAX_COMPARED_BYTES - 3

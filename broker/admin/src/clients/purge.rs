@@ -15,7 +15,7 @@ use crate::http::parameter::NODE;
 use crate::http::reply::{self, Answer};
 use crate::route::Route;
 
-/// Time for which a request waits for the disk. Other nodes wait 30 s for the response.
+/// Maximum time that a purge request waits for the disk. Below the 30 s for which a forwarding node waits.
 const TIMEOUT: Duration = Duration::from_secs(25);
 
 pub fn routes() -> Vec<Route> {
@@ -29,7 +29,7 @@ pub fn routes() -> Vec<Route> {
 }
 
 async fn of_client(call: &Call) -> Answer<Purged> {
-    // The queues for other nodes have the messages of many sessions.
+    // Don't purge the queue for another node, because it contains the messages of many sessions.
     let id = call
         .text("id")
         .filter(|id| !id.starts_with(NODE_CLIENT_ID_PREFIX));

@@ -89,7 +89,8 @@ async fn list(call: &Call) -> Answer<Subscriptions> {
             .into_iter()
             .for_each(&mut add_session);
     } else if let Some(entries) = from_index(router, after, filter, limit + 1).await {
-        // Different subscriptions can have the same key, so the index decides whether more follow.
+        // Entries with equal sort keys collapse on the page, so count the index entries to find out whether more
+        // follow.
         has_more = entries.len() > limit;
         for (session, subscription) in entries {
             let key = sort_key_of(subscription.as_str(), &session.client_id);

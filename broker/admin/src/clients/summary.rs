@@ -37,7 +37,7 @@ pub fn summary(admin: &Admin, session: &Session, now: Monotonic) -> Client {
     }
 }
 
-/// Returns one of the sortable fields of [`summary`], without the cost of the others.
+/// Returns one of the sortable fields of [`summary`], without computing the other fields.
 pub fn field(admin: &Admin, session: &Session, now: Monotonic, name: &str) -> Value {
     match name {
         "user" => admin.listeners.borrow().user_of(session).as_deref().into(),

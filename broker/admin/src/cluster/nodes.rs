@@ -76,7 +76,7 @@ async fn list(call: &Call) -> Answer<OwnView> {
     Ok(OwnView { own, others })
 }
 
-/// Adds the state and load of this node to what its cluster knows about it.
+/// Adds this node's current state and load to `known`, its entry in the cluster's list of nodes.
 fn with_load(admin: &Admin, known: Node) -> Node {
     let reason = admin.unready_reason();
     let (router, config) = (&admin.router, admin.config.running());
@@ -128,7 +128,8 @@ fn merge_nodes(answers: NodeReplies) -> Answer<Nodes> {
     }
     for mut node in parts.flat_map(|part| part.own.nodes) {
         node.this = false;
-        // The status is the view of this node, as in `GET cluster`. Nodes of version 0.1 don't report their own.
+        // Use the status that the merging node sees, as `GET cluster` does. Nodes of version 0.1 don't report their own
+        // status.
         if let Some(known) = others.iter().find(|known| known.id == node.id) {
             node.status = known.status.clone();
             node.unready_reason = known.unready_reason.clone();
@@ -168,7 +169,7 @@ async fn shed(call: &Call) -> Answer<Shed> {
     }
     let can_move = admin.cluster.hurry_moves().await;
     let mut clients = drain::drainable_sessions(&admin.router);
-    // A client whose session cannot follow it would only come back through a relay.
+    // Skip clients whose persistent session cannot move, because their new node would only relay them back here.
     clients.retain(|session| !session.is_persistent() || can_move && session.is_stored());
     clients.truncate(call.count("count").unwrap_or_default());
     let time = Duration::from_secs(clients.len().div_ceil(SHED_PER_SECOND) as u64);

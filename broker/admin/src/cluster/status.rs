@@ -71,7 +71,7 @@ pub fn routes() -> Vec<Route> {
     ]
 }
 
-/// Creates the route of a command for the cluster.
+/// Creates a route that runs the cluster command that `of` builds from the request.
 fn command(path: &'static str, about: &'static str, of: fn(&Call) -> ClusterCommand<'_>) -> Route {
     let execute = async move |call: &Call| match call.admin.cluster.command(of(call)).await {
         Ok(()) => Ok(Nothing {}),

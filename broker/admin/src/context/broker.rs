@@ -57,7 +57,7 @@ pub struct Admin {
     pub scrubber: Scrubber,
     /// Number of damaged messages that were dropped, and when this number was first seen.
     pub last_loss: Cell<Option<(u64, Instant)>>,
-    /// Loss of data that a start has found.
+    /// Notice that the broker has started without data that it had acknowledged.
     pub loss_notice: LossNotice,
     /// Open MQTT listeners.
     pub listeners: Rc<RefCell<Listeners>>,
@@ -92,7 +92,7 @@ impl Admin {
     /// Makes the current bans durable.
     ///
     /// # Errors
-    /// Returns a clause for the operator.
+    /// Returns the cause of the failure, worded to be part of a message for the operator.
     pub async fn save_bans(&self) -> Result<(), String> {
         let Some(file) = &self.ban_file else {
             return Ok(());
@@ -126,7 +126,8 @@ impl Admin {
         self.update_tenants();
     }
 
-    /// Records the configured tenants with their managed users, and logs those that the configuration lacks.
+    /// Stores the configured tenants in the managed access data. Logs tenants that have users or data but are not
+    /// configured.
     pub fn update_tenants(&self) {
         self.access
             .set_tenants(&self.config.running().current.config);
@@ -140,7 +141,8 @@ impl Admin {
         }
     }
 
-    /// Logs the rules and bans that miss a user in the password file of a tenant's listener.
+    /// Logs the rules and bans that don't apply because they name a user as `USER` instead of `USER@TENANT`. Checks the
+    /// users in the password files of tenants' listeners.
     fn check_short_names(&self) {
         let now = self.router.now().wall;
         for (_, policy) in self.listeners.borrow().policies() {
@@ -156,7 +158,7 @@ impl Admin {
         }
     }
 
-    /// Returns a warning for a new rule or ban if `user` is only known as the short name of a tenant's user.
+    /// Returns a warning for a new rule or ban if `user` doesn't exist, but `USER@TENANT` does.
     pub fn short_name_warning(&self, user: &str) -> Option<String> {
         let policies = self.listeners.borrow().policies();
         let document = self.access.document();
@@ -206,17 +208,18 @@ impl Admin {
 
     /// Returns why this node is not ready, so that clients should connect to other nodes; `None` if it is ready.
     pub fn unready_reason(&self) -> Option<&'static str> {
-        // If no node has room, clients must still be able to connect and empty their queues.
+        // If no other node can accept clients, this one stays ready, so that clients can connect and empty queues.
         let alternatives = self.alternatives.get();
         let has_alternative = !alternatives.is_last_resort;
         let pressure = self.router.memory_pressure();
         let is_short_of_memory = match pressure {
             MemoryPressure::Exhausted => has_alternative,
-            // Other nodes accept the new sessions that this one refuses, and relay the clients of its existing ones.
+            // Other nodes can serve all clients: they accept the new sessions that this node refuses, and relay clients
+            // whose session is here.
             MemoryPressure::Over => alternatives.has_node_with_memory,
             _ => false,
         };
-        // A failover instance only gets clients whose bans another node has checked.
+        // A failover instance needs no ban list, because its clients come through another node, which checks the bans.
         let lacks_bans = self.admissions.bans().gate().missing().is_some()
             && !self.config.running().at_start.is_failover;
         if self.is_stopping.get() {

@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use dunlin_router::Session;
 
-/// Results of the last visit of each shard. Shards that were never visited are missing at the end.
+/// Statistics of all sessions, from the last scan of each shard of the session list. Shards that were never scanned
+/// have no entry yet.
 #[derive(Default)]
 pub struct Census {
     pub shards: Vec<ShardCensus>,
 }
 
-/// Figures of the sessions in one shard.
+/// Statistics of the sessions in one shard.
 #[derive(Default)]
 pub struct ShardCensus {
     pub queued: Queued,
@@ -54,7 +55,7 @@ pub struct Queued {
 }
 
 impl Census {
-    /// Stores the figures of a shard. `index` is at most the number of shards that were visited before.
+    /// Stores the statistics of a shard. `index` is at most the number of shards that were scanned before.
     pub fn set(&mut self, index: usize, shard: ShardCensus) {
         match self.shards.get_mut(index) {
             Some(earlier) => *earlier = shard,
@@ -62,7 +63,7 @@ impl Census {
         }
     }
 
-    /// Returns the sums of all shards.
+    /// Returns the totals of the queued messages in all shards.
     pub fn queued(&self) -> Queued {
         let shards = self.shards.iter().map(|shard| shard.queued);
         shards.fold(Queued::default(), |sum, shard| Queued {
@@ -96,7 +97,7 @@ impl Census {
         total
     }
 
-    /// Returns the notable sessions of all shards.
+    /// Returns the busiest publishers and the sessions with nearly full queues, from all shards.
     pub fn notable(&self) -> Vec<Arc<Session>> {
         let sessions = self.shards.iter().flat_map(|shard| &shard.notable);
         sessions.cloned().collect()

@@ -26,7 +26,7 @@ const MAX_LAG: usize = 64;
 pub struct LiveStats {
     /// History of statistics and alarms of all nodes.
     pub records: RefCell<Records>,
-    /// Figures from the last visit of all sessions.
+    /// Statistics from the last scan of all sessions.
     pub census: RefCell<Census>,
     pub trends: RefCell<Trends>,
     /// Clients that have begun to flood this node within the last day, oldest first.
@@ -39,7 +39,7 @@ pub struct LiveStats {
     events: broadcast::Sender<Rc<BrokerEvent>>,
 }
 
-/// Beginning of a flood.
+/// Client that has begun to publish at a much higher rate than is usual for the broker.
 pub struct Flood {
     pub client_id: Arc<str>,
     /// Time in milliseconds since 1970.

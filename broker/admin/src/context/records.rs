@@ -12,34 +12,35 @@ use serde::{Deserialize, Serialize};
 pub use self::alarm_log::{Alarm, AlarmLog};
 pub use self::series::{Point, RANGES, Range, Series};
 
-/// Maximum number of copies. Beyond it, those of the former members that left first are removed.
+/// Maximum number of copies of other nodes' histories. Beyond it, the copies of former members are removed, oldest
+/// first.
 const MAX_COPIES: usize = 64;
 /// Number of failed requests in a row after which a node counts as failed.
 const MAX_FAILURES: u32 = 2;
 
-/// Records of all nodes.
+/// Histories of the statistics and alarms of all nodes.
 #[derive(Debug, Default)]
 pub struct Records {
     pub own: Record,
-    /// Copies by node ID, because names need not be unique.
+    /// Copies of the other nodes' histories, by node ID, because names need not be unique.
     pub copies: BTreeMap<String, RecordCopy>,
 }
 
-/// History of one node.
+/// History of the statistics and alarms of one node.
 #[derive(Debug, Default)]
 pub struct Record {
     pub series: Series,
     pub alarms: AlarmLog,
 }
 
-/// Copy of another node's record.
+/// Local copy of another node's history of statistics and alarms.
 #[derive(Debug, Default)]
 pub struct RecordCopy {
     pub name: String,
     pub record: Record,
     /// Whether the node is a member of the cluster.
     pub is_member: bool,
-    /// Whether the node is a failover instance. It exists only while it is needed, so its end is no outage.
+    /// Whether the node is a failover instance. An instance exits when it is no longer needed, which is not an outage.
     pub is_instance: bool,
     /// Time of the node's last reply, by its own clock.
     pub replied_at: Option<u64>,
@@ -50,7 +51,7 @@ pub struct RecordCopy {
 /// Records in the format that nodes exchange.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub struct Export {
-    /// Time of the export, from which the next one can continue.
+    /// Time of the export. The next request passes this time to get only newer changes.
     at: u64,
     own: ExportedRecord,
     /// Copies of other nodes' records, by node ID.
@@ -105,7 +106,8 @@ impl Records {
         }
     }
 
-    /// Removes old points and surplus copies, and ends the alarms of nodes that can no longer clear them.
+    /// Removes old points and surplus copies of other nodes' histories, and clears the alarms of nodes that can no
+    /// longer clear them.
     pub fn expire(&mut self, now: u64) {
         self.own.series.expire(now);
         for copy in self.copies.values_mut() {
@@ -124,7 +126,7 @@ impl Records {
         }
     }
 
-    /// Returns the names of the members whose copies aren't up to date.
+    /// Returns the names of the cluster members whose history on this node isn't up to date.
     pub fn missing(&self) -> Vec<String> {
         let copies = self.copies.values();
         let missing = copies.filter(|it| it.is_member && !it.is_instance && !it.is_current());

@@ -45,8 +45,8 @@ impl AdminTokens {
         Ref::map(self.accepted.borrow(), Vec::as_slice)
     }
 
-    /// Returns whether the sender of an earlier request still has the same access. For a request that another node has
-    /// relayed, that node decides.
+    /// Returns whether the sender of an earlier request still has the same access. The token of a request that another
+    /// node has relayed is checked by that node instead.
     pub fn still_admit(&self, caller: &Caller) -> bool {
         let accepted = self.accepted();
         let is_unchanged = |it: &AdminToken| it.token == caller.token && it.role == caller.role;

@@ -7,17 +7,17 @@ use dunlin_journal::Amount;
 use dunlin_session::SessionId;
 use dunlin_time::Monotonic;
 
-/// Minimum time between the two samples of a trend.
+/// Minimum time between the two samples from which the growth of a queue is computed.
 const WINDOW: Duration = Duration::from_secs(15);
 /// Minimum time over which a rate is computed.
 const MIN_SPAN: Duration = Duration::from_secs(1);
-/// Time after which the trend of a queue is forgotten unless it is sampled, which takes up to 20 s for a million sessions.
+/// Time without a sample after which the trend of a queue is forgotten. Sampling a million sessions takes up to 20 s.
 const LIFETIME: Duration = Duration::from_secs(60);
-/// Number of trends from which only long queues get one.
+/// Number of tracked queues above which a trend is only started for long queues.
 const MAX_SHORT_QUEUES: usize = 10_000;
 const LONG_QUEUE_MESSAGES: usize = 1000;
 
-/// Trends of this node.
+/// Growth trends of the queues and of the disk use on this node.
 #[derive(Default)]
 pub struct Trends {
     // Bounded by `MAX_SHORT_QUEUES` and the number of long queues.
@@ -26,7 +26,7 @@ pub struct Trends {
     pub disk: Option<Trend>,
 }
 
-/// Earlier sizes, from which the current one has grown or shrunk.
+/// Earlier samples of the size of a queue or of the disk use, from which the growth rate is computed.
 #[derive(Clone, Copy, Debug)]
 pub struct Trend {
     older: (Monotonic, Amount),
@@ -42,7 +42,7 @@ pub struct Growth {
 }
 
 impl Trends {
-    /// Notes the size of a queue.
+    /// Records the current size of a queue.
     pub fn sample_queue(&mut self, session: SessionId, now: Monotonic, size: Amount) {
         let has_room = self.queues.len() < MAX_SHORT_QUEUES || size.messages >= LONG_QUEUE_MESSAGES;
         match self.queues.get_mut(&session) {
@@ -55,7 +55,7 @@ impl Trends {
         }
     }
 
-    /// Notes the disk space that backlogs use, and forgets the queues of sessions that have ended.
+    /// Records the disk space that backlogs use, and forgets the queues of sessions that have ended.
     pub fn sample_disk(&mut self, now: Monotonic, size: Amount) {
         self.disk
             .get_or_insert(Trend::new(now, size))
@@ -77,19 +77,20 @@ impl Trend {
         }
     }
 
-    /// Moves the window only after a change, so that the span grows for rare messages.
+    /// Records the current size. The measuring window only advances when the size changes, so that the growth of a
+    /// queue with rare messages is averaged over a longer time.
     fn sample(&mut self, now: Monotonic, size: Amount) {
         let last = std::mem::replace(&mut self.last, (now, size));
         let change = size.bytes.cmp(&last.1.bytes);
         if change.is_ne() && change != last.1.bytes.cmp(&self.older.1.bytes) {
-            // The size has begun to change, or has turned.
+            // The size has begun to change, or has changed direction, so restart the measuring window.
             (self.older, self.newer) = (last, last);
         } else if change.is_ne() && now >= self.newer.0 + WINDOW {
             (self.older, self.newer) = (self.newer, self.last);
         }
     }
 
-    /// Returns the growth up to the current size.
+    /// Returns the growth per second from the start of the measuring window to the current `size`.
     pub fn growth(&self, now: Monotonic, size: Amount) -> Growth {
         let (at, before) = self.older;
         if now < at + MIN_SPAN {

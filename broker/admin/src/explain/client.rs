@@ -21,7 +21,7 @@ const REFUSED: &str = "client refused";
 
 /// Publisher or subscriber whose messages are checked. The client may be offline.
 pub struct Client {
-    /// `None` if only the client's names and listener are known.
+    /// Session of the client; `None` if only its client ID, user name and listener are known.
     pub session: Option<Arc<Session>>,
     pub principal: Principal,
     /// Listener of the client's last connection; `None` if this listener is closed or unknown.
@@ -78,7 +78,7 @@ pub async fn find(admin: &Admin, client_id: &str) -> Result<(Client, Step), Step
     Ok((client, Step::new(TITLE, true, text)))
 }
 
-/// Describes a client that would connect with these names to a listener, by default the first one.
+/// Describes a hypothetical client with this client ID and user name on a listener, by default the first one.
 pub fn assume(
     admin: &Admin,
     client_id: &str,
@@ -142,7 +142,7 @@ pub fn assume(
 /// Looks for a client without a session among the recent refusals.
 fn without_session(admin: &Admin, client_id: &str) -> Result<(Client, Step), Step> {
     let records = admin.router.metrics().incidents().recent(0);
-    // Incidents of queues don't know the client's listener and user.
+    // Skip incidents about a client's queue, because they don't record its listener and user name.
     let is_its = |incident: &&Incident| {
         incident.client_id.as_deref() == Some(client_id)
             && (incident.event == REFUSED || incident.listener.is_some())

@@ -20,7 +20,7 @@ pub fn parse(topic: &str) -> Option<Address> {
     address.filter(|it| !it.is_shared)
 }
 
-/// Returns the warning for an address whose name has no definition.
+/// Returns the warning for a `$queue/` or `$stream/` address whose queue or stream is not declared.
 pub fn undeclared(id: &FeedId) -> Step {
     let (kind, name) = (id.kind().as_str(), id.name());
     let text = format!(
@@ -49,11 +49,12 @@ pub fn undeclared_subscription(admin: &Admin, client: &Client) -> Option<Step> {
     })
 }
 
-/// Returns a warning if subscribers expect a topic of the client from `$queue/FILTER`, a shared subscription before EMQX 6.
+/// Returns a warning if a subscription `$queue/FILTER` names an undeclared queue and FILTER matches `topic`. Its
+/// subscriber probably wants a shared subscription, which is what this syntax meant before EMQX 6.
 pub fn undeclared_for_topic(admin: &Admin, client: &Client, topic: &str) -> Option<Step> {
     let prefixed = format!("$queue/{topic}");
     let address = parse(&prefixed)?;
-    // Behind a mount point, unrelated filters with wildcards would match as well.
+    // Skip clients with a mount point: for their topics, unrelated wildcard subscriptions would cause a false warning.
     if !mount_point(client).is_empty() || address.is_declared(&admin.feeds.feeds.catalog()) {
         return None;
     }
@@ -71,7 +72,8 @@ pub fn undeclared_for_topic(admin: &Admin, client: &Client, topic: &str) -> Opti
     Some(step)
 }
 
-/// Explains whether the client may consume a queue or stream, and gets the topic in the address from it.
+/// Explains whether the client may consume the queue or stream in `address`, and whether it would receive the topic in
+/// `address` from there.
 pub async fn by_address(
     admin: &Admin,
     client: &Client,
@@ -108,7 +110,8 @@ pub async fn by_address(
     steps
 }
 
-/// Explains a message that the client gets through a queue or stream only. Returns `None` if it gets it directly, or not at all.
+/// Explains how the client receives `topic` through a queue or stream. Returns `None` if the client receives the topic
+/// through an ordinary subscription, or not at all.
 pub async fn by_topic(admin: &Admin, client: &Client, topic: TopicName<'_>) -> Option<Vec<Step>> {
     let (catalog, mut found) = (admin.feeds.feeds.catalog(), None);
     for (subscription, address) in subscriptions(admin, client, &catalog) {

@@ -68,7 +68,7 @@ pub fn steps(
     steps
 }
 
-/// Returns the fate of a message for a client whose queue is full.
+/// Returns what happens to a new message for a client whose queue is full, or `None` if the queue has room.
 fn verdict_of(queue: &ClientQueue) -> Option<Verdict> {
     // Nodes of release 0.3 send no verdict.
     let assumed = if queue.connected && !queue.queue_dropping {
@@ -79,7 +79,7 @@ fn verdict_of(queue: &ClientQueue) -> Option<Verdict> {
     verdicts::parse(queue.verdict.as_deref()).or(queue.queue_full.then_some(assumed))
 }
 
-/// Adds the name of the node to the name of a subscriber, if it is another node.
+/// Appends "on NODE" to the name of a subscriber if the subscriber is on another node.
 fn locate(recipients: &Recipients, name: &str) -> String {
     match &recipients.node {
         Some(node) => format!("{name} on {}", node_label(node)),

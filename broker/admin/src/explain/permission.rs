@@ -57,7 +57,7 @@ pub async fn publish(
     }
 }
 
-/// Returns the step at which the quota of the client's tenant stops a message, if it does.
+/// Returns a failed step if the storage quota of the client's tenant would refuse the message.
 pub fn tenant_quota(router: &Router, client: &Client, qos: Qos) -> Option<Step> {
     let name = tenant::of(client.principal.client_id())?;
     let account = router.tenants().account(name);

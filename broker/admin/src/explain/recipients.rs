@@ -27,13 +27,14 @@ use crate::{queue_state, verdicts};
 /// Payload of the message that is explained. The content doesn't matter, but an empty payload would clear the retained
 /// message.
 pub const PAYLOAD: &[u8] = b"?";
-/// Obstacle of a bridge that works, but has no room in its queue.
+/// Value of the field `obstacle` for a bridge that works, but has no room in its queue.
 pub const QUEUE_FULL: &str = "queue full";
 /// Settings that limit the queue of a client.
 pub const QUEUE_LIMITS: &str = "limits.queued_messages, limits.queued_bytes";
 /// Maximum number of clients that a node lists by name.
 const MAX_LISTED: usize = 20;
-/// Time limit for another node's list. It is below the limit for a whole explanation, which a third node may wait for.
+/// Time limit for another node's list of recipients. Shorter than the time limit for the whole explanation, which may
+/// itself have been requested by another node.
 const NODE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Handles `GET recipients`.
@@ -74,7 +75,7 @@ pub async fn on_this_node(admin: &Admin, plan: &RoutingPlan) -> Recipients {
     clients.sort_by_cached_key(|it| {
         let queue = it.queue;
         Reverse((
-            // These clients decide the fate of the message for all others, so they must be listed.
+            // Clients whose full queue refuses or delays the message affect all subscribers, so list them first.
             matches!(queue.verdict, Some((Verdict::Refuse, _))),
             matches!(queue.verdict, Some((Verdict::Wait, _))),
             queue.is_full,
@@ -132,7 +133,7 @@ pub async fn on_other_nodes(call: &Call, plan: &RoutingPlan, topic: &str) -> Vec
     nodes
 }
 
-/// Returns the name of the node with a session store.
+/// Returns the name of the node that serves the session store `store_id`.
 pub fn node_name(admin: &Admin, store_id: u16) -> String {
     let name = admin.router.cluster().and_then(|it| it.node_name(store_id));
     name.unwrap_or_else(|| "another node".to_owned())

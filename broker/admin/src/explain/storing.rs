@@ -66,7 +66,8 @@ pub async fn deliveries(admin: &Admin, feeds: &[(FeedId, QueueState)]) -> Vec<St
     feeds.iter().map(describe).collect()
 }
 
-/// Returns the step for the queues and streams of all nodes, or `None` if none takes the topic.
+/// Returns the step that explains what the queues and streams of all nodes do with the message, or `None` if none of
+/// them matches its topic.
 pub fn step(feeds: &[&Storing], reaches_others: bool) -> Option<Step> {
     let text = Vec::from_iter(feeds.iter().map(|it| it.text.as_str())).join(" ");
     if feeds.iter().all(|it| it.obstacle.is_none()) {
@@ -77,12 +78,13 @@ pub fn step(feeds: &[&Storing], reaches_others: bool) -> Option<Step> {
     Some(Step::obstacle(TITLE, is_taken && !is_refused, text))
 }
 
-/// Returns whether a queue takes all new messages, while the store makes room for them.
+/// Returns whether a full queue drops its oldest messages to make room for new ones.
 fn drops_oldest(settings: &QueueSettings) -> bool {
     verdicts::when_stalled(settings.when_full) == Verdict::DropOldest
 }
 
-/// Returns the delivery to a queue or stream that has reached `limit`, without its name in `name` and `text`.
+/// Describes what a queue or stream that has reached `limit` does with a message. The caller adds the name of the queue
+/// or stream to `name` and `text`.
 fn to_full(verdict: Verdict, limit: &str) -> Storing {
     let effect = match verdict {
         Verdict::Accept => "stores the message beyond it",
@@ -100,7 +102,7 @@ fn to_full(verdict: Verdict, limit: &str) -> Storing {
     }
 }
 
-/// Returns the delivery to a queue that has room, without its name in `name` and `text`.
+/// Describes what a queue that has room does with a message. The caller adds the queue's name to `name` and `text`.
 fn to_queue(status: &FeedStatus) -> Storing {
     let waiting = format_thousands(status.messages);
     let (obstacle, text) = if status.consumers.is_empty() {

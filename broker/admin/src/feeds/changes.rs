@@ -27,7 +27,7 @@ pub const CONFIRM: Parameter = Parameter::new(
     "With `ask`, fail with 428 if the change can delete stored messages; then repeat it with `confirm` of that response",
 );
 
-/// Retention of messages without a definition.
+/// Retention of a queue or stream that has no definition: no stored message is deleted.
 const KEEP_ALL: Retention = Retention {
     max_age: Duration::MAX,
     max_bytes: usize::MAX,

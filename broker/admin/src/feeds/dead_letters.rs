@@ -38,7 +38,8 @@ async fn list(call: &Call) -> Answer<DeadLetters> {
         letters.map_err(|error| failure(&id, error))
     };
     let letters = read(page_start(call).unwrap_or(0), call.limit()).await?;
-    // The length of a page doesn't tell whether it is the last one, because large messages shorten it.
+    // Read one more dead letter to find out whether another page follows. A short page isn't necessarily the last one,
+    // because large messages shorten it.
     let following = match letters.last() {
         Some(last) => read(last.position + 1, 1).await?.pop(),
         None => None,

@@ -77,7 +77,7 @@ async fn declare(call: &Call, kind: FeedKind) -> Answer<Declared> {
         may_replace: call.flag(REPLACE.name) != Some(false),
     };
     if admin.access.document().pending_deletion(&id).is_some() {
-        // If this fails, the edit is refused.
+        // Ignore a failure: the deletion then stays pending, and `apply` refuses the edit.
         let _ = deletions::finish(&admin.access, &admin.feeds, &id).await;
     }
     apply(call, &id, &edit).await
@@ -112,7 +112,7 @@ async fn apply(call: &Call, id: &FeedId, edit: &Edit) -> Answer<Declared> {
     }
     let transition = Transition::new(&base, id, edit)?;
     if transition.removes_topics() {
-        // The host doesn't report when it has unsubscribed.
+        // The node that runs the queue or stream doesn't report when it has unsubscribed, so wait for a fixed time.
         sleep(2 * HANDBACK_TIME).await;
     }
     let was_declared = base.feeds.contains(id);
@@ -125,7 +125,7 @@ async fn apply(call: &Call, id: &FeedId, edit: &Edit) -> Answer<Declared> {
     })
 }
 
-/// Returns the queue or stream in the path, if the API may set its definition.
+/// Returns the ID of the queue or stream named in the URL path, if the API may set its definition.
 fn changeable(call: &Call, kind: FeedKind) -> Answer<FeedId> {
     if matches!(call.admin.storage, Storage::Memory) {
         let what = "queues and streams keep their messages on disk: set `store = \"disk\"`";

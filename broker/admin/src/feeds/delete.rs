@@ -49,7 +49,7 @@ async fn delete(call: &Call, kind: FeedKind) -> Answer<Deleted> {
         stored = stored_messages(call, &id).await;
         is_recorded = admin.access.stores_deletions().await;
         if stored.is_none() && !is_recorded {
-            // Nothing would delete the messages later, so the definition stays.
+            // The messages are unreachable and the deletion can't be recorded for later, so keep the definition.
             return Err(failure(&id, ManageError::Unavailable));
         }
         let id = id.clone();
@@ -57,7 +57,8 @@ async fn delete(call: &Call, kind: FeedKind) -> Answer<Deleted> {
     }
     let (deleted, pending) = match deletions::finish(&admin.access, &admin.feeds, &id).await {
         Ok(deleted) => (deleted, None),
-        // An empty queue or stream ends by itself, and any node can finish a recorded deletion.
+        // Not an error: an empty queue or stream disappears with its definition, and another node may already have
+        // finished a recorded deletion.
         Err(ManageError::NotFound) if is_managed || is_recorded => (stored.unwrap_or(0), None),
         Err(ManageError::Unavailable) if is_recorded => (0, Some(true)),
         Err(error @ ManageError::Unavailable) if is_managed => {

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use crate::context::Admin;
 use crate::feed_state;
 
-/// Word of the configuration for a missing limit.
+/// Value that means "no limit" in the configuration.
 const UNLIMITED: &str = "unlimited";
 
 /// A queue or stream as this node knows it.
@@ -22,7 +22,7 @@ pub struct Known {
     pub definition: Option<Arc<Definition>>,
     /// State, with all counts 0 unless `is_here`.
     pub status: FeedStatus,
-    /// Whether this node has the messages.
+    /// Whether this node stores the messages of the queue or stream.
     pub is_here: bool,
 }
 

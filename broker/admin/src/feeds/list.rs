@@ -109,7 +109,7 @@ fn merge_one<T: DeserializeOwned>(replies: NodeReplies, summary: fn(&T) -> &Summ
     best.ok_or_else(|| replies.first_success())
 }
 
-/// Keeps one entry for each name, sorted: that of the node with the messages, or else the first.
+/// Keeps one entry per queue or stream, sorted by name. Prefers the entry from the node that stores the messages.
 fn prefer_hosts<T>(all: Vec<T>, summary: fn(&T) -> &Summary) -> Vec<T> {
     let mut by_name = BTreeMap::new();
     for entry in all {

@@ -20,7 +20,7 @@ use crate::http::stream;
 use crate::messages::sparkplug::Decoder;
 use crate::route::Route;
 
-/// Client ID under which requests appear among the readers of a stream.
+/// Client ID under which API requests appear among the readers of a stream.
 const READER: &str = "$admin";
 /// Time after which a page ends, so that a filter that matches few messages doesn't delay the response.
 const PAGE_TIME: Duration = Duration::from_secs(3);

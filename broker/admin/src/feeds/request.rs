@@ -10,7 +10,8 @@ use crate::call::Call;
 use crate::http::parameter::{self, Parameter, ParameterType};
 use crate::http::reply::{self, Answer, Reply};
 
-/// Time for which requests may still go to the node of a queue or stream that has just ended.
+/// Maximum time to retry a status request, which may still be routed to the node of a queue or stream that has just
+/// ended.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
 
 /// Parameter with the position at which a page begins.
@@ -19,7 +20,8 @@ pub const AFTER: Parameter = Parameter {
     ..parameter::AFTER
 };
 
-/// Returns the queue or stream in the path, which need not exist. None exists with an invalid name.
+/// Returns the ID of the queue or stream named in the URL path, without checking that it exists. An invalid name
+/// results in an error response.
 pub fn named(call: &Call, kind: FeedKind) -> Answer<FeedId> {
     FeedId::new(kind, call.text("name").unwrap_or_default())
         .map_err(|error| reply::not_found(&error.to_string()))

@@ -19,7 +19,7 @@ const MAX_STREAM_DURATION: Duration = Duration::from_secs(60 * 60);
 const MAX_DOWNLOAD_DURATION: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 /// Time without events after which a comment is sent on an event stream, to keep the connection alive.
 const HEARTBEAT: Duration = Duration::from_secs(15);
-/// Error with which a stream ends when its reader loses its access.
+/// Error that ends a stream when its reader's token is revoked, or a token becomes necessary.
 const REVOKED: &str = "the access of this request has ended; repeat it with a valid admin token";
 
 /// Body of an HTTP response.
@@ -136,7 +136,8 @@ impl EventStream {
         self.next(context).map(|event| event.map(Ok))
     }
 
-    /// Returns the last piece of a revoked stream. Fails if the format has no place for it, which aborts the response.
+    /// Returns the error event or line that ends a stream whose reader has lost its access. Fails for a binary file and
+    /// in the middle of an event, where no error can be inserted; this aborts the response.
     fn revocation_notice(&self) -> io::Result<Bytes> {
         let error = json!(Error {
             error: REVOKED.into()

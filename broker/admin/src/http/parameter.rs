@@ -43,7 +43,8 @@ pub enum ParameterType {
     Filter,
     /// Topic name.
     Topic,
-    /// Time or offset in a stream; with `true` also `last`, for the last message of each topic.
+    /// Time or offset in a stream. If the flag is true, `last` is also valid, and selects the last message of each
+    /// topic.
     StreamPosition(bool),
 }
 
@@ -71,7 +72,7 @@ impl ParameterType {
             ParameterType::Number => value == "0" || ParameterType::Count(u64::MAX).accepts(value),
             ParameterType::Flag => matches!(value, "true" | "false"),
             ParameterType::OneOf(words) => words.contains(&value),
-            // The limit on topic levels depends on the configuration.
+            // Don't limit the number of topic levels here, because that limit depends on the configuration.
             ParameterType::Filter => TopicFilter::new_bounded(value, usize::MAX).is_ok(),
             ParameterType::Topic => TopicName::new_bounded(value, usize::MAX).is_ok(),
             ParameterType::StreamPosition(allows_last) => value

@@ -38,7 +38,7 @@ pub fn routes() -> Vec<Route> {
     vec![Route::get("drops", about, list).with_parameters(PARAMETERS)]
 }
 
-/// Texts that the listed entries must contain, in lower case.
+/// Lower-case search texts that a listed incident must contain.
 struct Filter {
     client: Option<String>,
     reason: Option<String>,

@@ -15,7 +15,7 @@ use serde_json::json;
 /// Maximum size of the birth certificates, and of the decoded payloads, for one response. Decoding blocks the main
 /// thread, and a short payload can refer to long names.
 const BUDGET_BYTES: usize = 8 << 20;
-/// Charge for a failure that has discarded a result of unknown size.
+/// Number of bytes deducted from [`BUDGET_BYTES`] when decoding fails after an unknown amount of work.
 const FAILURE_BYTES: usize = BUDGET_BYTES / 4;
 
 /// Decoder for the payloads of one response.
@@ -37,7 +37,8 @@ impl<'r> Decoder<'r> {
         }
     }
 
-    /// Adds the metrics to the start of a payload of `payload_bytes` bytes, if it has a topic of Sparkplug B.
+    /// Adds the decoded metrics to `content` if `topic` is a Sparkplug B topic. `content` contains the start of a
+    /// payload whose full size is `payload_bytes`.
     pub fn annotate(&mut self, topic: &str, content: &mut Payload, payload_bytes: usize) {
         let Some(certificate) = certificate_topic(topic).filter(|_| payload_bytes > 0) else {
             return;
@@ -75,7 +76,8 @@ impl<'r> Decoder<'r> {
         if payload.is_empty() {
             return Err("the start of the payload has no complete Sparkplug metric".into());
         }
-        // Without the birth, the work is proportional to the payload, so damaged ones need no further budget.
+        // Decode without the birth certificate first. The work for that is proportional to the payload size, so a
+        // malformed payload needn't be charged to the decoding budget.
         let mut json = sparkplug::to_json(&payload, None).map_err(|error| match error {
             sparkplug::Error::TooLong => self.charge_failure(error),
             _ => error.to_string(),

@@ -21,7 +21,7 @@ pub async fn handle(admin: &Admin) -> Reply {
     encode(&families)
 }
 
-/// Handles a scrape of a node that has only the metrics of its process and those in `cluster` so far.
+/// Handles a scrape of a starting node, which only has the metrics of its process and the `cluster` metrics.
 pub fn while_starting(mut cluster: Vec<MetricFamily>) -> Reply {
     cluster.push(build_info());
     cluster.extend(process::families());

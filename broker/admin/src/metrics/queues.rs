@@ -7,7 +7,7 @@ use crate::bridge_state::{self, BridgeState};
 use crate::context::Admin;
 use crate::forecast::DiskForecast;
 
-/// Returns the estimate for `limits.disk`, and the metrics of the queues of remote systems.
+/// Returns the estimated time until `limits.disk` is reached, and the queue metrics of bridges and webhooks.
 pub fn families(admin: &Admin) -> Vec<MetricFamily> {
     let gauge = MetricType::GAUGE;
     let disk = DiskForecast::read(admin).map(|disk| {

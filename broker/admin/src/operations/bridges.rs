@@ -15,7 +15,8 @@ use crate::peers::replies::NodeReplies;
 use crate::queue_state::finite;
 use crate::route::{NoContent, Route};
 
-/// Time for which a request waits until the blocking message is found. Other nodes wait 30 s for the response.
+/// Maximum time that a skip request waits until the blocking message is found. Below the 30 s for which a forwarding
+/// node waits.
 const SKIP_TIMEOUT: Duration = Duration::from_secs(25);
 
 pub fn routes() -> Vec<Route> {

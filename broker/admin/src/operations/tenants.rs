@@ -40,7 +40,8 @@ fn merge(answers: NodeReplies) -> Answer<Tenants> {
     Ok(Tenants { tenants, missing })
 }
 
-/// Adds the usage on another node. Retained messages and states don't add up, because every node has all of them.
+/// Adds a tenant's usage on another node to `total`. Retained messages and client states are not summed, because every
+/// node has all of them.
 fn add(total: &mut Tenant, part: &Tenant) {
     total.connections += part.connections;
     total.sessions += part.sessions;

@@ -49,7 +49,7 @@ async fn check_periodically(admin: &Admin) {
     }
 }
 
-/// Alarms as subscribers on this node know them.
+/// State of the alarms as last published below `$SYS/broker/alarms/` on this node.
 #[derive(Default)]
 struct AlarmTopics {
     /// Alarms whose activation was published, but not yet their deactivation.

@@ -16,13 +16,14 @@ use crate::context::Admin;
 use crate::forecast::{self, DiskForecast};
 use crate::verdicts;
 
-/// Percentage of the budget from which it is reported.
+/// Percentage of `limits.disk` that backlogs must use to be reported as a problem.
 const MIN_PERCENT: u64 = 75;
-/// Percentage of the budget from which it is reported if it will be used up within [`SOON_SECONDS`]. Bursts stay below it.
+/// Lower threshold, in percent of `limits.disk`, that applies if the disk budget will be used up within
+/// [`SOON_SECONDS`]. Short bursts stay below this threshold.
 const MIN_PERCENT_IF_SOON: u64 = 25;
 const SOON_SECONDS: u64 = 3600;
 
-/// Returns the problem, which begins before any queue is full.
+/// Returns a problem if backlogs use much of `limits.disk`. The problem is reported before any queue is full.
 pub fn find(admin: &Admin) -> Option<Problem> {
     let disk = DiskForecast::read(admin)?;
     let (space, full_in) = (disk.space, disk.full_in());
@@ -32,7 +33,7 @@ pub fn find(admin: &Admin) -> Option<Problem> {
     } else {
         MIN_PERCENT
     };
-    // Queues are full earlier if much of the budget is promised to tenants.
+    // Tenant quotas reserve part of `limits.disk`, so other queues become full before the whole budget is used.
     let quotas = admin.router.tenants().quotas().into_iter();
     let unpromised = space.limit - promised_to_tenants(quotas, space.limit);
     let is_early = space.used < space.limit / 100 * min_percent;

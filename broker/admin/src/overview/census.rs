@@ -16,7 +16,7 @@ use crate::context::Admin;
 use crate::context::census::{Census, ShardCensus, TenantQueues};
 use crate::queue_state::ClientQueueState;
 
-/// Maximum number of sessions that a request visits.
+/// Maximum number of sessions that an API request scans itself. With more sessions, a background task scans them.
 const MAX_VISITED_PER_REQUEST: usize = 10_000;
 /// Pause of the background task for each session that it has visited: 50,000 sessions take a second.
 const PAUSE_PER_SESSION: Duration = Duration::from_micros(20);
@@ -25,7 +25,8 @@ const SESSIONS_PER_STEP: usize = 2000;
 /// Interval at which the background task checks whether there are too many sessions for a request.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Returns the figures of all sessions. They are current unless there are more than [`MAX_VISITED_PER_REQUEST`].
+/// Returns the statistics of all sessions. With more than [`MAX_VISITED_PER_REQUEST`] sessions, they come from the
+/// background scan and may be outdated.
 pub fn current(admin: &Admin) -> Ref<'_, Census> {
     let (router, census) = (&admin.router, &admin.live_stats.census);
     let first = if has_few_sessions(router) {
@@ -39,9 +40,9 @@ pub fn current(admin: &Admin) -> Ref<'_, Census> {
     census.borrow()
 }
 
-/// Keeps the figures up to date while there are many sessions. Never returns.
+/// Keeps the session statistics up to date while there are too many sessions to scan per request. Never returns.
 pub async fn run(admin: &Admin) {
-    // The first pass doesn't pause, because a request would have to complete it.
+    // The first scan doesn't pause, because an API request would have to scan the remaining shards itself.
     for shard in 0..Listing::SHARD_COUNT {
         visit(admin, shard);
         yield_now().await;
@@ -62,7 +63,7 @@ fn has_few_sessions(router: &Router) -> bool {
     router.total_sessions() <= MAX_VISITED_PER_REQUEST
 }
 
-/// Updates the figures of one shard. Returns the number of its sessions.
+/// Updates the statistics of one shard of the session list. Returns the number of its sessions.
 fn visit(admin: &Admin, shard: usize) -> usize {
     let router = &admin.router;
     let sessions = router.sessions_in_shard(shard).unwrap_or_default();
@@ -75,7 +76,7 @@ fn visit(admin: &Admin, shard: usize) -> usize {
         if backlog.bytes > found.largest.as_ref().map_or(0, |(bytes, _)| *bytes) {
             found.largest = Some((backlog.bytes, session.client_id.clone()));
         }
-        // Declared queues and streams have their own figures.
+        // Skip the internal sessions of declared queues and streams, which are reported separately.
         if is_feed_client_id(&session.client_id) {
             continue;
         }

@@ -19,11 +19,11 @@ use crate::http::reply::Answer;
 use crate::peers::request::NodeRequest;
 use crate::route::Route;
 
-/// Interval between requests to another node. If that node fails, at most this much of its history is lost.
+/// Interval at which another node's history is fetched. If that node fails, at most this much of its history is lost.
 const INTERVAL: Duration = Duration::from_secs(5);
 /// Interval between requests to another node while a dashboard is open.
 const WATCHED_INTERVAL: Duration = Duration::from_secs(2);
-/// Number of nodes that a started node asks for their copies, in addition to their own records.
+/// Number of nodes from which a newly started node also fetches their copies of other nodes' histories.
 const COPY_SOURCES: usize = 2;
 
 const AFTER_AT: Parameter = Parameter::new(
@@ -42,7 +42,7 @@ pub fn routes() -> Vec<Route> {
     vec![Route::get("history/records", about, export).with_parameters(&[AFTER_AT, COPIES])]
 }
 
-/// Updates the copies, and removes old history. Never returns.
+/// Periodically fetches the histories of the other nodes, and removes expired history. Never returns.
 pub async fn run(admin: Rc<Admin>) {
     let stats = &admin.live_stats;
     loop {
@@ -92,7 +92,8 @@ async fn update_copies(admin: &Admin, status: &Cluster) {
     }
 }
 
-/// Records which nodes are members. Returns the ID of each running one, with the request for it.
+/// Records which nodes are cluster members. Returns the ID of each running node, with the URL path and query that fetch
+/// its history.
 fn plan_requests(admin: &Admin, status: &Cluster) -> Vec<(String, String)> {
     let copies = &mut admin.live_stats.records.borrow_mut().copies;
     copies.values_mut().for_each(|copy| copy.is_member = false);

@@ -11,7 +11,7 @@ use crate::feed_state::{self, limit_of_queue, oldest_age_seconds};
 use crate::forecast;
 use crate::verdicts;
 
-/// Age of the oldest message from which a queue without workers is reported. A restart of the workers takes less.
+/// Age of the oldest message above which a queue without consumers is reported. Longer than a restart of the consumers.
 const MIN_UNATTENDED_SECONDS: u64 = 60;
 
 /// Returns the problems of the queues and streams on this node.

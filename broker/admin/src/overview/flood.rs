@@ -19,7 +19,7 @@ use crate::context::{Admin, Flood};
 const MIN_RATE: f64 = 100.0;
 /// Factor by which a flood exceeds both the rate of any other client on the node and the usual rate of the broker.
 const FACTOR: f64 = 10.0;
-/// Minimum number of finished steps in the history from which the usual rate is known.
+/// Minimum number of completed intervals in the history that are needed to compute the usual message rate.
 const MIN_STEPS: usize = 3;
 /// Time in milliseconds after which a flood fills the whole history, and counts as usual traffic.
 const MAX_AGE_MS: u64 = 24 * 60 * 60 * 1000;
@@ -42,8 +42,8 @@ pub fn find(admin: &Admin, sessions: &[Arc<Session>]) -> Vec<Problem> {
     floods.iter().filter_map(problem).collect()
 }
 
-/// Forgets old floods and adds a new one. Checks the message rates of clients, given with their IDs, against each other
-/// and against the history.
+/// Forgets old floods, and records a new one if the busiest client's message rate far exceeds both that of the other
+/// clients and the broker's usual rate. `rates` contains client IDs with their rates.
 fn update<'a>(
     floods: &mut Vec<Flood>,
     rates: impl Iterator<Item = (&'a str, f64)>,
@@ -77,9 +77,9 @@ fn update<'a>(
     }
 }
 
-/// Returns the problem of a flood whose client now has this rate, unless the rate has fallen.
+/// Returns the problem for a flooding client that now publishes at `rate`, or `None` if the flood has subsided.
 fn describe(flood: &Flood, rate: f64) -> Option<Problem> {
-    // With the threshold at which a flood begins, a rate near it would raise and clear the alarm again and again.
+    // A flood ends at half the rate at which it begins, so that a rate near the threshold doesn't make the alarm flap.
     if rate < MIN_RATE.max(flood.usual_rate * FACTOR) / 2.0 {
         return None;
     }

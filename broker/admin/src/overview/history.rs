@@ -13,7 +13,8 @@ use crate::http::parameter::{Parameter, ParameterType};
 use crate::http::reply::Answer;
 use crate::route::Route;
 
-/// Maximum time between a node's last sample and the alarm about it, if the outage is to begin at that sample.
+/// Maximum time between a node's last sample and the alarm that it is unreachable. With a longer gap, the outage is
+/// shown from the alarm instead of from the sample.
 const MAX_ALARM_DELAY_MS: u64 = 60_000;
 
 const RANGE: Parameter = Parameter::new(
@@ -84,7 +85,7 @@ fn outages(records: &Records, own_name: &str, from_at: u64, now: u64) -> Vec<Out
     let mut outages = Vec::new();
     for alarm in merged(records, own_name).into_iter().map(|it| it.alarm) {
         if alarm.kind == NODE_UNREACHABLE && alarm.cleared_at.is_none_or(|end| end >= from_at) {
-            // Detecting a failure takes several seconds.
+            // Detecting a failure takes several seconds, so let the outage begin at the node's last sample.
             let start = last_sample(&alarm.subject, alarm.raised_at);
             let start = start.filter(|at| alarm.raised_at - at <= MAX_ALARM_DELAY_MS);
             outages.push(Outage {
@@ -94,7 +95,7 @@ fn outages(records: &Records, own_name: &str, from_at: u64, now: u64) -> Vec<Out
             });
         }
     }
-    // The charts lack the values of a failed node before its alarm is raised.
+    // Also list failed nodes that have no alarm yet, because the charts already lack their values.
     let copies = records.copies.values();
     for copy in copies.filter(|it| it.is_member && !it.is_instance && it.has_failed()) {
         let start = copy.record.series.last_sample_ms(now);

@@ -18,9 +18,9 @@ use crate::context::Admin;
 use crate::queue_state::{BACK_PRESSURE_TEXT, ClientQueueState};
 use crate::verdicts;
 
-/// Kind of the problem that a node is down or unreachable.
+/// Value of `Problem::kind` for a node that is down or unreachable.
 pub const NODE_UNREACHABLE: &str = "node_unreachable";
-/// Kind of the problem that the disk of a node is stalled.
+/// Value of `Problem::kind` for a node whose disk is stalled.
 const DISK_STALLED: &str = "disk_stalled";
 /// Maximum number of nearly full queues, or tenants of a failing plugin, that are named. The others are only counted.
 const MAX_NAMED: usize = 3;
@@ -29,7 +29,7 @@ const MIN_CERTIFICATE_VALIDITY: Duration = Duration::from_secs(30 * DAY);
 const DAY: u64 = 24 * 60 * 60;
 /// Maximum number of cluster changes that a node may have left to apply. With more, it is reported as lagging.
 const MAX_LAG: u64 = 1000;
-/// Expected wait for the verification of a password from which it is reported. Many clients give up after 5 to 30 seconds.
+/// Expected wait for a password check above which a problem is reported. Many clients give up after 5 to 30 seconds.
 const MIN_PASSWORD_WAIT: Duration = Duration::from_secs(3);
 
 /// Returns all current problems, starting with those of the disk, the memory and the cluster. `sessions` contains at
@@ -135,7 +135,8 @@ fn resources(admin: &Admin) -> Vec<Problem> {
     problems
 }
 
-/// Reports a long downtime during its grace period.
+/// Reports that the system clock shows a long downtime, while `clock_grace` still postpones the resulting expiry of
+/// sessions, messages and bans.
 fn postponed_expiry(admin: &Admin) -> Option<Problem> {
     let now = admin.router.read_clock();
     let downtime = admin.storage.postponed_downtime()?.corrected(now);
@@ -180,7 +181,7 @@ fn nodes(status: &Cluster) -> Vec<Problem> {
         } else {
             name.to_owned()
         };
-        // A node that is down because of its disk needs no restart.
+        // A node with a stalled disk is reported as a separate problem, because it needs no restart.
         let is_stalled =
             troubles().any(|trouble| trouble.kind == "stall" && trouble.subject == name);
         let is_lost = !is_running(&node.status) && !is_instance && !is_stalled;
@@ -222,7 +223,8 @@ fn nodes(status: &Cluster) -> Vec<Problem> {
             Problem::new("node_lagging", name, format!("{label} is lagging"), text, &["cluster"])
         })
     };
-    // Each node reports its own disk and configuration, and unreachable voters are listed as nodes.
+    // Leave out problems that are reported elsewhere: each node reports its own disk and configuration, and unreachable
+    // voters are reported as unreachable nodes.
     let troubles =
         troubles().filter(|it| !["damage", "disk", "configuration", "voters"].contains(&&*it.kind));
     let troubles = troubles.map(|it| {

@@ -9,12 +9,12 @@ use dunlin_connection::{TAKEOVER_EVENT, THROTTLED_EVENT};
 use dunlin_metrics::{Incident, IncidentRecord, MAX_STREAK_GAP};
 use dunlin_text::display::{capitalize, format_thousands};
 
-/// Number of takeovers or failed logins in a row from which they are reported. Fewer are normal: a client replaces its
-/// own connection after a network failure, and people mistype passwords.
+/// Minimum number of session takeovers or failed logins in a row that is reported as a problem. Fewer are normal: a
+/// client replaces its own connection after a network failure, and people mistype passwords.
 const MIN_STREAK: u64 = 5;
 /// Maximum number of client IDs or addresses that are reported individually. The others are only counted.
 const MAX_NAMED: usize = 3;
-/// Subject of login failures on listeners whose clients have no address.
+/// Text that replaces the IP address in reports of failed logins, if the clients have none.
 const NO_ADDRESS: &str = "a Unix socket";
 
 /// Ongoing incidents of one client ID or address.

@@ -28,7 +28,7 @@ pub async fn run(admin: Rc<Admin>) {
     let (mut last_incident, mut own_drops) = (0, 0);
     for second in 1_u64.. {
         tick.tick().await;
-        // The sum falls if a bridge is removed or restarted.
+        // The sum of dropped messages decreases when a bridge is removed or restarted.
         let earlier = std::mem::replace(&mut own_drops, dropped_by_running_bridges(&admin));
         stats.add_dropped_by_bridges(own_drops.saturating_sub(earlier));
         let sample = stats.sample(&mut before, metrics);

@@ -43,7 +43,7 @@ fn not_configured(name: &str) -> Problem {
 fn check(admin: &Admin, tenant: &TenantConfig) -> Option<Problem> {
     let (name, account) = (&tenant.name, admin.router.tenants().account(&tenant.name));
     let (local, remote) = (account.local(), account.remote());
-    // A fleet may fill its quota exactly.
+    // A tenant that uses exactly its quota has no problem, so report a limit only after a client was refused.
     let refuses = |used: u64, limit: Option<u32>| {
         account.refused_connections.get() > 0 && limit.is_some_and(|it| used >= it.into())
     };
@@ -72,7 +72,7 @@ fn check(admin: &Admin, tenant: &TenantConfig) -> Option<Problem> {
     ))
 }
 
-/// Returns a sentence about what takes most of a tenant's quota on this node, with a leading space.
+/// Returns a sentence, with a leading space, that names the largest use of a tenant's storage quota on this node.
 fn largest_part(admin: &Admin, name: &str, account: &TenantAccount) -> Option<String> {
     let sessions = census::current(admin).of_tenant(name);
     let in_queues = account.queued_bytes.get().saturating_sub(sessions.bytes);
@@ -102,7 +102,7 @@ fn queues_of(admin: &Admin, name: &str) -> Vec<String> {
     let takes_tenant = |definition: &Definition| {
         let filters = definition.topics.iter().map(|filter| filter.as_str());
         let mut of_tenants = filters.filter(|filter| filter.starts_with(tenant::PREFIX));
-        // A filter with a wildcard instead of the name takes all tenants.
+        // A filter with a wildcard in place of the tenant name matches the topics of all tenants.
         of_tenants.any(|filter| tenant::of(filter).is_none_or(|other| other == name))
     };
     let catalog = admin.feeds.feeds.catalog();

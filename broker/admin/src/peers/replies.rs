@@ -94,7 +94,7 @@ impl NodeReplies {
         (parts, self.missing)
     }
 
-    /// Like [`parts`](Self::parts), but joins one list of each part.
+    /// Like [`parts`](Self::parts), but extracts a list from each body with `list`, and concatenates these lists.
     pub fn join<T: DeserializeOwned, E>(
         self,
         list: fn(T) -> Vec<E>,

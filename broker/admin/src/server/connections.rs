@@ -167,7 +167,7 @@ fn limit_streams(mut reply: Reply, streams: &Arc<Semaphore>) -> Reply {
             Err(_) => {
                 let what = format!("limit of {MAX_STREAMS} event streams reached: close one first");
                 let mut refusal = reply::error(StatusCode::SERVICE_UNAVAILABLE, &what);
-                // The connection counts as that of a stream, and can't get another one.
+                // Close the connection: it is already registered as having a stream, and can't start a second one.
                 let close = HeaderValue::from_static("close");
                 refusal.headers_mut().insert(CONNECTION, close);
                 return refusal;

@@ -78,7 +78,8 @@ pub async fn handle(context: &ConnectionContext, request: Request<Incoming>) -> 
         Err(refusal) => return refusal.reply(),
     };
     context.is_authenticated.set(true);
-    // A change that has begun is completed and answered. It may be the reload that revokes the caller's own token.
+    // Only reads are checked for a revoked token afterwards. A change is always answered, because it may be the reload
+    // that revokes the caller's own token.
     let is_read = [Method::GET, Method::HEAD].contains(request.method());
     let mut reply = match (request.method(), path.as_str()) {
         (&Method::GET | &Method::HEAD, "/metrics") => exposition::handle(admin).await,

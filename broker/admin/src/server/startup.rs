@@ -27,9 +27,10 @@ use crate::overview::{alarm_checks, exchange, sampling};
 pub struct Startup {
     progress: Arc<RestoreProgress>,
     stage: RefCell<StartupStage>,
-    /// Source of the cluster's metrics, once this process is a member.
+    /// Source of the cluster's metrics, once this process has joined the cluster.
     member: OnceCell<(Cluster, Arc<Router>)>,
-    /// Requests to the child process that is the member before.
+    /// Requests to the child process that acts as the cluster member while this node's store is restored from a
+    /// replica.
     copier: CopierRequests,
     /// Tokens that are valid for metrics during the startup. If the list is empty, requests need no token.
     tokens: Vec<AdminToken>,
@@ -89,7 +90,7 @@ impl Startup {
         &self.progress
     }
 
-    /// Returns the requests that a copier of this node has to answer.
+    /// Returns the requests for the child process that restores this node's store from a replica.
     pub fn copier(&self) -> &CopierRequests {
         &self.copier
     }
@@ -146,12 +147,13 @@ impl Startup {
         self.waiting_tokens.borrow().accepted()
     }
 
-    /// Returns whether this node waits for another one that has a copy of its store.
+    /// Returns whether this node is waiting for another node that has a replica of its store.
     pub(super) fn awaits_copy(&self) -> bool {
         matches!(&*self.stage.borrow(), StartupStage::Waiting(wait) if wait.awaits_copy)
     }
 
-    /// Passes a request to the process that is the member of the cluster. Returns `None` if none is.
+    /// Passes a request to the process that currently acts as the cluster member: this process, or its child that
+    /// restores the store. Returns `None` if neither does.
     pub(super) async fn ask_member(&self, request: WaitRequest) -> Option<WaitAnswer> {
         let Some((cluster, _)) = self.member.get() else {
             return self.copier.ask(request).await;
@@ -174,7 +176,7 @@ impl Startup {
         }
         Some(exposition::while_starting(match self.member.get() {
             Some((cluster, router)) => cluster.metrics(router).await,
-            // A child process is the member while the sessions of this node are copied back.
+            // While this node's store is restored from a replica, only a child process has joined the cluster.
             None => vec![leader_metric(false)],
         }))
     }

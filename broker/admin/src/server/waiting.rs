@@ -13,11 +13,12 @@ use crate::api::dispatch;
 use crate::http::guard::{self, Caller};
 use crate::http::reply::{self, Reply};
 
-/// Time limit for a request. It exceeds the limit for a removal, so that its error arrives.
+/// Time limit for a request to a waiting node. Longer than the time limit for removing a node, so that the caller gets
+/// the more specific error of the removal.
 const TIMEOUT: Duration = Duration::from_secs(25);
 
-/// Handles a request for the state of the cluster or for a removal. Returns `None` for other requests, and if this node
-/// doesn't wait for a copy of its store.
+/// Handles a request for the cluster status or for the removal of a node, while this node waits for a replica of its
+/// store. Returns `None` for other requests, and if this node isn't waiting.
 pub async fn handle(
     startup: &Startup,
     request: &Request<Incoming>,

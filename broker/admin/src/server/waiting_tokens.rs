@@ -8,8 +8,9 @@ use dunlin_subsystems::local_token::{self, LocalToken};
 
 use crate::context::tokens::CREATED_TOKEN;
 
-/// A starting node can't know whether clients have to log in, so its API always needs a token. If no admin token is
-/// configured, it offers one to the commands on its machine.
+/// Tokens that the API accepts while the node is starting. A starting node can't know whether clients have to log in,
+/// so its API always needs a token. If no admin token is configured, the node creates one for CLI commands on its
+/// machine.
 pub(super) struct WaitingTokens {
     configured: Vec<AdminToken>,
     data_dir: PathBuf,
@@ -25,13 +26,15 @@ impl WaitingTokens {
         }
     }
 
-    /// Stores a token where commands find it for this admin address, unless that has been done or isn't needed.
+    /// Creates an admin token and stores it where local CLI commands look for the token of `address`. Does nothing if
+    /// an admin token is configured or was already created.
     pub fn offer(&mut self, address: SocketAddr) {
         let is_admin = |token: &AdminToken| token.role == AdminRole::Admin;
         if self.created.is_some() || self.configured.iter().any(is_admin) {
             return;
         }
-        // A new file in the data directory would make later starts require a token for metrics.
+        // Use the data directory only if it already has a token file. A new file there would make later starts require
+        // a token for metrics.
         let has_file = local_token::kept(&self.data_dir).is_some();
         match LocalToken::publish(address, has_file.then_some(&self.data_dir)) {
             Ok(token) => self.created = Some(token),
@@ -39,7 +42,7 @@ impl WaitingTokens {
         }
     }
 
-    /// Unlocks the token files, which the running broker needs.
+    /// Releases the locks on the token files, so that the running broker can take the files over.
     pub fn withdraw(&mut self) {
         self.created = None;
     }
@@ -48,7 +51,7 @@ impl WaitingTokens {
     pub fn accepted(&self) -> Vec<AdminToken> {
         let created = AdminToken {
             name: CREATED_TOKEN.into(),
-            // `None` matches no request.
+            // If no token was created, this is `None`, and the entry matches no request.
             token: self.created.as_ref().map(|created| created.token.clone()),
             role: AdminRole::Admin,
         };

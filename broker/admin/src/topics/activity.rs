@@ -11,7 +11,7 @@ use super::selection::Selection;
 use super::value::{self, rounded};
 use crate::context::Admin;
 
-/// Number of topics that are visited before other tasks of the main thread get a turn.
+/// Number of topics that are visited before yielding to other tasks of the main thread.
 pub const TOPICS_PER_STEP: usize = 1000;
 
 /// Selected topics in the history of one node.

@@ -22,7 +22,7 @@ use crate::peers::replies::NodeReplies;
 use crate::peers::request::NodeRequest;
 use crate::route::Route;
 
-/// Number of bytes that a row contains of a retained payload.
+/// Maximum number of bytes of a retained payload in a row of the topic list.
 const ROW_PAYLOAD_BYTES: usize = 1024;
 
 const SORT: Parameter = Parameter::new(
@@ -74,8 +74,8 @@ async fn list(call: &Call) -> Answer<Topics> {
     respond(call, target, call.text("filter").unwrap_or(&default), None).await
 }
 
-/// Returns the filter for a search without one. `#` doesn't match topics that start with `$`, so a search for such a
-/// topic looks below its first level.
+/// Returns the topic filter for a search request that has no `filter`. `#` doesn't match topics that start with `$`, so
+/// a search text that starts with `$` looks below its first level.
 fn default_filter(search: &str) -> String {
     match search.split('/').next() {
         Some(level) if level.starts_with('$') && !level.contains(['+', '#']) => {
@@ -123,7 +123,7 @@ async fn respond(
     let admin = &*call.admin;
     let own = activity::collect(admin, &selection).await;
     if call.caller.is_node {
-        // Other nodes get only the history of this node, in a format of its own.
+        // Another node gets only this node's topic history, in an internal format. `Err` bypasses the response type.
         return Err(reply::json(&own));
     }
     let request = NodeRequest::get(&call.caller, node_target);

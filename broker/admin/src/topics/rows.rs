@@ -32,7 +32,8 @@ pub struct Rows<'a> {
     /// Topics in the history of any node, and their rows.
     active_topics: HashSet<&'a str>,
     active_rows: HashMap<&'a str, Row>,
-    /// Rows that have only retained topics. They have no rate and arrive sorted, so one page of them is enough.
+    /// Rows that have only retained topics. They have no rate and are added in sorted order, so only one page of them
+    /// is kept.
     retained_rows: Vec<(String, Row)>,
     /// Name of the latest row with only retained topics, even if it is not in `retained_rows`.
     current: Option<String>,

@@ -13,7 +13,7 @@ use crate::messages::sparkplug::Decoder;
 use crate::peers::replies::NodeReplies;
 use crate::route::Route;
 
-/// Number of bytes that the response contains of the retained payload.
+/// Maximum number of bytes of the retained payload in the response.
 const RETAINED_PAYLOAD_BYTES: usize = 64 * 1024;
 
 pub fn routes() -> Vec<Route> {
@@ -33,7 +33,7 @@ async fn values(call: &Call) -> Answer<TopicValues> {
     let values = entry.into_iter();
     let values = values.flat_map(|entry| entry.earlier.iter().chain([&entry.latest]).rev());
     let values = values.map(|recent| value::recent(&admin.name, recent, admin.router.read_clock()));
-    // The node that merges the replies has the retained message itself.
+    // Leave out the retained message in replies to other nodes, because every node has its own copy.
     let topic = TopicName::new_bounded(name, usize::MAX).ok();
     let topic = topic.filter(|_| !call.caller.is_node);
     let retained = topic.and_then(|topic| admin.router.retained_message(topic));

@@ -15,15 +15,17 @@ use super::incident::Incident;
 pub const MAX_RECENT_INCIDENTS: usize = 2 * SHARDS * SHARD_ENTRIES;
 /// Longest pause between two failed logins that belong to the same [streak](IncidentRecord::streak).
 pub const MAX_STREAK_GAP: Duration = Duration::from_secs(120);
-/// Longest pause in the streak of other incidents. A device that wakes up once a minute and replaces its own connection
-/// has no streak.
+/// Longest pause within a streak of incidents other than failed logins. Short enough that a device that wakes up once a
+/// minute and replaces its own connection has no streak.
 const MAX_GAP_WITHOUT_LOGIN: Duration = Duration::from_secs(30);
 
-/// Number of shards for recipients, and also for all other sources.
+/// Number of shards in each half of the history. One half is for recipients of dropped messages, and the other for all
+/// other sources.
 const SHARDS: usize = 16;
-/// Capacity of a shard, which contains all incidents of a source.
+/// Maximum number of entries in a shard. All incidents of one source are in the same shard.
 const SHARD_ENTRIES: usize = 256;
-/// Number of entries up to which an address or a source doesn't count as noisy.
+/// Number of history entries that an address or source may have before it counts as noisy, and its entries are evicted
+/// first.
 const FAIR_SHARE: usize = 8;
 /// Maximum number of entries that a full shard replaces per second, separately for noisy sources and for the others.
 /// Describing an incident is expensive, and may call a plugin.
@@ -225,7 +227,8 @@ impl Shard {
         entry
     }
 
-    /// Removes the oldest entry of the noisiest address and source. If some entries are stale, only these count.
+    /// Evicts one entry. Prefers stale entries, then the address with the most entries, then the source with the most
+    /// entries, and finally the oldest entry.
     fn remove_one(&mut self, now: SystemTime) {
         let mut addresses: HashMap<Option<IpAddr>, usize> = HashMap::default();
         for entry in self.entries.values() {

@@ -56,7 +56,7 @@ impl Incident {
 
 fn truncate(text: &mut String, bytes: usize) {
     if text.len() > bytes {
-        // A new string releases the memory of the long one.
+        // Allocate a new string, because truncating in place would keep the large allocation.
         *text = format!("{}...", &text[..text.floor_char_boundary(bytes)]);
     }
 }

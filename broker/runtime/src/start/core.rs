@@ -24,7 +24,7 @@ use dunlin_time::Clock;
 use crate::client_gate::ClientGate;
 use crate::error::Error;
 
-/// Parts of the broker that all others depend on.
+/// Parts of the broker that all other parts depend on.
 ///
 /// If the start fails, the fields are dropped from top to bottom, so each one precedes those that it depends on.
 pub struct Core {
@@ -42,7 +42,8 @@ pub struct Core {
     pub clock: Clock,
     /// Time spent reading the store.
     pub recovery_time: Duration,
-    /// Whether the store still has to be compared with its copies on other nodes. Its threads start afterwards.
+    /// Whether the store still has to be compared with its replicas on other nodes. The store's threads start only
+    /// after that.
     pub checks_store: bool,
     pub storage: Storage,
 }
@@ -139,7 +140,7 @@ fn warn_unused_store(loaded: &LoadedConfig, router: &Router) {
         tracing::error!(
             data_dir = %data_dir.display(),
             unused = %unused.display(),
-            "the store is empty, but an earlier version left another one next to it; if that one belongs to \
+            "the store is empty, but an earlier version left another store next to data_dir; if that store belongs to \
              this broker, stop the broker and replace data_dir with it"
         );
     }

@@ -16,7 +16,8 @@ use tokio::task::spawn_local;
 use super::core::Core;
 use super::parts::Parts;
 
-/// Accepts the streams of other nodes, and lets sessions move here. Does nothing if the broker belongs to no cluster.
+/// Starts to accept streams from other nodes, and sessions that move to this node. Does nothing if the broker belongs
+/// to no cluster.
 pub fn serve_nodes(parts: &Parts, config: &Config, startup: &Rc<Startup>) {
     let Core {
         cluster,

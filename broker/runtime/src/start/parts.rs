@@ -46,7 +46,7 @@ pub struct Parts {
     disk: DiskWatch,
     pub failover: Option<Rc<Failover>>,
     scrubber: Scrubber,
-    /// Empty while the store is compared with its copies on other nodes.
+    /// Threads that write and maintain the store. Empty while the store is compared with its replicas on other nodes.
     pub store_threads: Cell<StoreThreads>,
     pub core: Core,
 }
@@ -65,7 +65,8 @@ impl Parts {
         } = &core;
         let store_threads = Cell::default();
         if !core.checks_store {
-            // The node is already coming up, so other nodes wait for its commits while it compiles plugins.
+            // Start the store's threads before plugins are compiled, because other nodes already wait for this node's
+            // commits.
             store_threads.set(core.start_store_threads(loaded)?);
         }
         let scrubber = Scrubber::start(config, &core.storage, Box::new(cluster.clone()))

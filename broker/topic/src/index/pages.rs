@@ -8,8 +8,8 @@ use super::targets::{Target, Targets};
 pub struct ListLimit<K> {
     /// Maximum number of matching targets that a result lists completely.
     pub targets: usize,
-    /// Smallest key that larger results still list. The other targets are read with
-    /// [`SubscriptionIndex::page`](super::SubscriptionIndex::page).
+    /// Smallest key that is still listed in a result with more than `targets` matches. Targets with smaller keys are
+    /// read with [`SubscriptionIndex::page`](super::SubscriptionIndex::page).
     pub listed_from: K,
 }
 
@@ -25,7 +25,8 @@ pub struct Page<T: Target> {
 /// Minimum number of targets that a page takes from each large filter, if many filters match.
 const MIN_TARGETS_PER_FILTER: usize = 16;
 
-/// Returns the result for filters that have more targets in total than `limit` permits. Returns `None` otherwise.
+/// Returns a result that lists only the keys from `limit.listed_from` on, if `filters` have more than `limit.targets`
+/// targets in total. Returns `None` otherwise.
 pub(super) fn partial<'a, T: Target>(
     filters: impl Iterator<Item = &'a Targets<T>> + Clone,
     limit: ListLimit<T::Key>,
@@ -58,7 +59,8 @@ pub(super) fn page<T: Target>(
     let ends = filters
         .iter()
         .filter_map(|targets| targets.copy_range(range, per_filter, &mut found));
-    // Beyond the first key at which a filter was cut off, some targets are missing.
+    // End the page at the smallest key at which a filter's targets were cut off, because some targets beyond it are
+    // missing.
     let next = ends.min();
     if let Some(last) = next {
         found.retain(|target| target.key() <= last);

@@ -25,7 +25,8 @@ pub struct Alarm {
 #[derive(Debug, Default)]
 pub struct AlarmLog {
     alarms: Vec<Alarm>,
-    /// Problems that only the last check has found.
+    /// Problems that the last check has found for the first time. They become alarms if the next check finds them
+    /// again.
     unconfirmed: Vec<Alarm>,
     last_check: u64,
 }

@@ -23,9 +23,10 @@ pub const RANGES: [Range; 4] = [
     Range::new("24h", 240, 360),
 ];
 
-/// Time for which a point also stands in for missing points after it. Samples aren't exactly one second apart.
+/// Time for which a point's value is repeated in place of missing points after it. Gaps occur because samples aren't
+/// exactly one second apart.
 const MAX_GAP_MS: u64 = 3_000;
-/// Time for which the newest point of a running node stands in for points that haven't arrived yet.
+/// Time for which the newest point of a running node is repeated in place of points that haven't arrived yet.
 const MAX_DELAY_MS: u64 = 60_000;
 
 /// Summary of the samples of one step.
@@ -59,7 +60,7 @@ impl Range {
         }
     }
 
-    /// Returns the number of the oldest step in this range if it ends at `now_ms`.
+    /// Returns the oldest step of this range, counted in steps since 1970, if the range ends at `now_ms`.
     pub fn first_step(self, now_ms: u64) -> u64 {
         (now_ms / self.step_ms + 1).saturating_sub(self.points)
     }

@@ -25,9 +25,10 @@ use crate::peers::replies::NodeReply;
 use crate::peers::request::NodeRequest;
 use crate::route::Route;
 
-/// Maximum number of passes over all nodes. Three are usual.
+/// Maximum number of deletion passes over all nodes. A deletion usually needs three.
 const MAX_PASSES: usize = 8;
-/// Time for the messages that a pass has caused to reach their queues and streams.
+/// Pause between two deletion passes, in which messages that the deletion itself has published reach their queues and
+/// streams.
 const PAUSE: Duration = Duration::from_millis(300);
 
 pub fn route() -> Route {
@@ -79,7 +80,7 @@ async fn delete(call: &Call) -> Answer<TenantDeleted> {
     Ok(deleted)
 }
 
-/// Checks that all nodes are up and can delete the tenant. Returns whether one of them knows it.
+/// Checks that all nodes are up and can delete the tenant. Returns whether any node knows the tenant.
 async fn check_nodes(admin: &Admin, name: &str) -> Answer<bool> {
     let refuse = |cause: String| unavailable(&format!("nothing was deleted: {cause}"));
     let request = NodeRequest::from_this_node("/api/v1/tenants");
@@ -118,7 +119,8 @@ async fn delete_messages(call: &Call, name: &str) -> Result<TenantDeleted, Strin
             break;
         }
         sleep(PAUSE).await;
-        // The messages that later passes find in queues and streams are those of the deletion, and aren't counted.
+        // Don't count the messages that later passes find in queues and streams: the deletion itself has published
+        // them.
         let found = pass(call, name).await?;
         total.sessions += found.sessions;
         total.retained_messages += found.retained_messages;
@@ -145,13 +147,13 @@ async fn pass(call: &Call, name: &str) -> Result<TenantDeleted, String> {
     for part in replies.iter().map(part_of).chain([own]) {
         let part = part?;
         total.sessions += part.sessions;
-        // Each node has all manual bans.
+        // Every node has a copy of all manual bans, so don't sum the counts.
         total.bans = total.bans.max(part.bans);
         for feed in part.queues_and_streams {
             *feeds.entry(feed.name).or_default() += feed.messages;
         }
     }
-    // A queue or stream that is moving has no node at the moment.
+    // A queue or stream that is moving between nodes is missing from all replies, so check each declared one.
     for id in admin
         .feeds
         .feeds

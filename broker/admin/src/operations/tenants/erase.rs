@@ -15,7 +15,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::context::Admin;
 
-/// Time limit for sessions to end, and for each wait for the disk or other nodes. Other nodes wait 30 s for a response.
+/// Time limit for a tenant's sessions to end, and for each wait for the disk or other nodes. Below the 30 s for which
+/// the requesting node waits.
 const TIMEOUT: Duration = Duration::from_secs(20);
 /// Interval of the checks whether all sessions have ended.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -55,7 +56,7 @@ pub async fn in_feed(admin: &Admin, id: &FeedId, name: &str) -> Result<DeletedMe
 
 /// Clears the retained messages of a tenant on all nodes, and returns their number.
 pub async fn retained_messages(admin: &Admin, name: &str) -> Result<u64, String> {
-    // No narrower filter matches all topics below `$tenant/NAME:$`.
+    // Scan the topics of all tenants, because no narrower filter matches all topics that start with `$tenant/NAME:$`.
     let filter = format!("{}#", tenant::PREFIX);
     let filter = TopicFilter::new(&filter).map_err(|error| error.to_string())?;
     let mut cleared = 0;
@@ -85,7 +86,7 @@ pub async fn retained_messages(admin: &Admin, name: &str) -> Result<u64, String>
     Ok(cleared)
 }
 
-/// Returns whether a user name belongs to a tenant that is no longer configured.
+/// Returns whether `user` belongs to the tenant `name`, which is no longer configured.
 pub fn is_user_of(admin: &Admin, user: &str, name: &str) -> bool {
     if let Some(recorded) = admin.access.document().tenants.users.get(user) {
         return recorded == name;
@@ -93,7 +94,7 @@ pub fn is_user_of(admin: &Admin, user: &str, name: &str) -> bool {
     if tenant::split_user(user).is_none_or(|(tenant, _)| tenant != name) {
         return false;
     }
-    // The list of another tenant takes precedence over the ending of a name.
+    // A user in the `users` list of a configured tenant belongs to that tenant, whatever its `@TENANT` suffix says.
     let running = admin.config.running();
     let mut listed = running
         .current
@@ -145,7 +146,7 @@ fn lift_bans(admin: &Admin, name: &str) -> u64 {
     let is_own = |target: &BanTarget| match target {
         BanTarget::Client(id) | BanTarget::Device(id, _) => tenant::of(id) == Some(name),
         BanTarget::User(user) => {
-            // A user of a password file outlasts the deletion, so its ban must too.
+            // Deleting a tenant doesn't remove users from password files, so their bans must stay.
             let remains = policies
                 .iter()
                 .any(|(_, policy)| policy.has_file_user(user));
@@ -164,7 +165,7 @@ fn lift_bans(admin: &Admin, name: &str) -> u64 {
     lifted
 }
 
-/// Clears a retained message. QoS 0 keeps a full queue from refusing that.
+/// Clears a retained message. Publishes with QoS 0, so that a full queue cannot refuse the empty message.
 async fn clear(admin: &Admin, topic: &str) -> Result<(), String> {
     let topic = TopicName::new_bounded(topic, usize::MAX).map_err(|error| error.to_string())?;
     let deadline = Instant::now() + TIMEOUT;
