@@ -381,14 +381,14 @@ pub enum StoreCommand {
         #[arg(long)]
         payloads: bool,
     },
-    /// Keep everything readable of a damaged store, set the damaged files aside, and list what is lost
+    /// Recover the readable data of a damaged store, move the damaged files aside, and list the lost data
     Repair {
         /// Data directory of a stopped broker, or the directory of a replica in it
         directory: PathBuf,
         /// Print the report without changing anything
         #[arg(long)]
         dry_run: bool,
-        /// Repair a node of a cluster that has not tried its replicas yet
+        /// Repair a cluster node even if it has not yet tried to restore its files from replicas
         #[arg(long)]
         force: bool,
         /// Has no effect, because the command asks no questions

@@ -11,7 +11,7 @@ use dunlin_client::Failure;
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// Error that ends a command with exit code 1. The operator `?` creates it from any standard error.
-// Implementing `std::error::Error` would conflict with that conversion.
+// This type doesn't implement `std::error::Error`, which would conflict with its blanket `From` implementation.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Error {
     message: String,
@@ -44,7 +44,7 @@ impl From<Error> for Failure {
     }
 }
 
-/// Adds to an error what has failed, or which file or option it concerns.
+/// Adds context to an error: the failed operation, or the affected file or option.
 pub trait Context<T>: Sized {
     /// Turns an error into `CONTEXT: ERROR`, and `None` into `CONTEXT`.
     fn context(self, context: impl Display) -> Result<T> {

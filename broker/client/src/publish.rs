@@ -223,7 +223,7 @@ async fn publish(
         }
     }
     let disconnected = connection.disconnect(DISCONNECT_TIMEOUT).await;
-    // The broker has already acknowledged messages with a higher QoS.
+    // A failed disconnect matters only for QoS 0. The broker has already acknowledged all QoS 1 and 2 messages.
     if template.qos == Qos::AtMostOnce {
         disconnected?;
     }

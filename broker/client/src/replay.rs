@@ -88,10 +88,11 @@ impl Replay {
         (!self.0.is_empty()).then(|| self.0.iter().map(Reading::subscription).collect())
     }
 
-    /// Records that a message was received.
+    /// Advances the stream position past a received message.
     pub fn advance(&mut self, topic: &str, properties: Properties<'_>) {
         let mut matching = self.0.iter_mut().filter(|it| it.matches(topic));
-        // Each subscription delivers its own copy, so a topic that matches several tells the position of none.
+        // If the topic matches several subscriptions, no position advances, because it is unknown which subscription
+        // delivered this copy.
         if let (Some(reading), None) = (matching.next(), matching.next()) {
             let offset = properties
                 .user_properties()
@@ -126,7 +127,8 @@ impl Reading {
     }
 }
 
-/// Checks a start. Converts a time to microseconds since 1970, because a topic filter can't contain the `+` of its zone.
+/// Parses the value of `--since`. Converts a time with a `+` in its UTC offset to microseconds since 1970, because a
+/// topic filter can't contain that character.
 fn start(text: &str) -> Result<String, &'static str> {
     match OffsetDateTime::parse(text, &Rfc3339) {
         Ok(time) if text.contains('+') => {

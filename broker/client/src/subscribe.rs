@@ -232,7 +232,8 @@ async fn subscribe(
                     reconnected = connection.reconnect(&mut broker, failure) => reconnected?,
                     exit_reason = &mut stop => return exit_reason.result(),
                 };
-                // A session that the broker has kept has its own positions, and would deliver through both subscriptions.
+                // Resubscribes at the current stream offsets, except in a persistent session. There the broker tracks
+                // the offsets, and the old and the new subscription would both deliver each message.
                 if let Some(topics) = printer
                     .replay
                     .subscriptions()

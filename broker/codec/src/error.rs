@@ -67,7 +67,7 @@ pub enum EncodeError {
     /// A PUBLISH with QoS 1 or 2 has no packet ID, or a PUBLISH with QoS 0 has a packet ID or DUP [MQTT-2.2.1-2]
     /// [MQTT-3.3.1-2].
     PacketIdMismatch,
-    /// A SUBSCRIBE, UNSUBSCRIBE or SUBACK has no entries [MQTT-3.8.3-2], or an UNSUBACK of MQTT 5.
+    /// A SUBSCRIBE, UNSUBSCRIBE, SUBACK or MQTT 5 UNSUBACK has no entries [MQTT-3.8.3-2].
     Empty,
     /// The protocol version doesn't support the packet. Examples are AUTH, a password without user name, and a refusal
     /// without a matching CONNACK return code. In the last case, close the connection without CONNACK (MQTT 3.1.1

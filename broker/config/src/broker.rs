@@ -46,12 +46,13 @@ section! {
         /// crashes and power loss. With `"os"`, they survive crashes of the broker, but power loss
         /// may destroy those of the last seconds. Use `"os"` if throughput matters more.
         pub durability: Durability = Durability::Fsync,
-        /// Whether a broker that can't start because of damaged files repairs them like `dunlin store repair`,
-        /// which gives up the data in the damaged parts. A node of a cluster tries its replicas first.
+        /// Whether a broker that can't start because of damaged files repairs them like `dunlin
+        /// store repair`, which discards the data in the damaged parts. A node of a cluster tries
+        /// its replicas first.
         pub auto_repair: bool = false,
-        /// Time after a start during which a downtime of more than 10 minutes expires no sessions,
-        /// messages or bans, because the system clock may be wrong. With `"0s"`, the broker trusts the
-        /// clock at once.
+        /// Time after a start during which a downtime of more than 10 minutes doesn't count towards
+        /// the expiry of sessions, messages and bans, because the system clock may be wrong. With
+        /// `"0s"`, the broker trusts the clock at once.
         pub clock_grace: Duration = Duration::from_secs(3600); 0..=604_800_000,
         /// Cluster settings.
         pub cluster: ClusterConfig = ClusterConfig::default(),
@@ -63,9 +64,9 @@ section! {
         pub plugins: Vec<PluginConfig> = Vec::new(),
         /// Bridges, webhooks and other remote systems. Each kind has its own key in this table.
         pub remote_systems: RemoteSystems = RemoteSystems::default(),
-        /// Work queues. Others can be declared with `dunlin queues` while the broker runs.
+        /// Work queues. More queues can be declared with `dunlin queues` while the broker runs.
         pub queues: Vec<QueueConfig> = Vec::new(),
-        /// Streams. Others can be declared with `dunlin streams` while the broker runs.
+        /// Streams. More streams can be declared with `dunlin streams` while the broker runs.
         pub streams: Vec<StreamConfig> = Vec::new(),
         /// Settings for automatic bans of clients.
         pub bans: BansConfig = BansConfig::default(),

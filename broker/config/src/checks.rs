@@ -24,7 +24,7 @@ pub fn check(config: &Config, checker: &mut Checker<'_>) {
     rate_limits::check(config, checker);
     plugins::check(config, checker);
     config.remote_systems.check(checker);
-    // Only the plugins that map messages have templates.
+    // Only plugins that a remote system names in its `map` key have templates in their settings.
     for (index, plugin) in config.plugins.iter().enumerate() {
         let mut systems = config.remote_systems.iter();
         if systems.any(|(_, system)| system.map() == Some(&plugin.name)) {

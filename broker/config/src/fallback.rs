@@ -18,7 +18,7 @@ const FILE_NAME: &str = "accepted-config";
 /// First line of the file, which names its format.
 const FORMAT: &[u8] = b"dunlin accepted configuration 1\n";
 
-/// Copy of a configuration, and its place in the data directory.
+/// Copy of the last configuration that the broker accepted, with its path in the data directory.
 #[derive(PartialEq, Eq)]
 pub struct AcceptedConfig {
     path: PathBuf,
@@ -59,7 +59,8 @@ impl AcceptedConfig {
         &self.path
     }
 
-    /// Writes the copy, unless it exists already. Only its owner can read it, because it contains secrets.
+    /// Writes the copy of the configuration, unless an identical one is already saved. Only its owner can read it,
+    /// because it contains secrets.
     ///
     /// # Errors
     /// The data directory cannot be written.
@@ -76,7 +77,8 @@ impl AcceptedConfig {
         dunlin_log::replace_file(&self.path, &[FORMAT, &self.snapshot.0].concat())
     }
 
-    /// Returns the configuration with the current environment and command line. Its paths refer to `copies`.
+    /// Loads the saved configuration, and applies the current environment and command line. Its file paths point to the
+    /// in-memory files in `copies`.
     ///
     /// # Errors
     /// The copy is damaged, or is invalid together with the environment or the command line.

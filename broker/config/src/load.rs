@@ -28,7 +28,7 @@ pub struct LoadedConfig {
     /// Whether the configuration is for a failover instance, which serves the sessions of a failed
     /// node.
     pub is_failover: bool,
-    /// Number of the failover instance among those of its node, or 0.
+    /// Number that distinguishes the failover instances on one node. 0 for a regular broker.
     pub failover_number: u16,
     /// Values from which the configuration was parsed.
     pub(super) values: WrittenValues,
@@ -107,7 +107,8 @@ pub fn from_mosquitto(text: &str) -> Result<LoadedConfig, InvalidConfig> {
     finish(raw, &ConfigRequest::default(), FileChecks::Skipped)
 }
 
-/// Parses values that a node has accepted and checked, for its failover instance with this name and data directory.
+/// Parses a configuration that a node has already validated, and adapts it for the failover instance with this name and
+/// data directory.
 pub(super) fn load_for_failover_instance(
     root: Node,
     name: &str,

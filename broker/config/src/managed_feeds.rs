@@ -39,7 +39,7 @@ fn read<T: Setting + Default>(table: &Node) -> Result<T, InvalidFeed> {
             key: error.key,
             problem: error.text,
         }),
-        // Reading fails only with an error.
+        // `T::read` reports an error whenever it returns `None`, so the default is never used.
         None => Ok(section.unwrap_or_default()),
     }
 }

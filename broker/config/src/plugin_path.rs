@@ -7,7 +7,8 @@ use crate::schema::checker::Checker;
 /// Beginning of a `path` that names a built-in plugin.
 pub const BUILTIN_PREFIX: &str = "builtin:";
 
-/// Ends of the directories in which the repository and the packages have the built-in plugins as files.
+/// Path suffixes of the directories that contain the built-in plugins as `.wasm` files, in the repository and in
+/// packages.
 const BUILTIN_DIRECTORIES: [&str; 2] = ["plugins/dist", "lib/dunlin/plugins"];
 
 /// Returns the name of the built-in plugin that `path` refers to, or `None` for a file. The name may be unknown.

@@ -121,7 +121,7 @@ impl FileCopies {
         request: &ConfigRequest,
         file: &Path,
     ) -> io::Result<LoadedConfig> {
-        // The values are in the line after the name of the format.
+        // Errors point to line 2 of the file, which contains all values. Line 1 names the format.
         let (file, line) = (file.into(), 2);
         let root = self
             .copy_files(snapshot)?

@@ -45,7 +45,7 @@ pub enum AclCommand {
         topic: String,
         #[command(flatten)]
         clients: RuleTarget,
-        /// Confirm the first rule without an ACL file, after which all other topics are denied
+        /// Confirm adding the first rule; without an ACL file, topics that no rule allows are then denied
         #[arg(long)]
         yes: bool,
         #[command(flatten)]
@@ -55,7 +55,7 @@ pub enum AclCommand {
     Delete {
         /// ID of the rule, as shown by `dunlin acl list`
         id: u32,
-        /// Confirm the deletion of the last rule without an ACL file, after which all topics are allowed
+        /// Confirm deleting the last rule; without an ACL file, all topics are then allowed
         #[arg(long)]
         yes: bool,
         #[command(flatten)]
@@ -111,7 +111,7 @@ pub struct PasswordOptions {
 /// Options for random passwords.
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 pub struct GenerateOptions {
-    /// Generate a random password where none is given, and print it once; logins with it are fast
+    /// Generate missing passwords and print them once; random passwords use a fast hash
     #[arg(long)]
     pub generate: bool,
     /// Write generated passwords to this new file, which only you can read, instead of printing them
@@ -144,17 +144,17 @@ pub struct UserImportOptions {
 pub struct UserExportOptions {
     /// New file, which only you can read [default: standard output]
     pub file: Option<PathBuf>,
-    /// Export only the names, for which the role read is enough
+    /// Export only the user names; an admin token with the role read is then enough
     #[arg(long)]
     pub no_hashes: bool,
     #[command(flatten)]
     pub api: ApiOptions,
 }
 
-/// Options of all changes of users and rules.
+/// Options of all commands that change users or access rules.
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 pub struct ChangeOptions {
-    /// Fail unless users and rules still have this version, as shown by the list
+    /// Fail unless users and rules still have this version, as shown by the `list` commands
     #[arg(long, value_name = "VERSION")]
     pub if_version: Option<u64>,
     #[command(flatten)]

@@ -15,8 +15,8 @@ pub struct ApiOptions {
     /// configuration, or else the system's CAs]
     #[arg(long, value_name = "FILE")]
     pub admin_cafile: Option<PathBuf>,
-    /// Admin token; can also be set with the variable DUNLIN__ADMIN__TOKEN [default: from the
-    /// configuration, or created by a local broker, whose user and root can read it]
+    /// Admin token; can also be set with the variable DUNLIN__ADMIN__TOKEN [default: from the configuration, or the
+    /// token that a local broker created, if you are its user or root]
     #[arg(long, value_name = "TOKEN")]
     pub admin_token: Option<String>,
     /// Configuration file with the address and token [default: from the variable DUNLIN_CONFIG, or

@@ -19,7 +19,7 @@ pub enum BansCommand {
         /// Duration of the ban, such as 30m, 12h or 7d [default: until it is deleted]
         #[arg(long = "for", value_name = "DURATION", value_parser = seconds)]
         seconds: Option<u32>,
-        /// Reason for the list of bans
+        /// Reason for the ban, shown by `dunlin bans list`
         #[arg(long, value_name = "TEXT")]
         reason: Option<String>,
         #[command(flatten)]

@@ -46,7 +46,7 @@ pub enum ClusterCommand {
         /// Ignore nodes that are not members of the cluster
         #[arg(long)]
         if_member: bool,
-        /// Keep nodes whose removal still waits for copies
+        /// Cancel the removal of nodes whose data is still being copied
         #[arg(long, conflicts_with_all = ["with_sessions", "if_member"])]
         cancel: bool,
         #[command(flatten)]
@@ -73,7 +73,7 @@ pub enum ClusterCommand {
         /// Prepare this node to join the cluster that another surviving node has created
         #[arg(long, conflicts_with = "nodes")]
         rejoin: bool,
-        /// Leave out the replica of this node, which rejoins with its own data; can be repeated
+        /// Ignore the replica of NODE's sessions, because NODE will rejoin with its own data; can be repeated
         #[arg(long, value_name = "NODE")]
         without: Vec<String>,
         #[command(flatten)]

@@ -19,7 +19,7 @@ pub struct DropFilter {
     pub limit: Option<String>,
 }
 
-/// Message that `dunlin explain` follows.
+/// Client and topic that `dunlin explain` checks.
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 pub struct ExplainQuestion {
     /// Client ID; with --user, it may be left out and is then the user name
@@ -27,11 +27,11 @@ pub struct ExplainQuestion {
     /// Topic, as used by the client
     #[arg(required_unless_present = "user")]
     topic: Option<String>,
-    /// Explain whether the client would receive messages published to the topic instead, or may consume $queue/NAME or
-    /// $stream/NAME
+    /// Check receiving instead of publishing: whether the client would get messages on the topic, or may consume
+    /// $queue/NAME or $stream/NAME
     #[arg(long)]
     pub receive: bool,
-    /// Assume a client with this user name, which needs no session
+    /// Assume a client with this user name; the client needs no existing session
     #[arg(long, value_name = "NAME")]
     pub user: Option<String>,
     /// Assume a client on the listener with this name [default with --user: the first]
@@ -44,7 +44,7 @@ impl ExplainQuestion {
     pub fn client_and_topic(&self) -> (&str, &str) {
         match &self.topic {
             Some(topic) => (&self.client, topic),
-            // The only argument is the topic.
+            // With one positional argument, clap stores the topic in `client`. The user name is then the client ID.
             None => (self.user.as_deref().unwrap_or_default(), &self.client),
         }
     }

@@ -13,16 +13,16 @@ use super::confirmation::Confirmation;
 pub enum QueuesCommand {
     /// List the queues with their messages, workers and dead letters
     List(ApiOptions),
-    /// Show the settings, figures and workers of a queue
+    /// Show the settings, statistics and workers of a queue
     Show(Named),
-    /// Declare a queue for the whole cluster, and wait until it takes messages
+    /// Declare a queue for the whole cluster, and wait until it accepts messages
     Add {
         #[command(flatten)]
         declaration: Declaration,
         #[command(flatten)]
         settings: Box<QueueSettings>,
     },
-    /// Change the named settings of a queue. The others keep their values instead of getting their defaults
+    /// Change the given settings of a queue. All other settings keep their values
     Set {
         #[command(flatten)]
         modification: Modification,
@@ -31,9 +31,9 @@ pub enum QueuesCommand {
     },
     /// Delete a queue with its messages and dead letters
     Delete(Deletion),
-    /// Delete the messages of a queue that no worker has
+    /// Delete the messages of a queue, except those that workers are processing
     Purge(Deletion),
-    /// List the messages that no worker has processed, oldest first
+    /// List the messages that workers failed to process, oldest first
     DeadLetters {
         #[command(flatten)]
         queue: Named,
@@ -57,16 +57,16 @@ pub enum QueuesCommand {
 pub enum StreamsCommand {
     /// List the streams with their messages and readers
     List(ApiOptions),
-    /// Show the settings, figures and readers of a stream
+    /// Show the settings, statistics and readers of a stream
     Show(Named),
-    /// Declare a stream for the whole cluster, and wait until it takes messages
+    /// Declare a stream for the whole cluster, and wait until it accepts messages
     Add {
         #[command(flatten)]
         declaration: Declaration,
         #[command(flatten)]
         settings: StreamSettings,
     },
-    /// Change the named settings of a stream. The others keep their values instead of getting their defaults
+    /// Change the given settings of a stream. All other settings keep their values
     Set {
         #[command(flatten)]
         modification: Modification,
@@ -109,7 +109,8 @@ pub struct Declaration {
     /// Topic filter of the messages to keep. May be repeated
     #[arg(short, long = "topic", value_name = "FILTER", required = true)]
     pub topics: Vec<String>,
-    /// Replace all settings if the name exists already. Missing options get their defaults, which can delete messages; `set` keeps them
+    /// Replace all settings if the name exists already. Omitted options are reset to their defaults, which can delete
+    /// messages; use `set` to keep their values
     #[arg(long)]
     pub replace: bool,
     #[command(flatten)]
@@ -127,10 +128,10 @@ pub struct Modification {
     /// Topic filter to add. May be repeated
     #[arg(long = "add-topic", value_name = "FILTER")]
     pub add_topics: Vec<String>,
-    /// Topic filter to remove, whose stored messages stay. May be repeated
+    /// Topic filter to remove; messages that are already stored are kept. May be repeated
     #[arg(long = "remove-topic", value_name = "FILTER")]
     pub remove_topics: Vec<String>,
-    /// Setting that gets its default, such as max-age. May be repeated
+    /// Setting to reset to its default, such as max-age. May be repeated
     #[arg(long, value_name = "SETTING")]
     pub unset: Vec<String>,
     #[command(flatten)]
@@ -169,7 +170,7 @@ pub struct QueueSettings {
     /// Size at which the queue is full, such as 512MiB [default: unlimited]
     #[arg(long, value_name = "SIZE")]
     pub max_bytes: Option<String>,
-    /// Behaviour of the full queue [default: refuse]
+    /// What happens when the queue is full [default: refuse]
     #[arg(long, value_name = "BEHAVIOUR", value_parser = ["refuse", "drop_new", "drop_oldest"])]
     pub when_full: Option<String>,
     /// Time in which a worker must acknowledge a message [default: 30s]
@@ -202,12 +203,12 @@ pub struct DeadLetterChoice {
     pub all: bool,
 }
 
-/// Options of `dunlin sub`, with those that it needs to find a stream.
+/// Options of `dunlin sub`, including the HTTP API options for looking up a stream.
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 pub struct SubOptions {
     #[command(flatten)]
     pub subscribe: Subscribe,
-    /// Address of the HTTP API, in which --since looks up the stream [default: that of the local broker]
+    /// Address of the HTTP API, in which --since looks up the stream [default: the local broker's API]
     #[arg(
         long,
         value_name = "HOST:PORT",
@@ -218,7 +219,7 @@ pub struct SubOptions {
     /// PEM file with the CA of the API's certificate, or with that certificate
     #[arg(long, value_name = "FILE", requires = "since", help_heading = "Replay")]
     pub admin_cafile: Option<PathBuf>,
-    /// Admin token for the lookup; can also be set with the variable DUNLIN__ADMIN__TOKEN
+    /// Admin token with which --since looks up the stream; can also be set with the variable DUNLIN__ADMIN__TOKEN
     #[arg(
         long,
         value_name = "TOKEN",

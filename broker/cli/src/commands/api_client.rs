@@ -16,7 +16,8 @@ use crate::commands::credentials::Credentials;
 use crate::commands::response_body::ResponseBody;
 use crate::error::{Error, Result, format_err};
 
-/// Time limit for probes during an event stream, which should outlast a reload that compiles a plugin.
+/// Timeout of liveness probes during an event stream. It is long so that the stream survives a reload that compiles a
+/// plugin.
 const STREAM_PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum size of a response in bytes.
 const RESPONSE_BYTES_MAX: u64 = 256 * 1024 * 1024;
@@ -37,10 +38,10 @@ pub struct ApiClient {
 /// Failure of a request that changes something.
 #[derive(Debug, thiserror::Error)]
 pub enum ChangeError {
-    /// Nothing was changed.
+    /// The request failed, and the broker changed nothing.
     #[error("{0}")]
     Refused(Error),
-    /// The change may have been made.
+    /// The broker didn't confirm the change, but may have made it.
     #[error("{0}")]
     Unconfirmed(Error),
 }
@@ -56,7 +57,7 @@ impl ApiClient {
         Self::find(options, Lookup::AnyNode)
     }
 
-    /// Like [`new`](Self::new), but never uses another node instead.
+    /// Like [`new`](Self::new), but never falls back to another node on this machine.
     ///
     /// # Errors
     /// The configuration is invalid or disables the HTTP API.
@@ -133,7 +134,8 @@ impl ApiClient {
             let paging = [("limit", Some(&*count)), ("after", page["next"].as_str())];
             let version = page.get("version").cloned();
             page = self.get(&with_query(path, &[parameters, &paging].concat()))?;
-            // With the version of the first page, `--if-version` also detects changes between two pages.
+            // Reports the version of the first page, so that `--if-version` also detects changes made between two
+            // pages.
             if let Some(version) = version {
                 page["version"] = version;
             }
@@ -236,7 +238,7 @@ impl ApiClient {
         let mut name = String::new();
         let connection = answer.get_mut().input.get_mut();
         connection.set_probe_timeout(Some(STREAM_PROBE_TIMEOUT));
-        // The events of a broker that exits end without a last chunk.
+        // A broker that exits sends no final HTTP chunk, so an unexpected EOF is a normal end of the event stream.
         let lines = answer.lines().take_while(
             |line| !matches!(line, Err(error) if error.kind() == io::ErrorKind::UnexpectedEof),
         );
@@ -281,7 +283,8 @@ impl ApiClient {
         let mut stream = self.endpoint.connect()?;
         let failed = |error| self.endpoint.describe(&error);
         if method != "GET" {
-            // A frozen broker would make the change when it continues, long after the command has failed.
+            // Probes the broker before sending a change. A frozen broker would apply the request when it resumes, long
+            // after the command has reported a failure.
             if !self.has_answered.get() {
                 stream.probe().map_err(failed)?;
             }
@@ -312,7 +315,7 @@ impl ApiClient {
             .map_err(|error| self.endpoint.describe(&error))
     }
 
-    /// Describes a response without the JSON that the HTTP API returns.
+    /// Creates the error for a response that isn't the JSON expected from the HTTP API.
     fn unexpected_response(&self, status: &str, text: &str) -> Error {
         let address = &self.endpoint.address;
         if status.contains(" 414") {

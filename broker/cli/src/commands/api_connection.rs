@@ -19,8 +19,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 /// Time limit for the response to a probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
-/// Time limit for data from a broker that answers probes. It allows the broker to forward requests to other nodes. Event
-/// streams send data more often.
+/// Maximum time without response data, even if the broker answers liveness probes. It leaves the broker time to forward
+/// a request to other nodes. Event streams send data at shorter intervals.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// Connection whose reads fail with [`ErrorKind::TimedOut`] if the broker doesn't answer.
@@ -100,7 +100,8 @@ impl Read for ApiConnection {
             return self.socket.read(buffer);
         };
         match rustls::Stream::new(tls, &mut self.socket).read(buffer) {
-            // A broker that exits sends no close_notify. JSON and chunked bodies show by themselves whether they are complete.
+            // A broker that exits sends no TLS close_notify. Treating that as EOF is safe, because parsing detects
+            // truncated JSON and chunked bodies.
             Err(error) if error.kind() == ErrorKind::UnexpectedEof => Ok(0),
             result => result,
         }
@@ -125,7 +126,8 @@ impl Read for ProbedSocket {
             if begin.elapsed() >= SILENCE_TIMEOUT {
                 return Err(ErrorKind::TimedOut.into());
             }
-            // Only silence counts. A broker that is stopping refuses the probe, but may still answer the request.
+            // Only a probe that times out is an error. A broker that is stopping refuses the probe, but may still
+            // answer the request.
             if let Err(error) = self.probe()
                 && error.kind() == ErrorKind::TimedOut
             {
@@ -145,7 +147,7 @@ impl Write for ProbedSocket {
     }
 }
 
-/// Returns the default address, or that of another node on this machine if only that one answers.
+/// Returns `default`, unless no broker answers there and another node on this machine does answer.
 pub fn answering_node(default: SocketAddr) -> SocketAddr {
     let others = local_nodes::others(default);
     if others.is_empty() || answers(default) {

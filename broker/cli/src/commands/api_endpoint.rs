@@ -18,9 +18,9 @@ use crate::error::{Error, Result, bail, format_err};
 const RELOAD_TIMEOUT: Duration = Duration::from_secs(8);
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Place at which a broker serves its API.
+/// Address and TLS settings of a broker's HTTP API.
 pub struct ApiEndpoint {
-    /// `HOST:PORT`.
+    /// Address of the HTTP API as `HOST:PORT`.
     pub address: String,
     tls: Option<(Arc<ClientConfig>, ServerName<'static>)>,
     /// Whether the trusted certificate is the one in the broker's configuration.

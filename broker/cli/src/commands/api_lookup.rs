@@ -20,7 +20,7 @@ use crate::error::{Context, Result, format_err};
 pub enum Lookup {
     OneNode,
     AnyNode,
-    /// Like `AnyNode`, and an invalid configuration file is ignored.
+    /// Ignores an invalid configuration file, and may fall back to another node on this machine.
     DespiteInvalidFile,
 }
 
@@ -105,7 +105,8 @@ pub fn installed_config() -> Option<PathBuf> {
 fn load_admin_settings(request: &ConfigRequest) -> Result<Config, InvalidConfig> {
     let (config, errors) = dunlin_config::load_leniently(request);
     let is_unrelated = |error: &Diagnostic| {
-        // Errors without a key are about the whole file. A misspelt section could be the one that is needed.
+        // Errors without a key concern the whole file, and an unknown section could be a misspelt `admin`. Both may
+        // affect the admin settings.
         let section = error.key.split(['.', '[']).next().unwrap_or_default();
         let is_unknown_section = section == error.key && error.text.starts_with("unknown key");
         !["", "admin", "data_dir", "store"].contains(&section) && !is_unknown_section

@@ -37,7 +37,7 @@ pub fn backup(options: &BackupOptions) -> Result<()> {
     let manifest = if is_standard_output {
         let mut output = io::stdout().lock();
         if output.is_terminal() {
-            bail!("a backup is binary; redirect the output, or name a file");
+            bail!("cannot write a binary backup to a terminal; redirect the output, or name a file");
         }
         let manifest = save(&mut output)?;
         output.flush().map_err(FileError::Write)?;
@@ -81,7 +81,7 @@ fn save_directory(data: &Path, output: &mut dyn Write) -> Result<Manifest> {
     complete_staging(data)?;
     let directory = Directory::open(data)
         .map_err(|error| format_err!("{error}. To save a running broker, leave out --data-dir"))?;
-    // A restore could not read such a log.
+    // Refuses to back up a damaged log, because `dunlin restore` could not read it.
     if let Err(error) = inspect(&directory, &mut |_, _| Ok(()), &mut |_| ())
         && error.is_damage()
     {
@@ -159,7 +159,7 @@ fn save_directory(data: &Path, output: &mut dyn Write) -> Result<Manifest> {
     Ok(manifest)
 }
 
-/// A new file that only its owner can read. Dropping it removes its name, unless it was renamed.
+/// Temporary file that only its owner can read. It is unlinked on drop, unless it was renamed.
 pub struct Draft {
     pub file: File,
     path: PathBuf,
@@ -178,7 +178,7 @@ impl Draft {
         let mut path = target.as_os_str().to_owned();
         path.push(format!(".{}.partial", std::process::id()));
         let path = PathBuf::from(path);
-        // In containers, an earlier command that was killed may have had the same process ID.
+        // Removes a leftover temporary file: in containers, a killed command may have had the same process ID.
         match fs::remove_file(&path) {
             Err(error) if error.kind() != ErrorKind::NotFound => {
                 bail!("{}: {error}", target.display())
@@ -201,7 +201,7 @@ impl Draft {
 
 impl Drop for Draft {
     fn drop(&mut self) {
-        // The name is gone after a rename.
+        // The error is ignored, because the temporary path no longer exists after a rename.
         let _ = fs::remove_file(&self.path);
     }
 }

@@ -84,7 +84,7 @@ fn describe_added(
     text + &pending(&missing)
 }
 
-/// Returns a line about the nodes that fetch a change later, if there are any.
+/// Returns a line that lists the nodes on which a change of the bans is not yet in effect, if there are any.
 fn pending(missing: &[String]) -> String {
     match missing {
         [] => String::new(),

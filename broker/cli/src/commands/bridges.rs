@@ -15,7 +15,7 @@ use crate::commands::output::{age, cell, missing_nodes, print, show};
 use crate::commands::table::{Column, format_items};
 use crate::error::Result;
 
-/// Columns of the list. Nodes of version 0.1 report no kind, state, queue or time.
+/// Columns of `dunlin bridges`. Nodes of version 0.1 report no kind, state, queue or time.
 const COLUMNS: [Column<Bridge>; 11] = [
     ("NAME", |it| cell(&it.name)),
     ("KIND", |it| cell(&it.kind)),
@@ -100,7 +100,7 @@ fn describe_skip(answer: Skipped) -> String {
     }
 }
 
-/// Formats the number of queued messages, and their limit if it is reached before the limit in bytes.
+/// Formats the number of queued messages. Adds the message limit if the queue will reach it before its byte limit.
 fn queued_cell(bridge: &Bridge) -> Option<String> {
     let (queued, limit) = (bridge.queued_messages?, bridge.queue_limit?);
     let is_full = bridge.queue_full == Some(true);

@@ -32,7 +32,7 @@ const COLUMNS: [Column<Member>; 9] = [
         cell(it.round_trip_us.map(|us| format!("{us} us")))
     }),
     ("COPY AT", |it| match it.replicas.len() {
-        // Nodes of version 0.2.0 only report `copy`.
+        // Nodes of version 0.2.0 report their replica in the field `copy` instead of `replicas`.
         0 => it.copy.as_deref().unwrap_or("-").into(),
         _ => it.replicas.join(","),
     }),

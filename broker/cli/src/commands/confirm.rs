@@ -6,13 +6,13 @@ use crate::arguments::Confirmation;
 use crate::error::{Result, format_err};
 
 impl Confirmation {
-    /// Returns whether a user can see and answer a question, and has not skipped it.
+    /// Returns whether to ask for confirmation: the command runs on a terminal, and without `--yes`.
     pub(crate) fn is_needed(self) -> bool {
         let is_visible = io::stderr().is_terminal() || io::stdout().is_terminal();
         !self.yes && io::stdin().is_terminal() && is_visible
     }
 
-    /// Asks a question if that [is needed](Self::is_needed).
+    /// Asks the user to confirm `question`, if confirmation [is needed](Self::is_needed).
     ///
     /// # Errors
     /// The user has not answered with yes.

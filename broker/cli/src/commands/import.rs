@@ -50,7 +50,8 @@ fn import_text(file: &Path) -> Result<String> {
     let is_named_json = file
         .extension()
         .is_some_and(|it| it.eq_ignore_ascii_case("json"));
-    // A pipe can be read only once. The reader of mosquitto.conf also explains missing files.
+    // Doesn't inspect the content of a pipe, which can be read only once. Missing files are also left to the
+    // mosquitto.conf parser, which reports them.
     if !is_named_json && !file.is_file() {
         return import_configuration(file.to_owned());
     }
@@ -146,7 +147,7 @@ fn import_configuration(file: PathBuf) -> Result<String> {
     Ok(to_toml_with_addresses(&loaded.config))
 }
 
-/// Returns whether a text starts like JSON, possibly after comments. No directive of a mosquitto.conf does.
+/// Returns whether a text starts like JSON, possibly after comments. A mosquitto.conf never starts like JSON.
 fn looks_like_json(text: &str) -> bool {
     let mut lines = text.lines().map(str::trim);
     let first = lines.find(|line| !line.is_empty() && !line.starts_with('#'));

@@ -103,9 +103,10 @@ pub fn rate_cell(rate: impl Into<Option<f64>>) -> String {
     }
 }
 
-/// Describes a delivery time in milliseconds that is too long for the broker to measure. Returns `None` for others.
+/// Describes a delivery time in milliseconds that is too long for the broker to measure. Returns `None` for shorter
+/// times.
 pub fn unmeasured_delay(milliseconds: f64) -> Option<String> {
-    // The history has less precision than the bound.
+    // Allows 0.1 ms of tolerance, because the history stores `MAX_QUANTILE_MS` with less precision.
     (milliseconds > MAX_QUANTILE_MS - 0.1).then(|| format!("over {:.0} s", MAX_QUANTILE_MS / 1e3))
 }
 
@@ -114,7 +115,8 @@ pub fn names(list: &[String]) -> String {
     list.iter().map(cell).collect::<Vec<_>>().join(", ")
 }
 
-/// Returns a line that says that there is no `what` from the `missing` nodes, or an empty string if none is missing.
+/// Returns a line that lists the `missing` nodes, which sent no `what` (such as "response"). Empty if no node is
+/// missing.
 pub fn missing_nodes(what: &str, missing: &[String]) -> String {
     match missing {
         [] => String::new(),

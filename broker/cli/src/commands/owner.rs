@@ -8,9 +8,8 @@ use rustix::thread::{set_thread_gid, set_thread_groups, set_thread_uid};
 
 use crate::error::{Context, Result};
 
-/// If the process runs as root, the current thread switches to the owner of `data_dir` or of its
-/// nearest existing parent directory. Does nothing for other users. Callers must read files that
-/// require root before.
+/// If the process runs as root, the current thread switches to the owner of `data_dir` or of its nearest existing
+/// parent directory. Does nothing for other users. Callers must first read any files that only root can read.
 ///
 /// # Errors
 /// The operating system refuses to switch the user.

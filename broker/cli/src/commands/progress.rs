@@ -3,14 +3,14 @@
 use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
 
-/// Number of characters between the brackets.
+/// Width of the progress bar in characters, without its brackets.
 const WIDTH: usize = 30;
 /// Minimum interval between two updates.
 const INTERVAL: Duration = Duration::from_millis(100);
 
 /// A progress bar. Dropping it clears its line.
 pub struct ProgressBar {
-    /// `None` if standard error is no terminal.
+    /// Text in front of the bar. `None` hides the bar, because standard error is not a terminal.
     label: Option<String>,
     drawn_at: Option<Instant>,
 }

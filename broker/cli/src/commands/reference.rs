@@ -22,7 +22,7 @@ const INDENT: &str = "    ";
 /// No key matches, or the text cannot be written.
 pub fn reference(words: &[String], format: Option<ReferenceFormat>) -> Result<()> {
     let found = search(words)?;
-    // Scripts parse the complete table without asking for a format.
+    // Defaults to Markdown for scripts, which parse the complete table without passing `--format`.
     let is_script = words.is_empty() && !io::stdout().is_terminal();
     let mut page = match (format, is_script) {
         (Some(ReferenceFormat::Markdown), _) | (None, true) => markdown(&found),

@@ -62,7 +62,8 @@ pub fn restore(options: RestoreOptions) -> Result<()> {
             data.display()
         );
     }
-    // A new directory is created after the verification, unless it has to hold a backup from a pipe.
+    // A missing data directory is created only after the backup is verified, unless the backup comes from a pipe and
+    // must be buffered there.
     let begin = || Staging::begin(data).map_err(Error::new);
     let locked = (data.exists() || !is_file(&input))
         .then(begin)
@@ -86,7 +87,7 @@ pub fn restore(options: RestoreOptions) -> Result<()> {
     print(&(text + &next_steps(part, &start)))
 }
 
-/// Verifies the checksums of a backup. One from a pipe is kept in a nameless file in `spare`.
+/// Verifies the checksums of a backup. A backup from a pipe is buffered in an unlinked file in the directory `spare`.
 fn open(input: File, path: &Path, spare: &Path) -> Result<Archive> {
     let mut bar = ProgressBar::new("Verifying");
     let progress = &mut |done, total| bar.set(done, total);
@@ -111,7 +112,8 @@ fn unpack(
     part: Part,
     target: Option<&Path>,
 ) -> Result<(String, Tenants)> {
-    // Missing files are replaced too, so that no users or bans of the previous data remain.
+    // The files with users and bans are replaced even if the backup lacks them, so that no previous users or bans
+    // remain.
     let access = archive.read(ACCESS_ENTRY).context(path.display())?;
     let access = access.unwrap_or_else(|| access_file::encode(&Default::default()));
     let mut document = access_file::decode(&access).context(path.join(ACCESS_ENTRY).display())?;

@@ -80,7 +80,7 @@ impl Screen {
         settings.local_modes -= LocalModes::ICANON | LocalModes::ECHO;
         settings.special_codes[SpecialCodeIndex::VMIN] = 1;
         settings.special_codes[SpecialCodeIndex::VTIME] = 0;
-        // If this fails, `q` needs the Enter key.
+        // If the terminal settings can't be changed, the user has to press Enter after `q`.
         let _ = tcsetattr(io::stdin(), OptionalActions::Now, &settings);
     }
 
@@ -113,7 +113,7 @@ impl Screen {
                     _ = terminate.recv() => SignalKind::terminate(),
                 }
             });
-            // Shells report the same status for a process that a signal has ended.
+            // Exits with 128 plus the signal number, as shells report for a process that a signal has killed.
             quit(&original, 128 + kind.as_raw_value());
         });
         Ok(())
@@ -160,7 +160,7 @@ fn quit(original: &Mutex<Option<Termios>>, status: i32) -> ! {
 
 fn restore(original: Option<Termios>) {
     if let Some(original) = original.filter(|_| is_in_foreground()) {
-        // This fails only if the terminal is gone.
+        // Restoring the input settings fails only if the terminal has been closed.
         let _ = tcsetattr(io::stdin(), OptionalActions::Now, &original);
     }
 }

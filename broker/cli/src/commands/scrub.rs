@@ -84,7 +84,8 @@ fn wait_for_results(client: &ApiClient, path: &str, started: &Scrubs) -> Result<
     }
 }
 
-/// Returns whether a result is still to come. After a restart, the first scrub of a node replaces the requested one.
+/// Returns whether the scrub result of a node is still pending. After a restart, the first scrub of a node replaces the
+/// requested one.
 fn is_busy(node: &NodeScrub) -> bool {
     node.requested || (node.last.is_none() && node.running.is_some())
 }

@@ -19,7 +19,7 @@ pub fn format_table<const N: usize>(titles: [&str; N], rows: &[[String; N]]) -> 
     };
     let widths: [usize; N] = std::array::from_fn(width);
     let is_number = |text: &String| {
-        // Errors may begin with an IP address.
+        // A cell with ": " is not a number, but an error message that may begin with an IP address.
         text == "-" || (text.starts_with(|c: char| c.is_ascii_digit()) && !text.contains(": "))
     };
     let is_numeric: [bool; N] = std::array::from_fn(|column| {

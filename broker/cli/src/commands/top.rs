@@ -13,8 +13,8 @@ use super::table::{format_table, shorten};
 use crate::arguments::ApiOptions;
 use crate::error::Result;
 
-/// Minimum time between the response to one request for the nodes and the next request. A response takes seconds while
-/// a node hangs, and the events that arrive meanwhile must not each wait for another one.
+/// Minimum pause between requests for the list of nodes. A request takes seconds while a node hangs. Without the pause,
+/// each event that arrived meanwhile would trigger another slow request.
 const NODES_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum length of client IDs in characters, so that their rates fit into [`PAGE_WIDTH`].
 const CLIENT_ID_WIDTH: usize = 36;

@@ -15,7 +15,7 @@ use super::table::{Column, format_items, format_table, shorten};
 use crate::arguments::{ApiOptions, TopicListOptions};
 use crate::error::Result;
 
-/// Maximum number of topics that the live view remembers, and that it shows if the terminal has enough lines.
+/// Maximum number of topics that the live view remembers.
 const MAX_LIVE_TOPICS: usize = 10_000;
 const MAX_LIVE_ROWS: usize = 200;
 /// Maximum length of topics in the live view, which leaves room for values on a terminal with 80 columns.
@@ -76,7 +76,7 @@ fn format_values(answer: TopicValues) -> String {
     if let Some(value) = &answer.retained {
         out += &format!("Retained: {}\n", value_cell(&value.content, value.bytes));
     }
-    // The retained message is more complete than its sample.
+    // If the latest value was retained, uses the retained message, which is more complete than the recorded value.
     let latest = answer
         .values
         .first()

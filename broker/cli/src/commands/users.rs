@@ -85,7 +85,7 @@ fn set_password(
     }
     let output = SecretOutput::new(options.generation.secrets_file.as_deref())?;
     let api = ApiClient::new(&change.api)?;
-    // A wrong address or token is noticed before a password is written.
+    // This request detects a wrong address or token before the generated password is written.
     api.get("access")?;
     let generated = generate_password()?;
     let body = body(NewPassword {

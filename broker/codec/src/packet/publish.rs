@@ -132,7 +132,8 @@ impl PublishParts<'_> {
     /// Appends the packet to `out`.
     ///
     /// # Errors
-    /// Same errors as [`PublishParts::encode_head`].
+    /// If the packet or a field is too long, a subscription identifier is out of range, or packet ID and DUP don't
+    /// match the QoS. `out` stays unchanged.
     #[inline(always)]
     pub fn encode(&self, version: Version, out: &mut Vec<u8>) -> Result<(), EncodeError> {
         self.encode_head(version, out)?;

@@ -31,7 +31,8 @@ pub struct BridgeSession {
 }
 
 impl StoredState {
-    /// Finds the state. Ignores invalid lines, so that it also works for files with unsupported directives.
+    /// Finds the database and the bridge sessions in the lines of a mosquitto.conf. Ignores invalid lines, so that it
+    /// also works for files with unsupported directives.
     pub fn of(lines: &[Line]) -> StoredState {
         let switch = last(lines, &["persistence", "retained_persistence"]);
         let is_persistent = switch.is_some_and(|line| parse_bool(line.first_word()) == Ok(true));
@@ -52,7 +53,7 @@ impl StoredState {
 }
 
 impl BridgeSession {
-    /// `section` starts with the `connection` line of the bridge.
+    /// Derives the session of a bridge from its lines in a mosquitto.conf. `section` starts with the `connection` line.
     fn of(section: &[Line]) -> BridgeSession {
         let name = section[0].first_word();
         let local = argument(section, &["local_clientid"]);

@@ -174,8 +174,8 @@ impl Translation {
         Ok(())
     }
 
-    /// Records that the line contains an access setting. See
-    /// [`set_per_listener`](Self::set_per_listener).
+    /// Records that the line contains an access setting, so that [`set_per_listener`](Self::set_per_listener) can
+    /// refuse a later change of its scope.
     pub fn note_access_line(&mut self, line: &Line) {
         self.first_access_line.get_or_insert_with(|| line.clone());
     }

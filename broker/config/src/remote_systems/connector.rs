@@ -35,7 +35,8 @@ impl SystemConfig for ConnectorConfig {
         granted.join(", ")
     }
 
-    /// Returns no files: those in [`ConnectorConfig::plugin_files`] only replace the plugin.
+    /// Returns no files. A change to [`ConnectorConfig::plugin_files`] reloads the plugin, but doesn't restart the
+    /// connector.
     fn referenced_files(&self) -> Vec<PathBuf> {
         Vec::new()
     }

@@ -6,7 +6,7 @@ use crate::schema::freeform::FreeformTable;
 use crate::schema::setting::Setting;
 use crate::schema::tree::Value;
 
-/// Names with which placeholders begin, here or in other products.
+/// Names with which template placeholders begin, in Dunlin or in other products such as EMQX.
 const NAMES: [&str; 14] = [
     "topic",
     "payload",
@@ -24,7 +24,8 @@ const NAMES: [&str; 14] = [
     "property",
 ];
 
-/// Checks a template. The warning doesn't quote it, because it may contain secrets.
+/// Warns if a template has a placeholder in another product's syntax. The warning doesn't quote the template, because
+/// it may contain secrets.
 pub fn check_text(text: &str, key: &str, checker: &mut Checker<'_>) {
     if let Some(warning) = find(text) {
         checker.report_warning(key, &warning);
@@ -55,7 +56,7 @@ fn check_value(value: &Value, key: &str, checker: &mut Checker<'_>) {
     }
 }
 
-/// Returns the warning for the first foreign placeholder.
+/// Returns the warning for the first placeholder in another product's syntax, such as `${payload}`.
 pub fn find(text: &str) -> Option<String> {
     text.match_indices('{').find_map(|(at, _)| {
         let (before, after) = (&text[..at], &text[at + 1..]);

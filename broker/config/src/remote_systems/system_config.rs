@@ -14,7 +14,8 @@ pub const DEFAULT_QUEUED_MESSAGES: u32 = 2_000_000;
 /// Bytes that a message in flight is assumed to need in addition to its payload.
 const MESSAGE_OVERHEAD_BYTES: u64 = 1024;
 
-/// Keys that the sections of all kinds have. The list of kinds implements this trait for each of them.
+/// Configuration keys that bridges, webhooks and connectors have in common. The macro `remote_systems!` implements this
+/// trait.
 pub trait CommonKeys {
     /// Returns the name of the remote system, which is unique among all kinds.
     fn name(&self) -> &str;
@@ -45,7 +46,7 @@ pub trait SystemConfig: CommonKeys {
         None
     }
 
-    /// Returns the behaviour of the full queue, or `None` if that of ordinary clients applies.
+    /// Returns what happens when the remote system's queue is full, or `None` if `limits.when_full` applies.
     fn when_full(&self) -> Option<WhenFull>;
 
     /// Checks the configuration for missing and contradicting keys. `path` is the path of its section, such as
@@ -82,7 +83,8 @@ pub struct SessionLimits {
     pub queued_messages: Option<u32>,
     /// Maximum bytes of queued messages, or `None` for a share of the broker's memory.
     pub queued_bytes: Option<u64>,
-    /// Whether limits that are `None` are at least those of ordinary clients.
+    /// Whether the defaults for `queued_messages` and `queued_bytes` are raised to the limits of ordinary clients, if
+    /// those are higher.
     pub has_client_minimum: bool,
     /// Whether QoS 0 messages are queued and stored like all others.
     pub keep_qos_0: bool,
@@ -121,11 +123,11 @@ pub enum SystemError {
         "header_templates.{0}: needs text; use the key `headers` for secrets from files or the environment"
     )]
     HeaderTemplate(String),
-    #[error("its plugin is not loaded")]
+    #[error("the connector's plugin is not loaded")]
     PluginNotLoaded,
-    /// Name of a part that this build lacks.
+    /// This build lacks the named feature, such as "webhooks".
     #[error(
-        "this dunlin was built without {0}, like that of `cargo start`; on a 64-bit system, you get all features with `cargo install --locked --path broker/server`"
+        "this dunlin was built without {0}, for example by `cargo start`; on a 64-bit system, you get all features with `cargo install --locked --path broker/server`"
     )]
     NotBuilt(&'static str),
 }

@@ -131,7 +131,7 @@ impl<T: Setting> Setting for Auto<T> {
     const IS_SECRET: bool = T::IS_SECRET;
 
     fn expected() -> String {
-        // Only `Option` reads the word of `NONE`, so only `Option` names it.
+        // Doesn't mention the word in `NONE`, such as "unlimited", because only an enclosing `Option` accepts it.
         format!("{}, or \"{AUTO}\"", T::expected())
     }
 

@@ -135,7 +135,7 @@ fn table(entries: &[(String, Node)], path: &str) -> Result<Json, SecretError> {
         && let Value::Text(source) = &node.value
     {
         let secret = match key.as_str() {
-            // The encoding of a document may be guessed, unlike that of a password.
+            // The text encoding of JSON files is detected. Other files may contain a password, and must be UTF-8.
             "from_file" if source.ends_with(".json") => Some(
                 read_text(Path::new(source))
                     .map(|text| text.trim_end_matches(['\r', '\n']).to_owned())

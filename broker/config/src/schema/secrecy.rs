@@ -7,10 +7,10 @@ use serde_json::Value as Json;
 
 /// Keywords that [`Secrecy`] follows to find the schema of a nested value.
 const FOLLOWED: [&str; 3] = ["properties", "additionalProperties", "items"];
-/// Maximum number of nested references. Deeper ones count as secret.
+/// Maximum number of nested `$ref`s to follow in a JSON Schema. Values behind deeper references count as secret.
 const MAX_REFERENCES: usize = 3;
 
-/// Position in the settings of a plugin, with its part of the schema.
+/// Cursor into the JSON Schema of a plugin's settings, which determines whether the value at its position is secret.
 #[derive(Clone, Copy)]
 pub struct Secrecy<'s> {
     root: &'s Json,
@@ -19,7 +19,7 @@ pub struct Secrecy<'s> {
 }
 
 impl<'s> Secrecy<'s> {
-    /// Returns the position of the whole table. Null stands for a missing schema.
+    /// Returns the cursor for the top-level table of the settings. `root` is JSON null if the plugin has no schema.
     pub fn of(root: &'s Json) -> Self {
         let outside = Secrecy {
             root,
@@ -29,13 +29,13 @@ impl<'s> Secrecy<'s> {
         outside.enter(root)
     }
 
-    /// Returns the position of a key in this table.
+    /// Returns the cursor for a key of the current table.
     pub fn key(self, key: &str) -> Self {
         let own = self.schema["properties"].get(key);
         self.enter(own.unwrap_or(&self.schema["additionalProperties"]))
     }
 
-    /// Returns the position of the entries of this list.
+    /// Returns the cursor for the entries of the current list.
     pub fn entry(self) -> Self {
         self.enter(&self.schema["items"])
     }
@@ -46,7 +46,8 @@ impl<'s> Secrecy<'s> {
     }
 
     fn enter(self, schema: &'s Json) -> Self {
-        // A secret below another keyword, such as `oneOf`, could be any of the nested values.
+        // If a keyword that the cursor doesn't follow, such as `oneOf`, marks a secret, any nested value could be that
+        // secret, so all are hidden.
         let mut keywords = schema.as_object().into_iter().flatten();
         let has_unknown_secret = schema["items"].is_array()
             || keywords.any(|(keyword, value)| {

@@ -33,7 +33,7 @@ pub enum SecretError {
     File(PathBuf, ReadError),
     #[error("environment variable {0}: {1}; set it, or correct its name")]
     Variable(String, VarError),
-    /// The reference is the value of this key in a table.
+    /// Error of a `from_file` or `from_env` reference, with the configuration key that contains the reference.
     #[error("{0}: {1}")]
     Key(String, Box<SecretError>),
 }
@@ -48,10 +48,10 @@ pub fn read_decoded(path: &Path) -> Result<DecodedText, ReadError> {
     decoded.ok_or(ReadError::NotText)
 }
 
-/// Like [`read_decoded`], but returns only the text.
+/// Reads a configuration file like [`read_decoded`], but returns only the text.
 ///
 /// # Errors
-/// See [`read_decoded`].
+/// The file cannot be read, is longer than [`FILE_BYTES_MAX`], or is not text.
 pub fn read_text(path: &Path) -> Result<String, ReadError> {
     read_decoded(path).map(|decoded| decoded.text)
 }
@@ -73,7 +73,8 @@ pub(crate) fn encoding_warnings(file: &Arc<Path>, decoded: &DecodedText) -> Vec<
     warnings.map(warning).collect()
 }
 
-/// Adds the invisible character in the line of each error to its text, because such a line looks correct.
+/// Extends each error with the name of an invisible character in its line, if there is one, because the line looks
+/// correct to the user.
 pub(crate) fn name_invisible_characters(errors: &mut [Diagnostic]) {
     let mut files: HashMap<Arc<Path>, Vec<Option<String>>> = HashMap::new();
     for error in errors {

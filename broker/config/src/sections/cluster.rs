@@ -33,8 +33,9 @@ section! {
         /// after another node has stored it, and that node takes over the sessions if this one
         /// fails. With 3, the data survives the loss of two nodes.
         pub copies: u16 = 2; 1..=3,
-        /// Number of current copies below which acknowledgements are held. With 1, a node continues
-        /// with its own disk alone while its replicas are unreachable or catching up.
+        /// Minimum number of up-to-date copies; with fewer, acknowledgements are delayed. With 1, a
+        /// node continues with its own disk alone while its replicas are unreachable or catching
+        /// up.
         pub min_copies: u16 = 1; 1..=3,
         /// Maximum time to wait for a node with an outdated replica before the whole store is copied
         /// to another node. A node waits one second per 4 MiB of its store.
@@ -43,9 +44,9 @@ section! {
         /// that is down. A node that restarts within this time keeps its sessions.
         pub takeover: Duration = Duration::from_secs(1); 1_000..=86_400_000,
         /// Time for which this node serves clients without contact to a majority of the cluster. If
-        /// its machine is lost, the other nodes wait slightly longer before they replace it.
-        /// Raise it if the network, the disk or the machine can stall for several seconds. Nodes may
-        /// have different values. Until all nodes run 0.3.0, the lease is 10 seconds.
+        /// its machine is lost, the other nodes wait slightly longer before they replace it. Raise
+        /// it if the network, the disk or the machine can stall for several seconds. Nodes may have
+        /// different values. Until all nodes run 0.3.0 or later, the lease is 10 seconds.
         pub lease: Duration = Duration::from_secs(5); 3_000..=60_000,
         /// Time after which a persistent session moves to this node, if its client is connected
         /// here and another node has the session. With `"0s"`, sessions only move after

@@ -20,13 +20,13 @@ section! {
     pub struct QueueConfig {
         /// Name of the queue: letters, digits, `_`, `-` and `.`.
         pub name: String = String::new(),
-        /// Topic filters of the messages that the queue takes.
+        /// Topic filters of the messages that the queue stores.
         pub topics: Vec<String> = Vec::new(),
         /// Age at which a waiting message is dropped.
         pub max_age: Option<Duration> = None; 1_000..=315_360_000_000,
         /// Size at which the queue is full. Without it, only `limits.disk` applies.
         pub max_bytes: Option<ByteSize> = None; 1_024..=1_125_899_906_842_624,
-        /// Behaviour of the full queue.
+        /// What happens when the queue is full.
         pub when_full: WhenFull = WhenFull::Refuse,
         /// Messages with the same key are processed one after the other: `"topic"`, `"level:N"` for
         /// the Nth level of the topic, `"client_id"` of the publisher, or `"property:NAME"` for a
@@ -72,7 +72,7 @@ pub struct InvalidFeed {
 }
 
 impl QueueConfig {
-    /// Returns the queue that this declares.
+    /// Converts this configuration section to the definition of a queue.
     ///
     /// # Errors
     /// The name, a topic filter or the key is invalid.
@@ -96,7 +96,7 @@ impl QueueConfig {
 }
 
 impl StreamConfig {
-    /// Returns the stream that this declares.
+    /// Converts this configuration section to the definition of a stream.
     ///
     /// # Errors
     /// The name or a topic filter is invalid.

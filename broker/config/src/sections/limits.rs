@@ -84,7 +84,7 @@ section! {
         pub inflight_bytes: ByteSize = ByteSize::mib(4); 1..=4_294_967_295,
         /// Maximum number of queued messages per client, online or offline. Further messages wait
         /// with their publishers (see `backpressure_timeout`), and then `when_full` applies. With
-        /// `"auto"`, only `disk` limits a persistent session, and other queues take 10,000
+        /// `"auto"`, only `disk` limits a persistent session, and other queues hold 10,000
         /// messages. Set it to give no client more than a fixed number.
         pub queued_messages: Option<Auto<u32>> = Some(Auto(None)); 1..=4_294_967_295,
         /// Maximum bytes of queued messages per client, with the same effect as
@@ -94,9 +94,9 @@ section! {
         /// Behaviour of a client's full queue, and the default for bridges, webhooks and
         /// connectors. With `"refuse"`, one abandoned session can stop all publishers of its topics.
         pub when_full: WhenFull = WhenFull::DropNew,
-        /// Maximum disk space for the messages that queues keep only on disk. From 95 %, the
-        /// queues that exceed their share count as full, and give up messages so that others can grow.
-        /// `"auto"` is half of the space that is available for `data_dir`, divided by
+        /// Maximum disk space for the messages that queues keep only on disk. From 95 %, the queues
+        /// that exceed their share count as full, and may lose messages so that other queues can
+        /// grow. `"auto"` is half of the space that is available for `data_dir`, divided by
         /// `cluster.copies` in a cluster. Set it if other programs write to the same disk.
         pub disk: Auto<ByteSize> = Auto(None); 8_388_608..=u64::MAX,
         /// Time for which a connected client with a full queue may receive and acknowledge nothing
@@ -104,11 +104,11 @@ section! {
         /// `"0s"`, publishers never wait for subscribers. Raise it for subscribers that pause.
         pub backpressure_timeout: Duration = Duration::from_secs(3); 0..=3_600_000,
         /// Message Expiry Interval for messages that have none, such as those of MQTT 3 clients.
-        /// Offline clients, queues and streams then don't get older ones. It doesn't apply to
+        /// Offline clients, queues and streams then don't get expired messages. It doesn't apply to
         /// messages with the RETAIN flag, not even to their queued copies.
         pub default_message_expiry: Option<Duration> = None; 1_000..=315_360_000_000,
-        /// Longest Message Expiry Interval. It shortens that of each message, and also applies to
-        /// retained messages and to those that have none, but not to the states of clients.
+        /// Longest Message Expiry Interval. It also applies to retained messages and to messages
+        /// without an interval, but not to the client states of `[presence]`.
         pub max_message_expiry: Option<Duration> = None; 1_000..=315_360_000_000,
         /// Maximum number of retained messages. When it is reached, messages on new topics are
         /// refused with reason code 0x97. If the publisher cannot be notified (MQTT 3 or QoS 0),

@@ -20,7 +20,7 @@ section! {
         /// Built-in plugin, such as `"builtin:rules"`, or path of a WebAssembly component.
         pub path: PathBuf = PathBuf::new(),
         /// Required SHA-256 digest of the plugin file, in hexadecimal. Use it if other users may
-        /// write to the file.
+        /// write to the file. With a `builtin:` path, this key is refused.
         pub sha256: Option<Sha256Digest> = None,
         /// Settings of the plugin itself, see its documentation. A table with the single key
         /// `from_file` or `from_env` is replaced with the text from that file or environment

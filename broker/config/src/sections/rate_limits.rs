@@ -13,8 +13,8 @@ section! {
         /// Name of the clients' listener, or its address if it has no name. If it is empty, the
         /// entry applies to all listeners.
         pub listener: String = String::new(),
-        /// Clients whose traffic counts together on each node: each `"client"` alone, instead of
-        /// the rates in `[limits]`, the clients of each `"user"`, or the `"total"` of all that match.
+        /// Scope of the limit on each node: each `"client"` (overriding the rates in `[limits]`),
+        /// all clients of each `"user"`, or the `"total"` of all matching clients.
         pub per: RateScope = RateScope::Client,
         /// Maximum rate of published messages. Further messages wait.
         pub messages_per_second: Override<Option<u32>> = Override(None); 1..=4_294_967_295,
@@ -24,7 +24,7 @@ section! {
 }
 
 choices! {
-    /// Clients whose traffic counts together.
+    /// Group of clients that share one rate limit.
     pub enum RateScope {
         /// Each client alone.
         Client = "client",

@@ -16,8 +16,8 @@ section! {
         pub max_connections: Option<u32> = None,
         /// Maximum number of persistent sessions in the cluster, connected or offline.
         pub max_sessions: Option<u32> = None,
-        /// Size of the tenant's retained messages, queued messages, jobs and dead letters in the
-        /// cluster, from which retained messages and messages above QoS 0 are refused.
+        /// Maximum size of the tenant's retained messages, queued messages, jobs and dead letters
+        /// in the cluster. At this size, retained, QoS 1 and QoS 2 messages are refused.
         pub max_stored_bytes: Option<ByteSize> = None; 1024..=u64::MAX,
         /// Maximum rate of messages from all clients of the tenant together, on each node. Further
         /// messages wait.

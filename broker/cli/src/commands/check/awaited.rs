@@ -6,13 +6,13 @@ use std::{env, fs, io};
 
 use crate::error::{Context, Result};
 
-/// Environment variable with the awaited directories, separated by colons.
+/// Environment variable that lists directories whose files may be created after `dunlin check`, separated by colons.
 const VARIABLE: &str = "DUNLIN_CHECK_AWAITED_DIRS";
 
-/// Returns the first awaited directory that has no files yet.
+/// Returns the first directory in `DUNLIN_CHECK_AWAITED_DIRS` that has no files yet.
 ///
 /// # Errors
-/// An awaited directory is missing or cannot be read.
+/// A listed directory is missing or cannot be read.
 pub fn first_empty_directory() -> Result<Option<PathBuf>> {
     let list = env::var_os(VARIABLE).unwrap_or_default();
     for directory in env::split_paths(&list).filter(|path| !path.as_os_str().is_empty()) {

@@ -9,20 +9,23 @@ use crate::commands::api_client::ApiClient;
 use crate::commands::output::parse;
 use crate::error::Result;
 
-/// Time without fewer relayed clients after which the remaining sessions are assumed to stay where they are.
+/// Time to keep waiting for session moves after the number of clients whose session is on another node has last fallen.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
-/// Interval at which the number of relayed clients is checked.
+/// Polling interval while sessions move to the nodes that their clients are connected to.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// Deviation from the average number of clients, in percent, that is not worth disconnecting clients for.
 const TOLERANCE_PERCENT: usize = 5;
-/// Average number of clients below which chance decides where they reconnect, so that only the surplus is redirected.
+/// Average number of clients per node below which reconnects are too random to spread evenly. Nodes then redirect only
+/// the clients above the average.
 const MIN_PREDICTABLE_CLIENTS: usize = 10;
 
-/// Moves sessions to their clients, and then makes nodes with too many clients redirect some of them.
+/// Moves sessions to the nodes that their clients are connected to, and then makes nodes with too many clients redirect
+/// some of them.
 pub fn rebalance(api: &ApiClient) -> Result<String> {
     let mut nodes = ready_nodes(api)?;
     if let Some(node) = nodes.iter().find(|node| node.relayed > Some(0)) {
-        // A node counts the clients of its sessions, so the sessions must follow first. Any request to shed causes that.
+        // A client is counted on the node with its session, so sessions must first move to their clients' nodes. Any
+        // `shed` request starts these moves, even one for 0 clients.
         shed(api, node, 0)?;
         nodes = wait_for_moves(api)?;
     }
@@ -45,7 +48,7 @@ pub fn rebalance(api: &ApiClient) -> Result<String> {
     Ok(output)
 }
 
-/// Returns the number of clients above which a node redirects its clients, or `None` if the nodes are even.
+/// Returns the number of clients above which a node redirects its clients, or `None` if the nodes are balanced.
 fn clients_to_keep(clients: &[usize]) -> Option<usize> {
     let (fewest, most) = (*clients.iter().min()?, *clients.iter().max()?);
     let average = clients.iter().sum::<usize>().div_ceil(clients.len());
@@ -71,7 +74,7 @@ fn shed(api: &ApiClient, node: &Node, count: usize) -> Result<usize> {
     Ok(clients)
 }
 
-/// Returns the nodes once the number of relayed clients has stopped falling.
+/// Waits until the number of clients whose session is on another node stops falling. Returns the ready nodes.
 fn wait_for_moves(api: &ApiClient) -> Result<Vec<Node>> {
     let (mut fewest, mut since) = (u64::MAX, Instant::now());
     loop {

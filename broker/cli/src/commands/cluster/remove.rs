@@ -40,8 +40,8 @@ pub fn remove(
             }
             bail!("node {name} not found, see `dunlin cluster status`");
         };
-        // Sessions of the removed node may have moved to the next one. They must be replicated
-        // again before the next one can be removed.
+        // Sessions of a removed node may move to the next node in `nodes`, whose removal must then wait until they are
+        // replicated again.
         timeout = REPLICATION_TIMEOUT;
         let path = format!("cluster/remove/{}", encode(name));
         let is_starting = is_starting(api)?;
@@ -55,7 +55,8 @@ pub fn remove(
                 );
             }
         }
-        // A node that has waited for the removed one continues its start, and answers no requests meanwhile.
+        // If the node that serves the API was waiting for the removed node, it now resumes its startup and can't answer
+        // requests about the voters.
         if !is_starting {
             wait_for_voters(api)?;
         }
@@ -79,7 +80,7 @@ pub fn cancel(api: &ApiClient, nodes: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// Returns lines that tell what the removal of a leaving node waits for.
+/// Describes the remaining steps of a node's removal.
 pub fn describe_progress(node: &Member) -> String {
     let name = &node.name;
     let mut text =
@@ -90,7 +91,7 @@ pub fn describe_progress(node: &Member) -> String {
     text
 }
 
-/// Returns whether the node that answers is still down, because it waits for a copy of its store.
+/// Returns whether the node that serves the API is still starting, because it waits for a replica of its store.
 fn is_starting(api: &ApiClient) -> Result<bool> {
     let status: Cluster = parse(&api.get("cluster")?)?;
     Ok(status
@@ -164,7 +165,8 @@ fn wait_until_removable(
 fn check_removal(status: &Cluster, node: &Member, with_sessions: bool) -> Result<()> {
     let name = &node.name;
     let left = status.nodes.iter().filter(|other| other.id != node.id);
-    // A starting node with a damaged store already votes, but isn't up until the lost node with its replica is removed.
+    // If `node` is lost, reachable voters count even if they aren't up. A starting node with a damaged store already
+    // votes, but stays down until the lost node that holds its replica is removed.
     let is_lost = node.status == "down" && node.round_trip_us.is_none();
     let can_vote = |other: &&Member| {
         matches!(other.status.as_str(), "ready" | "unready")

@@ -48,7 +48,7 @@ pub fn delete(kind: &str, deletion: &Deletion) -> Result<()> {
 
 /// Returns a sentence with the number of messages in a queue or stream.
 pub fn contents(kind: &str, target: &Named) -> Result<String> {
-    // A stream reads as a queue without dead letters.
+    // The API response for a stream also parses as a `Queue`, with no dead letters.
     let found: Queue = parse(&ApiClient::new(&target.api)?.get(&path(kind, target))?)?;
     let messages = count(found.summary.messages as usize, "message");
     let contents = match (found.summary.node, found.dead_letters) {

@@ -93,7 +93,8 @@ struct Request<'a> {
 }
 
 impl Request<'_> {
-    /// Returns the response. Asks the user first if the broker finds that the request can delete messages.
+    /// Sends the request and returns the response. Asks for confirmation if the broker reports that the change can
+    /// delete messages.
     fn send(&self, kind: &str, target: &Named, confirmation: Confirmation) -> Result<Value> {
         let api = ApiClient::new(&target.api)?;
         let url = |confirm: Option<&str>| {

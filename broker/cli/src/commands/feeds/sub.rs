@@ -52,10 +52,11 @@ fn find_stream(options: &ApiOptions, search: StreamSearch<'_>) -> Result<String>
     })
 }
 
-/// Checks that the local broker is the one to which the subscriber connects. The streams of another one would deliver nothing.
+/// Checks that the local broker is the one to which the subscriber connects. A stream found on a different broker would
+/// deliver no messages.
 fn require_same_broker(api: &ApiClient, host: &str, port: u16) -> Result<()> {
     if host != "localhost" && !host.parse().is_ok_and(|it: IpAddr| it.is_loopback()) {
-        bail!("the HTTP API of {host} is unknown");
+        bail!("{host} is not this machine, so the address of its HTTP API is unknown");
     }
     let Listeners { listeners, .. } = parse(&api.get("listeners")?)?;
     let suffix = format!(":{port}");

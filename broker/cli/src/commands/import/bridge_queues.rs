@@ -21,7 +21,8 @@ pub fn find<'a>(database: &Database<'a>, bridges: &'a [BridgeSession]) -> Bridge
             None => missing.push(bridge),
         }
     }
-    // The database may come from another machine or a container. Ambiguous sessions are not assigned.
+    // Matches the remaining bridges regardless of the host name in their client IDs, because the database may come from
+    // another machine or a container. Ambiguous matches are skipped.
     for bridge in &missing {
         let fits = |id: &&str| !names.contains_key(id) && bridge.matches_on_another_host(id);
         let found: Vec<_> = client_ids().filter(fits).collect();

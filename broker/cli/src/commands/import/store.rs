@@ -122,7 +122,7 @@ fn commit(disk: &DiskStore) -> Result<()> {
     while disk.uncommitted_bytes() > 0 {
         let is_written = disk.commit()?;
         if let Some(why) = disk.low_space_reason().filter(|_| !is_written) {
-            bail!("{why}, and import into a new directory");
+            bail!("cannot finish the import: {why}, and import into a new directory");
         }
     }
     Ok(())
@@ -225,7 +225,8 @@ fn messages(
                     receivers.retain(|to| !is_bridge || Some(&to.session) != publisher);
                     queued.extend(receivers);
                 }
-                // The remote broker has the message. The bridge releases all packet IDs when it connects.
+                // Not queued: the remote broker has already received the message, and the bridge releases all QoS 2
+                // packet IDs when it connects.
                 (DeliveryState::AwaitingPubcomp, _) if is_bridge => {}
                 (_, Some(session)) => queued.push(queue_entry(*session, entry.qos, entry.retain)),
                 (_, None) => {}

@@ -46,7 +46,7 @@ pub fn acl(command: &AclCommand) -> Result<()> {
     }
 }
 
-/// Sends a change.
+/// Sends a request that changes users or access rules.
 pub fn send(
     options: &ChangeOptions,
     method: &str,
@@ -73,14 +73,14 @@ pub fn report(options: &ChangeOptions, answer: Value, done: &str) -> Result<()> 
 
 /// Formats the result of a change.
 pub fn describe_change(options: &ChangeOptions, mut answer: Value, done: &str) -> Result<String> {
-    // Commands find this token themselves, and their output may be logged.
+    // Hides the admin token, because the output may be logged. Commands find the token without the user's help.
     if let Some(fields) = answer.as_object_mut() {
         fields.remove("admin_token");
     }
     if options.api.json {
         return Ok(format!("{answer}\n"));
     }
-    // The responses to the other changes have some of the fields of this one.
+    // The response to any change parses as `UserCreated`, because its fields are a subset of that type's.
     let answer: UserCreated = parse(&answer)?;
     let mut lines = vec![format!("{done} (version {}).", answer.change.version)];
     lines.extend(answer.effects.iter().map(cell));
@@ -107,7 +107,7 @@ pub fn list<T: DeserializeOwned>(
     show(&options.api, &answer, table)
 }
 
-/// Returns the lines below a list.
+/// Returns the footer of a list of users or access rules.
 pub fn footer(shown: usize, page: &AccessPage) -> String {
     let total = page.total;
     let more = page.next.as_ref().map(|_| {

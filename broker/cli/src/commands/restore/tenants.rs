@@ -11,7 +11,7 @@ use dunlin_topic::tenant;
 /// Tenants of a backup.
 pub struct Tenants {
     pub known: BTreeSet<String>,
-    /// Further endings of user names. Nothing in the backup shows that they are tenants.
+    /// Suffixes `NAME` of users named `USER@NAME` that may be tenants, although the backup doesn't confirm it.
     pub possible: BTreeSet<String>,
 }
 
@@ -38,12 +38,14 @@ pub fn record_tenants(
         .any(|rule| rule.topic.starts_with(tenant::PREFIX));
     let had_tenants = !known.is_empty() || merged.has_tenant_feeds || has_tenant_rules;
     if had_tenants && document.tenants.is_empty() {
-        // A broker with any tenant admits `USER@NAME` only into the tenant `NAME`, so this locks out no other user.
+        // Treats the suffix of each `USER@NAME` as a tenant. That locks out no user, because the original broker had
+        // tenants and so admitted `USER@NAME` only into the tenant `NAME`.
         unrecorded.extend(endings.iter().cloned());
         known.extend(endings.iter().cloned());
     }
     if !unrecorded.is_empty() && document.version == 0 {
-        // A cluster ignores documents without a version. All parts of the backup get the same origin.
+        // A cluster ignores an access document with version 0. The origin is derived from the time of the backup, so
+        // that it is equal on all nodes that restore a part of it.
         document.version = 1;
         document.head.origin = format!("{began_at:016x}");
     }

@@ -15,7 +15,7 @@ use dunlin_text::timestamps::unix_millis;
 
 use crate::error::{Context, Result, format_err};
 
-/// Folders of a data directory that contain further logs.
+/// Folders of a data directory that contain the logs of a cluster node, besides the log of its own store.
 const CLUSTER_FOLDERS: [&str; 3] = ["cluster", "copies", "stand-ins"];
 
 struct Check<'a> {
@@ -24,14 +24,14 @@ struct Check<'a> {
     damaged: BTreeSet<String>,
 }
 
-/// Returns the result in the form in which a running node reports it.
+/// Scrubs the data directory of a stopped broker. Returns the result in the format that a running node reports.
 pub(super) fn check(data_dir: &Path) -> Result<NodeScrub> {
     let locked = Directory::open(data_dir).map_err(|error| {
         format_err!("{error}\nTo scrub a running broker, leave out the directory")
     })?;
     let mut pass = documents::check(data_dir, false);
     pass.started_at = unix_millis(SystemTime::now());
-    // These files could be repaired, but aren't.
+    // Repairable files count as damaged, because the scrub of a stopped broker changes nothing.
     let damaged = pass.repaired.drain(..).collect();
     let mut check = Check {
         data_dir,
@@ -86,7 +86,8 @@ impl Check<'_> {
         Ok(())
     }
 
-    /// Finds missing files of backlogs, which only the records of the store name.
+    /// Finds damaged or missing files of queued messages. Only the store's records list which of these files must
+    /// exist.
     fn backlogs(&mut self, directory: &Directory) -> io::Result<()> {
         match inspect(directory, &mut |_| ()) {
             Ok(contents) => self

@@ -68,7 +68,7 @@ fn find<'a, T>(all: &'a [T], kind: &str, name: &str, name_of: fn(&T) -> &String)
         })
 }
 
-/// Warns if the message wouldn't reach the templates unchanged.
+/// Warns if the sample message matches none of `topics`, or if the plugin in `map` would transform it first.
 fn warn_about_route(topics: &[String], map: Option<&str>, sample: &Sample<'_>) {
     if topics.iter().all(|it| sample.matches(it) == Ok(false)) {
         eprintln!(
@@ -87,7 +87,8 @@ fn collect(key: String, setting: &Value, templates: &mut Vec<(String, Template)>
         Value::String(text) => match Template::parse(text) {
             Ok(template) if template.is_constant() => {}
             Ok(template) => templates.push((key, template)),
-            // Only the plugin knows whether this is a mistake, a placeholder of its own, or a password with a brace.
+            // Not an error: only the plugin knows whether an invalid template is a mistake, a placeholder of its own,
+            // or a password with a brace.
             Err(error) => eprintln!("warning: {key} is not tested: {}", error.summary()),
         },
         Value::Array(elements) => {

@@ -15,7 +15,7 @@ use crate::error::{Context, Result};
 
 const MESSAGE_ID: &str = "0123456789abcdef0123456789abcdef";
 
-/// Message that the options describe.
+/// Sample message for `dunlin template test`, built from the command line options.
 pub struct Sample<'a> {
     options: &'a SampleOptions,
     topic: TopicName<'a>,
@@ -53,7 +53,7 @@ impl<'a> Sample<'a> {
         Ok(parsed.matches(self.topic))
     }
 
-    /// Returns the message as templates get it.
+    /// Returns the sample message as the input of a template.
     pub fn input(&self) -> Input<'_> {
         let options = self.options;
         let input = Input::from(Fields {
@@ -75,7 +75,7 @@ impl<'a> Sample<'a> {
         input.with_metadata(Some(MESSAGE_ID), Some(&options.client_id), username)
     }
 
-    /// Returns the message as a webhook gets it, whose subscriptions have the QoS `max_qos`.
+    /// Returns the sample message as it is delivered to a webhook that subscribes with the QoS `max_qos`.
     pub fn in_transit(&self, max_qos: u8) -> Result<TransitMessage> {
         let options = self.options;
         let mut message = TransitMessage::new(options.topic.clone(), self.payload.clone());

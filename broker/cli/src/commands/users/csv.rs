@@ -65,7 +65,7 @@ pub struct Records<'a> {
     reader: Reader,
     rest: &'a str,
     line: usize,
-    /// Content of the current cell. The whole text fits into it.
+    /// Buffer for the content of the current cell, large enough for the whole input.
     buffer: Vec<u8>,
 }
 
@@ -99,7 +99,8 @@ impl<'a> Records<'a> {
             0
         };
         let text = String::from_utf8_lossy(&self.buffer[..written - padding]).into_owned();
-        // The parser accepts any input. It would drop quotes from a password, or read all further rows as one cell.
+        // Checks the quoting here, because the CSV parser never fails: with unbalanced quotes, it would drop quotes
+        // from a password, or read all further rows as one cell.
         let is_malformed = is_quoted && quote(&text) != raw[..raw.len() - padding];
         let cell = Cell {
             text,

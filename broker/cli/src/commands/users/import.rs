@@ -113,7 +113,8 @@ fn compare_with_broker(
     options: &UserImportOptions,
     sheet: &mut Sheet,
 ) -> Result<ImportPlan> {
-    // The broker refuses a wrong token without reading the body, so a large request would only see a broken connection.
+    // Checks the token with a small request first. The broker refuses a wrong token without reading the body, so a
+    // large request would fail with a broken connection instead of a clear error.
     let Access { role, .. } = parse(&api.get("access")?)?;
     if role != "admin" {
         bail!("an import needs a token with the role admin, but this one has the role {role}");
@@ -172,7 +173,7 @@ fn hash_passwords(rows: &mut [Row]) -> Result<(), HashError> {
         let (sender, results) = mpsc::channel();
         for share in secrets.chunks_mut(total.div_ceil(threads).max(1)) {
             let sender = sender.clone();
-            // After an error, sending fails and ends the thread.
+            // After a hashing error the receiver is dropped, so `send` fails and ends the thread.
             scope.spawn(move || share.iter_mut().try_for_each(|it| sender.send(hash(it))));
         }
         drop(sender);
@@ -191,8 +192,8 @@ fn hash(secret: &mut Secret) -> Result<(), HashError> {
     Ok(())
 }
 
-/// Returns the body of a request, and a table of the passwords that were generated for rows without a hash. In the check,
-/// these also stand in for the passwords that are not hashed yet.
+/// Returns the body of an import request, and a table of the passwords that were generated for rows without a hash. In
+/// the dry run, generated passwords also replace the passwords that are not hashed yet.
 fn request_body(rows: &[Row]) -> Result<(Value, Option<String>)> {
     let (mut users, mut passwords) = (Vec::new(), Vec::new());
     for row in rows {

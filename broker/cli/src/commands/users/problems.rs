@@ -11,7 +11,8 @@ pub struct Column {
     pub heading: Option<&'static str>,
 }
 
-/// Lines by column and problem. The texts never quote a cell, because any cell may contain a misplaced password.
+/// Line numbers of the problems in a CSV file, grouped by column and message. The messages never quote a cell, because
+/// any cell may contain a misplaced password.
 #[derive(Default)]
 pub struct Problems(BTreeMap<(Column, String), Vec<usize>>);
 

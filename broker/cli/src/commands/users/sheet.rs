@@ -22,7 +22,7 @@ const FORMULA_ERRORS: [&str; 5] = ["#NAME?", "#REF!", "#VALUE!", "#N/A", "#DIV/0
 const SALTED_HASH: &str = "hashes with a separate `salt` cannot be imported; enter the password and delete the \
     column `salt`, or empty the cell and add --generate";
 
-/// Users of a file, and everything that is wrong with it.
+/// Users parsed from a CSV file, with the errors and warnings about the file.
 pub struct Sheet {
     /// Rows with a valid and unique name.
     pub rows: Vec<Row>,
@@ -33,7 +33,7 @@ pub struct Sheet {
     header: Header,
 }
 
-/// User of a file.
+/// Row of a CSV file, which describes one user.
 pub struct Row {
     pub line: usize,
     /// User name, including the tenant.
@@ -53,7 +53,7 @@ impl Sheet {
         let decoded = decoded.context(
             "is not text in UTF-8 or UTF-16; in a spreadsheet, save it as \"CSV UTF-8\"",
         )?;
-        // Programs from the time of DOS end files with this character.
+        // DOS programs end text files with Ctrl-Z (U+001A).
         let text = decoded.text.trim_end_matches('\u{1A}');
         let header = Header::find(text)?;
         let (header_line, records) = (header.record.line, Records::new(text, header.separator));
@@ -73,7 +73,7 @@ impl Sheet {
             }
             if count > MAX_USERS {
                 bail!(
-                    "has more rows than the limit of {MAX_USERS} managed users; use access.password_file"
+                    "the file has more rows than the limit of {MAX_USERS} managed users; use access.password_file"
                 );
             }
             count += 1;

@@ -55,8 +55,8 @@ impl Rights {
         self.0.is_empty()
     }
 
-    /// Returns the topics that both sets allow. Adds a note to `lost` for those that they share only for certain client
-    /// IDs.
+    /// Returns the topics that both sets allow. Adds a note to `lost` for topics that both sets allow only for certain
+    /// client IDs.
     pub fn intersection(&self, other: &Rights, lost: &mut BTreeSet<String>) -> Rights {
         let mut both = Rights::default();
         let mut conditional = Vec::new();

@@ -20,7 +20,7 @@ const UNSUBSCRIBE: [&str; 2] = ["unsubscribeLiteral", "unsubscribePattern"];
 /// Filter that covers all shared subscriptions.
 const SHARED: &str = "$share/#";
 
-/// User, or all anonymous clients, with everything that decides about its permissions.
+/// User, or all anonymous clients, with the roles and defaults that determine its permissions.
 pub struct Subject<'a> {
     /// `None` for anonymous clients.
     pub client: Option<&'a Client>,
@@ -39,7 +39,8 @@ enum SubscribeRule {
 
 struct Conversion<'a> {
     subject: &'a Subject<'a>,
-    /// Filters for the topics that start with `$`, which `#` doesn't match, as far as the rules mention them.
+    /// Filters such as `$SYS/#` for the `$` topics that the rules mention. They are needed because `#` doesn't match
+    /// these topics.
     dollar_filters: BTreeSet<String>,
     notes: BTreeSet<String>,
 }
@@ -65,7 +66,7 @@ pub fn convert(subject: &Subject<'_>) -> (String, BTreeSet<String>) {
     (lines, conversion.notes)
 }
 
-/// Returns whether a text keeps its meaning at the end of a line of an ACL file.
+/// Returns whether a user name or topic can be written at the end of an ACL file line and be read back unchanged.
 pub fn fits_into_line(text: &str) -> bool {
     text.trim() == text && !text.contains(char::is_control)
 }
@@ -93,7 +94,7 @@ impl Conversion<'_> {
             }
             for acl in role.acls_of(SUBSCRIBE_PATTERN) {
                 if acl.topic == "#" && !self.subject.is_from_version_2_1 {
-                    // In Mosquitto 2.0, this pattern also covers the filters that start with `$`.
+                    // In Mosquitto 2.0, the pattern `#` also covers the filters that start with `$`.
                     let all = self.all_topics().chain([SHARED]);
                     rules.extend(all.map(|it| SubscribeRule::Pattern(Rule::new(it, acl.allow))));
                 } else {
@@ -104,8 +105,8 @@ impl Conversion<'_> {
         rules
     }
 
-    /// Returns the topics that a permitted subscription can match. A denied filter doesn't take its topics away from a
-    /// wider filter that is allowed.
+    /// Returns the topics that a permitted subscription can match. The topics of a denied filter are included if a
+    /// wider filter that matches them is allowed.
     fn subscribable_topics(&self, rules: &[SubscribeRule]) -> Rights {
         let (mut allowed, mut denied) = (Vec::new(), Vec::<&str>::new());
         for rule in rules {
@@ -148,7 +149,8 @@ impl Conversion<'_> {
             return String::new();
         }
         if !denies_some && !allows_shared {
-            // A member of a shared subscription takes messages away from the others.
+            // Shared subscriptions stay denied, because a client that joins one would take messages away from its other
+            // members.
             return format!("subscribe deny {SHARED}\n");
         }
         let verb = |rule: &Rule| if rule.allow { "allow" } else { "deny" };

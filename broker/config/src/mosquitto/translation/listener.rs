@@ -57,8 +57,7 @@ impl ListenerDraft {
         matches!(&self.origin, Origin::Directive { file, .. } if *file == line.file)
     }
 
-    /// Whether the file contains settings because of which the default listener is opened in
-    /// addition to others.
+    /// Whether the default listener has settings that make Mosquitto open it even if the file defines other listeners.
     pub fn is_configured(&self) -> bool {
         let mut settings = self.node.clone();
         for key in NOT_OPENING {
@@ -113,9 +112,9 @@ impl ListenerDraft {
         self.node.set(key, node);
     }
 
-    /// Returns the table with all settings of the listener. If it has TLS settings, but no
-    /// `certfile`, `keyfile` or `require_certificate`, the TLS settings are removed, because
-    /// Mosquitto would listen without TLS. One of them is then also returned, for a warning.
+    /// Returns the table with all settings of the listener. If it has TLS settings, but no `certfile`, `keyfile` or
+    /// `require_certificate`, the TLS settings are removed, because Mosquitto would listen without TLS. The second
+    /// result is then one of the removed settings, for a warning.
     pub fn finish(mut self) -> (Node, Option<Node>) {
         let origin = self.origin.clone();
         let node = |value| Node {

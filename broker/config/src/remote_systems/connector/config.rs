@@ -22,7 +22,7 @@ section! {
         /// Built-in connector, such as `"builtin:kafka"`, or path of a WebAssembly component.
         pub path: PathBuf = PathBuf::new(),
         /// Required SHA-256 digest of the file, in hexadecimal. Use it if other users may write to
-        /// the file.
+        /// the file. With a `builtin:` path, this key is refused.
         pub sha256: Option<Sha256Digest> = None,
         /// Topic filters of the messages to send to the remote system.
         pub topics: Vec<String> = Vec::new(),
@@ -51,7 +51,7 @@ section! {
         /// `limits.disk` applies. Without a store on disk, it is a quarter of `limits.memory`,
         /// shared equally among all webhooks and connectors with `topics`.
         pub queued_bytes: Auto<ByteSize> = Auto(None); 1024..=u64::MAX,
-        /// Behaviour of the full queue, instead of `limits.when_full`.
+        /// What happens when the connector's queue is full. Overrides `limits.when_full`.
         pub when_full: Override<WhenFull> = Override(None),
         /// Maximum number of messages per batch, in both directions. A crash or failover repeats at
         /// most one batch.
@@ -103,8 +103,8 @@ section! {
 section! {
     /// Resource limits of a connector.
     pub struct ConnectorLimits {
-        /// Maximum memory of each of the two instances. Messages larger than a quarter of it become
-        /// dead letters.
+        /// Maximum memory of each plugin instance; a connector has one per direction. Messages
+        /// larger than a quarter of it become dead letters.
         pub memory: ByteSize = ByteSize::mib(128); 65_536..=268_435_456,
         /// Maximum duration of a call, such as the delivery of a batch. An instance that exceeds it
         /// is replaced.

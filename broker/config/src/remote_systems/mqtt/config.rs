@@ -48,7 +48,7 @@ section! {
         /// Whether to drop messages for the remote broker while it is disconnected, instead of
         /// queueing them.
         pub local_clean_session: bool = false,
-        /// Behaviour of the full queue, instead of `limits.when_full`.
+        /// What happens when the bridge's queue is full. Overrides `limits.when_full`.
         pub when_full: Override<WhenFull> = Override(None),
         /// How long the local and the remote broker keep the session of a disconnected bridge.
         pub session_expiry: Option<Duration> = None,

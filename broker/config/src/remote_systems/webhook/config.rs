@@ -19,9 +19,9 @@ choices! {
         Lines = "lines",
         /// Request to the bulk API of Elasticsearch.
         Elasticsearch = "elasticsearch",
-        /// JSON for one message.
+        /// JSON, with one message per request.
         Single = "single",
-        /// Any data for one message.
+        /// Unescaped data of any format, with one message per request.
         Raw = "raw",
     }
 }
@@ -82,7 +82,7 @@ section! {
         /// store on disk, it is a quarter of `limits.memory`, shared equally among all webhooks and
         /// connectors with `topics`, or `limits.queued_bytes` if that is higher.
         pub queued_bytes: Auto<ByteSize> = Auto(None); 1024..=u64::MAX,
-        /// Behaviour of the full queue, instead of `limits.when_full`.
+        /// What happens when the webhook's queue is full. Overrides `limits.when_full`.
         pub when_full: Override<WhenFull> = Override(None),
         /// Maximum number of messages per request.
         pub batch_messages: u16 = 100; 1..=10_000,

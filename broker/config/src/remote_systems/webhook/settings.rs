@@ -38,7 +38,7 @@ pub fn webhook_settings(config: &WebhookConfig) -> Result<WebhookSettings, Syste
         timeout: config.timeout,
         authorities: config.authorities.clone(),
         batches: BatchSettings {
-            // The broker would drop larger messages, although it has acknowledged them.
+            // No size limit, because the broker would drop messages above it after acknowledging them to the publisher.
             max_incoming_packet_bytes: u32::MAX,
             name: config.name.clone(),
             topics: topics.collect(),

@@ -12,13 +12,14 @@ use dunlin_net::pem::certificate_files;
 use super::layout::{EXECUTABLE_MODE, FILE_MODE, Layout};
 use crate::error::{Context, Result};
 
-/// Directory for copies, below the configuration directory. The first password and ACL file are next to it.
+/// Subdirectory of the configuration directory for copies of Mosquitto's files. The first password file and the first
+/// ACL file are copied to the configuration directory itself.
 const DIRECTORY: &str = "imported";
 /// Name of the script that copies renewed TLS files.
 const SCRIPT: &str = "refresh-certificates";
 /// Certbot runs the files in this directory in alphabetical order after each renewal.
 const CERTBOT_HOOKS: &str = "/etc/letsencrypt/renewal-hooks/deploy";
-/// Name of Dunlin's hook, which runs after hooks that copy certificates for Mosquitto.
+/// Name of Dunlin's certbot hook. It sorts last, so that it runs after hooks that copy certificates for Mosquitto.
 const HOOK: &str = "zz-dunlin";
 /// Directories with certificate authorities that the operating system updates. These are not copied.
 const SYSTEM_AUTHORITIES: [&str; 3] = [

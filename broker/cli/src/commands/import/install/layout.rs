@@ -22,7 +22,7 @@ pub const EXECUTABLE_MODE: u32 = 0o750;
 const CONFIG_DIRECTORY: &str = "/etc/dunlin";
 const STATE_DIRECTORY: &str = "/var/lib/dunlin";
 
-/// Installed Debian package. Only one process at a time can have it open.
+/// Paths and service account of the installed Debian package. Holds a lock that prevents concurrent migrations.
 pub struct Layout {
     root: PathBuf,
     user: u32,
@@ -173,7 +173,8 @@ fn below(root: &Path, path: &str) -> PathBuf {
     root.join(path.trim_start_matches('/'))
 }
 
-/// Returns the user and group ID of the service. Reads the file, because static binaries cannot use NSS.
+/// Returns the user and group ID of the service. Parses the `passwd` file directly, because static binaries cannot use
+/// NSS.
 fn service_account(passwd: &Path) -> Option<(u32, u32)> {
     let bytes = fs::read(passwd).ok()?;
     let text = String::from_utf8_lossy(&bytes);

@@ -33,7 +33,7 @@ const RUNTIME_DIRECTORY: &str = "/run/dunlin";
 /// Port of `dunlin.socket`.
 const SOCKET_UNIT_PORT: u16 = 1883;
 
-/// Validated result of a migration.
+/// Validated plan of a migration from Mosquitto: the configuration and files to write.
 pub struct Plan {
     /// Path of the mosquitto.conf.
     pub source: PathBuf,

@@ -33,7 +33,7 @@ pub enum Stage {
     Complete,
 }
 
-/// State before a migration.
+/// Progress of a migration and the system's previous state, saved so that the migration can be undone.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
     version: u32,
@@ -75,7 +75,7 @@ impl Record {
         let record: Record =
             serde_json::from_slice(bytes).context("is not a valid record of a migration")?;
         if record.version != VERSION {
-            bail!("was written by a later version of Dunlin; use that version");
+            bail!("the migration record was written by a later version of Dunlin; use that version");
         }
         Ok(record)
     }
@@ -164,7 +164,7 @@ impl Replacement {
 
     /// Moves the migration's file or directory to `aside`, and restores the backup. Can be repeated.
     pub fn restore(&self, aside: &Path) -> Result<()> {
-        // Without its backup, the original has not been moved yet or is already back.
+        // If the backup is missing, the original is at `path`: it was never moved, or is already restored.
         if self.backup.as_deref().is_some_and(|path| !is_present(path)) {
             return Ok(());
         }

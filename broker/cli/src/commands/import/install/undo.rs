@@ -15,7 +15,7 @@ use crate::error::{Context, Result, bail, format_err};
 const UNDONE: &str = "migration-undone";
 const RETRY: &str = "Fix this, then run: sudo dunlin import-mosquitto --undo";
 
-/// Directories to which the files of a migration were moved. They exist only if there were such files.
+/// Directories to which an undo moves the migrated configuration and data. Each exists only if files were moved to it.
 struct SetAside {
     configuration: PathBuf,
     data: PathBuf,
@@ -80,7 +80,7 @@ pub fn roll_back(layout: &Layout, record: &Record) -> String {
         Ok(restored) => restored,
         Err(error) => return format!("The rollback failed, too: {error}\n{RETRY}"),
     };
-    // These files are copies of Mosquitto's, so it does no harm if they remain.
+    // Errors while deleting the migrated files are ignored, because they are only copies of Mosquitto's files.
     if !record.units.is_empty() {
         let _ = fs::remove_dir_all(&aside.configuration);
     }
@@ -124,8 +124,8 @@ fn restore(layout: &Layout, record: &Record) -> Result<(SetAside, Vec<String>)> 
         (Err(first), Err(second)) => bail!("{first}\n{second}"),
         (Err(error), _) | (_, Err(error)) => return Err(error),
     };
-    // A unit that was restarting because Mosquitto has its port can never start. An error would keep the record, which
-    // prevents all further migrations.
+    // Failures to restore Dunlin's units are only warnings: a unit can't start while Mosquitto uses its port. An error
+    // would leave the migration record in place, which blocks all further migrations.
     let warnings = [SOCKET, SERVICE].into_iter().filter_map(|unit| {
         let error = restore_unit(unit).err()?;
         Some(format!("Only {unit} is not as before: {error}"))

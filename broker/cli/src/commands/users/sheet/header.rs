@@ -11,7 +11,7 @@ const SEPARATORS: [u8; 4] = *b",;\t|";
 /// Number of rows that are searched for the header, which may follow a title.
 const MAX_HEADER_ROW: usize = 20;
 
-// Spellings of the headings, in lower case and with only their letters and digits.
+// Accepted column headings, in lower case and with only their letters and digits.
 const LOGIN: &[&str] = &[
     "username",
     "userid",
@@ -20,7 +20,7 @@ const LOGIN: &[&str] = &[
     "mqttuser",
     "mqttusername",
 ];
-/// Headings that mean the user name unless there is one of [`LOGIN`].
+/// Fallback headings of the user name column, used if no column has a more specific heading such as `username`.
 const NAME: &[&str] = &["name", "user"];
 const PASSWORD: &[&str] = &[
     "password",
@@ -32,7 +32,7 @@ const PASSWORD: &[&str] = &[
 ];
 const HASH: &[&str] = &["passwordhash", "hashedpassword", "hash"];
 const SALT: &[&str] = &["salt", "passwordsalt", "passwdsalt", "pwdsalt", "hashsalt"];
-/// Includes the terms of EMQX and VerneMQ.
+/// Headings of the tenant column, including the terms that EMQX and VerneMQ use.
 const TENANT: &[&str] = &[
     "tenant",
     "tenantid",
@@ -108,13 +108,14 @@ impl Header {
         })
     }
 
-    /// Returns whether spaces surround the heading of a column, so that they are no part of its cells either.
+    /// Returns whether spaces surround the heading of a column. Spaces around its cells are then padding, not content.
     pub fn is_padded(&self, column: Column) -> bool {
         let heading = &self.record.cells[column.index].text;
         heading.trim() != heading
     }
 
-    /// Returns whether a row repeats the header, as in concatenated files. In a single column, it is a user.
+    /// Returns whether a row repeats the header, as in concatenated files. Always `false` for a file with one column,
+    /// in which the heading could also be a user name.
     pub fn is_repeated_by(&self, row: &Record) -> bool {
         let [own, other] = [&self.record, row].map(|it| it.cells.iter().map(|cell| &cell.text));
         own.len() > 1 && own.eq(other)

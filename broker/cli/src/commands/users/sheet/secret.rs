@@ -18,7 +18,7 @@ pub enum Secret {
     Password(String),
     Hash(String),
     Missing,
-    /// The reason is in the errors of the sheet.
+    /// The password or hash is invalid. The reason is recorded in the errors of the `Sheet`.
     Invalid,
 }
 
