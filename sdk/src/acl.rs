@@ -7,7 +7,7 @@ use crate::{Client, Plugin, Property, Qos};
 /// Plugin that authorizes clients. Must answer within a millisecond, so it cannot wait for other
 /// services.
 pub trait Acl: Plugin {
-    /// Decides whether the client may do this.
+    /// Decides whether the client may perform the action in `question`.
     fn authorize(&mut self, client: &Client, question: &Question) -> Answer;
 
     /// Decides several questions about one client. Returns one answer per question, in the same

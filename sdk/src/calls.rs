@@ -17,8 +17,8 @@ pub enum Level {
     Debug,
 }
 
-/// Value that the broker stores with a message for a connector. Messages that Dunlin 0.2.0 has
-/// queued have none.
+/// Kind of metadata that the broker stores with a message for a connector. Messages that Dunlin
+/// 0.2.0 has queued have no metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Metadata {
     /// 32 lower-case hexadecimal digits that identify the message in the whole cluster. They are the
@@ -26,7 +26,8 @@ pub enum Metadata {
     MessageId,
     /// Client identifier of the publisher. Missing if the broker or a plugin has created the message.
     ClientId,
-    /// User name of the publisher. Also missing for anonymous clients.
+    /// User name of the publisher. Missing for anonymous clients, and if the broker or a plugin has
+    /// created the message.
     Username,
 }
 
@@ -167,7 +168,7 @@ pub enum TcpError {
     /// The host and port are not granted, or the host resolves to an address that is never allowed,
     /// such as a link-local one.
     NotGranted(String),
-    /// The operation timed out. Only after reading can the connection still be used.
+    /// The operation timed out. The connection can only be used again if the operation was a read.
     TimedOut,
     /// Name resolution, the connection or TLS failed, or the server closed the connection before
     /// the expected data.

@@ -107,7 +107,7 @@ pub trait Connector: Plugin {
 
 const CANNOT_RECEIVE: &str = "this connector cannot receive messages; remove incoming_topics";
 
-/// Task of an instance.
+/// Direction in which a connector instance transfers messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
     /// Send messages to the remote system with [`Connector::deliver`].

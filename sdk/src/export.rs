@@ -74,7 +74,8 @@ macro_rules! filter {
 }
 
 /// Exports a type that implements [`Filter`](crate::Filter) and [`Bridge`](crate::Bridge) as a
-/// `filter-bridge-plugin`. The broker uses it as a filter unless a `map` names it.
+/// `filter-bridge-plugin`. The broker uses it as a filter, unless the configuration names it in a
+/// `map` setting.
 #[macro_export]
 macro_rules! filter_bridge {
     ($plugin:ty) => {

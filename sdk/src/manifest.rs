@@ -107,9 +107,10 @@ impl Manifest {
         self
     }
 
-    /// Declares that the messages that a [`Filter`](crate::Filter) plugin [publishes](crate::broker::publish) belong to
-    /// the filtered message. They have no rate limit, stay within the publisher's mount point, and are only published if
-    /// that message is accepted. Its acknowledgement waits for them. Requires Dunlin 0.3.0.
+    /// Declares that the messages that a [`Filter`](crate::Filter) plugin
+    /// [publishes](crate::broker::publish) are derived from the filtered message. They have no rate
+    /// limit, stay within the publisher's mount point, and are only published if the filtered
+    /// message is accepted. The publisher's acknowledgement waits for them. Requires Dunlin 0.3.0.
     #[must_use]
     pub fn derives_messages(mut self) -> Self {
         self.flags.insert("derives_messages");

@@ -2,7 +2,8 @@
 
 use std::{iter, time::Duration};
 
-/// Returns the time since 1970, or `None` if the text is invalid, lacks its zone, or is earlier.
+/// Parses an RFC 3339 time, and returns the time since 1970. Returns `None` if the text is invalid,
+/// has no time zone, or is before 1970.
 pub fn parse(text: &str) -> Option<Duration> {
     let (date, time) = text.split_once(['T', 't', ' '])?;
     let (time, zone) = time.split_at(time.find(['Z', 'z', '+', '-'])?);

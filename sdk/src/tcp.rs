@@ -209,7 +209,7 @@ pub fn split_address(address: &str) -> Result<(&str, u16), String> {
         .ok_or_else(|| format!("invalid address \"{address}\": expected HOST:PORT or [IPV6]:PORT"))
 }
 
-/// Rounds up, because a timeout of zero doesn't wait.
+/// Converts a timeout to milliseconds. Rounds up, because a timeout of zero doesn't wait.
 fn milliseconds(time: Duration) -> u32 {
     u32::try_from(time.as_nanos().div_ceil(1_000_000)).unwrap_or(u32::MAX)
 }

@@ -82,7 +82,7 @@ impl Plugin for AclPattern {
             rule.pattern = Pattern::parse(&rule.topic, &lists)
                 .map_err(|error| format!("topic {:?}: {error}", rule.topic))?;
         }
-        // The patterns now contain all required values.
+        // The patterns have copied the values that they need, so the configured lists can be freed.
         self.lists.clear();
         self.tables.clear();
         Ok(self)
@@ -111,7 +111,7 @@ impl AclPattern {
                 continue;
             };
             match rule.effect {
-                // No other rule overrides a denial, so it is valid for the whole filter of the rule.
+                // No other rule overrides a denial, so the broker may cache it for all topics that match the rule.
                 RuleEffect::Deny => return Answer::deny().for_scope(scope),
                 RuleEffect::Allow => allowed = Some(scope),
             }

@@ -55,9 +55,9 @@ pub struct Pattern {
 
 enum Level {
     Literal(String),
-    /// `+`
+    /// Single-level wildcard `+`.
     Any,
-    /// `#`
+    /// Multi-level wildcard `#`.
     Rest,
     Username,
     ClientId,
@@ -269,7 +269,7 @@ impl Level {
 }
 
 impl Choice {
-    /// Copies the required columns of all rows.
+    /// Fills `rows` from the list or table, with only the columns that the pattern uses.
     fn load_rows(&mut self, lists: &Lists) -> Result<(), String> {
         for row in lists.0.get(self.table.as_str()).into_iter().flatten() {
             let mut values = Vec::new();
@@ -292,7 +292,7 @@ impl Choice {
         Ok(())
     }
 
-    /// Returns whether the levels of the topic match a row.
+    /// Returns whether one row of the table contains the values of all topic levels that refer to the table.
     fn contains(&self, name: &str) -> bool {
         let levels: Vec<&str> = name.split('/').collect();
         let values: Option<Vec<&str>> = self.at.iter().map(|at| levels.get(*at).copied()).collect();

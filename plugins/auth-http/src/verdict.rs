@@ -21,12 +21,13 @@ impl Verdict {
         }
     }
 
-    /// Returns the strictest decision in the fields of a JSON object. An object without any allows the client.
+    /// Returns the strictest decision in the fields of a JSON object. An object without a decision allows the client.
     pub fn from_fields(fields: &Map<String, Value>) -> Result<Self, &'static str> {
         let mut strictest = None;
         let mut has_error = false;
         for (name, value) in fields {
-            // Go writes names with a capital letter, and reads them in any case.
+            // Ignores the case of field names: services in Go capitalize them by default, and Go's parser accepts any
+            // case.
             match &*name.to_ascii_lowercase() {
                 "result" => strictest = strictest.max(Some(Self::from_result(value)?)),
                 "ok" => strictest = strictest.max(Some(Self::from_ok(value)?)),
@@ -36,7 +37,7 @@ impl Verdict {
         }
         Ok(match strictest {
             Some(verdict) => verdict,
-            // mosquitto-go-auth takes a missing `ok` for false.
+            // A response with an `error` but without `ok` denies the client, as it does in mosquitto-go-auth.
             None if has_error => Verdict::Deny,
             None => Verdict::Allow,
         })

@@ -18,7 +18,7 @@ pub mod rules;
 
 use rules::{Rules, claim};
 
-/// Maximum number of attributes in the plugin interface.
+/// Maximum number of client attributes that the broker accepts from a plugin.
 const MAX_ATTRIBUTES: usize = 64;
 
 /// Plugin with its configuration.
@@ -173,8 +173,8 @@ impl AuthJwt {
         }
     }
 
-    /// Returns the seconds until `exp`, limited by `longest`. At least 1, because the broker may accept a token shortly
-    /// after its expiry.
+    /// Returns the seconds until the token's `exp`, limited by the setting `longest`. An expired token gets 1 second,
+    /// because the broker may accept a token shortly after its expiry.
     fn expires_in(&self, claims: &Value) -> Option<u32> {
         let now = clock::wall().as_secs();
         let remaining = claims["exp"].as_f64().map(|end| {
@@ -189,8 +189,8 @@ impl AuthJwt {
 }
 
 impl TokenSource {
-    /// Returns the value from this source if it looks like a token. Other values, such as normal passwords, are left to
-    /// other authenticators.
+    /// Returns the request's value from this token source if it looks like a JWT. Other values, such as normal
+    /// passwords, are left to other authenticators.
     fn token<'a>(&self, request: &'a Request) -> Option<&'a str> {
         let text = match self {
             TokenSource::Password => str::from_utf8(request.password.as_deref()?).ok()?,

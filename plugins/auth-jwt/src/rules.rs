@@ -4,7 +4,7 @@ use dunlin_sdk::{Permission, Rule, json, log, topic};
 use serde::Deserialize;
 use serde_json::Value;
 
-/// Maximum number of rules in the plugin interface.
+/// Maximum number of access rules that the broker accepts from a plugin for one client.
 const MAX_RULES: usize = 1024;
 
 /// Sources of a client's access rules.

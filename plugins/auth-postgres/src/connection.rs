@@ -10,11 +10,12 @@ pub const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 const IS_STANDBY: &str = "SELECT pg_is_in_recovery()";
 
-/// Roles without privileges can't read the state of the WAL receiver, but see its row while it is connected.
+/// Query that checks whether a standby receives and replays the changes of its primary. It only tests that the WAL
+/// receiver has a row, because roles without privileges can't read the columns of that row.
 const FOLLOWS_PRIMARY: &str =
     "SELECT EXISTS (SELECT 1 FROM pg_stat_wal_receiver) AND NOT pg_is_wal_replay_paused()";
 
-/// Sets the idle timeout `$1`, if the server has the setting and the session runs in the process `$2`.
+/// Query that sets `idle_session_timeout` to `$1`, if the server has that setting and its process ID is `$2`.
 const LIMIT_IDLE_TIME: &str = "SELECT set_config(name, $1, false) IS NOT NULL FROM pg_settings \
     WHERE name = 'idle_session_timeout' AND pg_backend_pid() = $2";
 
@@ -42,7 +43,7 @@ impl Connection {
             }
             _ => error.to_string(),
         };
-        // The queries are separate, because some hosted servers refuse any statement with the WAL receiver.
+        // Only a standby gets the second query, because some hosted servers refuse any use of `pg_stat_wal_receiver`.
         let is_standby = self.is_true(IS_STANDBY, &[]).map_err(explain)?;
         if is_standby && !self.is_true(FOLLOWS_PRIMARY, &[]).map_err(explain)? {
             return Err("the standby doesn't follow its primary; restore streaming and replay, or promote it".into());
@@ -50,7 +51,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Asks the server to end the connection once it is idle, which a plugin can't do between its calls.
+    /// Asks the server to close the connection once it is idle. The plugin can't do that, because it only runs during
+    /// calls.
     ///
     /// Returns `false` behind a pooler, where the setting would apply to a connection that others share.
     pub(crate) fn limit_idle_time(&mut self) -> bool {
@@ -67,7 +69,7 @@ impl Connection {
 
     /// Ends the session within the deadline of its last lookup.
     pub(crate) fn close(mut self) {
-        // The message only keeps the server from logging a lost connection.
+        // Ignores errors: the Terminate message only prevents the server from logging a lost connection.
         let _ = self.session.send(Request::default().terminate());
     }
 

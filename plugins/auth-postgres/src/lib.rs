@@ -121,7 +121,8 @@ impl Database for Postgres {
         }))
     }
 
-    /// Keeps a connection only while lookups are frequent. Idle ones would take the server's slots from other nodes.
+    /// Leaves a connection open only while lookups are frequent. Idle connections count towards the server's connection
+    /// limit, which all broker nodes share.
     fn release(&mut self, mut connection: Connection) -> Option<Connection> {
         let now = clock::monotonic();
         let previous = self.released_at.replace(now);
@@ -207,7 +208,8 @@ impl Lookup<'_> {
     }
 }
 
-/// Decodes a value of the type `bytea`. No hash in a text column starts with its prefix `\x`.
+/// Decodes a `bytea` value in hex format. Its prefix `\x` identifies it, because no textual password hash starts with
+/// that.
 fn decode_bytea(text: &str) -> Option<Vec<u8>> {
     let digits = text.strip_prefix("\\x")?;
     let byte = |start: usize| u8::from_str_radix(digits.get(start..start + 2)?, 16).ok();

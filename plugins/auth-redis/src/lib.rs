@@ -27,7 +27,7 @@ pub struct Redis {
     database: u32,
     tls: bool,
     superusers: bool,
-    /// Whether a server with an unknown role has been logged.
+    /// Whether the plugin has warned that it cannot tell if a server is a primary or a replica.
     #[serde(skip)]
     has_warned: Cell<bool>,
 }
@@ -68,7 +68,7 @@ impl Database for Redis {
             (None, Some(password)) => session.run(["AUTH", password])?,
             (_, None) => {}
         }
-        // Servers with a single database may not have the command.
+        // Skips `SELECT` for database 0, because servers with a single database may not support the command.
         if self.database != 0 {
             session.run(["SELECT", &self.database.to_string()])?;
         }
@@ -85,7 +85,8 @@ impl Database for Redis {
             Role::UncheckedReplica => {
                 Err("cannot check the replica's link to its primary; allow the command INFO".into())
             }
-            // Proxies have neither command, and choose the server themselves.
+            // Accepts an unknown role, because proxies support neither `INFO` nor `HELLO`, and choose the server
+            // themselves.
             Role::Unknown => {
                 if !self.has_warned.replace(true) {
                     log::warn(
@@ -109,7 +110,7 @@ impl Database for Redis {
         let hash = match session.value() {
             Ok(Some(hash)) => hash,
             Ok(None) => return Ok(None),
-            // The client has sent the name of another key, such as `common:racls`.
+            // The user name is the name of a key that holds no password hash, such as the set `common:racls`.
             Err(Error::Server(error)) if error.starts_with("WRONGTYPE") => return Ok(None),
             Err(error) => return Err(error.into()),
         };
@@ -130,7 +131,7 @@ impl Database for Redis {
     }
 }
 
-/// Reads the user's own rules and the common ones.
+/// Reads the user's own access rules and the rules that are common to all users.
 fn filters(session: &mut Session, username: &str) -> Result<Filters, Error> {
     // mosquitto-go-auth replaces placeholders only in common rules, but the broker would replace them in all.
     let is_literal = |filter: &String| {

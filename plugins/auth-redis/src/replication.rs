@@ -2,12 +2,12 @@
 
 use crate::session::{Error, Session};
 
-/// Role of a server, as far as it tells.
+/// Replication role that a Redis server reports.
 pub enum Role {
     /// Primary, or replica with a link to its primary.
     Current,
     DisconnectedReplica,
-    /// Replica that doesn't tell the state of its link.
+    /// Replica whose link to its primary cannot be checked, because it refuses the command `INFO`.
     UncheckedReplica,
     Unknown,
 }

@@ -38,7 +38,7 @@ impl Session {
         };
         if tls {
             session.limited().start_tls().map_err(|error| match error {
-                // A server without TLS waits for the end of what it takes for a command.
+                // A server without TLS mistakes the handshake for an incomplete command, and never answers.
                 tcp::Error::TimedOut => {
                     "the TLS handshake timed out; if the server has no TLS, set tls = false".into()
                 }
@@ -173,7 +173,7 @@ impl From<Error> for String {
     }
 }
 
-/// Returns whether only a node of Redis Cluster sends this error.
+/// Returns whether an error reply shows that the server is a node of Redis Cluster.
 fn is_from_cluster(error: &str) -> bool {
     let starts = [
         "MOVED ",

@@ -126,7 +126,7 @@ impl Auth for AuthScram {
             last.without_proof,
         ]
         .join(",");
-        // Also computed for unknown users, to keep the response time constant.
+        // Verifies the proof even for an unknown user, so that the response time doesn't reveal which users exist.
         let is_proven = user.keys.verify_proof(auth_message.as_bytes(), &last.proof);
         if !bool::from(is_proven & user.exists.ct_eq(&1)) {
             return bad_credentials();

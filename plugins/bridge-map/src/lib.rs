@@ -38,7 +38,7 @@ struct Rule {
     retain: Option<bool>,
     #[serde(default)]
     user_properties: BTreeMap<String, String>,
-    /// Parsed `topic`.
+    /// Template for the new topic, parsed from the setting `topic`.
     #[serde(skip)]
     template: Option<Template>,
 }

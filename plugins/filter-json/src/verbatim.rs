@@ -50,7 +50,7 @@ impl Verbatim {
         self.json = path::keep(&self.json, paths);
     }
 
-    /// Replaces the values at a path. `new` receives each value with its original numbers.
+    /// Replaces each value at a path with the result of `new`, which receives the value with its original numbers.
     pub fn replace(&mut self, at: &JsonPath, new: impl Fn(&Value) -> Value) {
         let numbers = &mut self.numbers;
         at.change(&mut self.json, &mut |value| {

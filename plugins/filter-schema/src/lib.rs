@@ -27,7 +27,7 @@ pub struct FilterSchema {
 #[serde(deny_unknown_fields)]
 struct SchemaConfig {
     topics: Vec<String>,
-    /// Schema, or its text, such as that of a file.
+    /// JSON Schema, or a string that contains one, for example from a file.
     schema: Value,
 }
 

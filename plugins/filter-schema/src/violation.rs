@@ -4,7 +4,8 @@ use boon::{ErrorKind, ValidationError};
 
 /// Returns the JSON pointer and the cause of the first violation, such as `/celsius: must be <= 200`.
 ///
-/// The text leaves out the invalid value, which may be confidential. This also lets the broker list repeated violations as one.
+/// The text leaves out the invalid value, which may be confidential. Repeated violations therefore have the same text,
+/// and the broker can list them as one.
 pub fn describe(error: &ValidationError<'_, '_>) -> String {
     let path = error.instance_location.to_string();
     let member = |name: &str| format!("{path}/{}", name.replace('~', "~0").replace('/', "~1"));

@@ -13,7 +13,7 @@ pub struct Builtin {
     /// Name after `builtin:` in the configuration.
     pub name: &'static str,
     pub class: PluginClass,
-    /// One line for `dunlin plugin list`.
+    /// One-line description that `dunlin plugin list` shows.
     pub purpose: &'static str,
     compressed: &'static [u8],
 }

@@ -50,7 +50,7 @@ impl PluginClass {
         }
     }
 
-    /// Returns whether the plugin runs inline, which means on the calling thread.
+    /// Returns whether plugins of this class run inline, which means on the calling thread.
     pub(crate) fn is_inline(self) -> bool {
         !matches!(self, Self::Auth | Self::Connector)
     }

@@ -22,7 +22,7 @@ impl LoadError {
 /// Reason why the host cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum HostError {
-    /// Wasmtime cannot be initialized, with its explanation.
+    /// Wasmtime cannot be initialized. Contains Wasmtime's error message.
     #[error("cannot initialize WebAssembly: {0}; increase the address space limit (ulimit -v)")]
     Engine(String),
     /// The directory for compiled plugins is unusable. The message contains its path.
@@ -37,7 +37,8 @@ pub enum HostError {
 pub enum CallError {
     #[error("plugin {0}: the message is too large for the plugin's memory; increase limits.memory")]
     TooLargeToMap(Arc<str>),
-    /// Name of a bridge plugin, and the error that it returned or its fault.
+    /// A bridge plugin returned an error or failed. Contains its name and a description of the
+    /// error.
     #[error("plugin {0}: {1}")]
     Map(Arc<str>, String),
     #[error(
@@ -46,7 +47,8 @@ pub enum CallError {
     TooLargeToDeliver { bytes: usize, max_bytes: usize },
     #[error("`check` failed: {0}")]
     CheckFault(String),
-    /// A connector does not support a direction with its configuration, and says why.
+    /// A connector doesn't support sending or receiving with its configuration. Contains its
+    /// reason.
     #[error("{0}")]
     Unsupported(String),
 }
@@ -64,9 +66,9 @@ pub enum PublishError {
 /// Reason why a test case cannot be run.
 #[derive(Debug, thiserror::Error)]
 pub enum CaseError {
-    /// Number of an invalid line, and the finding of the parser.
+    /// A line of the test case file is invalid. Contains the line number and the parser's error.
     #[error("line {0}: invalid test case: {1}")]
     Line(usize, String),
-    #[error("not a test case for the world {0}")]
+    #[error("the test case is for another kind of plugin than {0}")]
     WrongWorld(&'static str),
 }

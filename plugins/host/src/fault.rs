@@ -28,7 +28,8 @@ pub enum FaultKind {
     /// The request was too large for the plugin, or the plugin failed on a large request. Doesn't
     /// affect the circuit breaker, because clients control the size.
     Oversized,
-    /// A message passed a filter without a call, because a circuit breaker was open.
+    /// A message was accepted without calling the filter plugin, because a circuit breaker was
+    /// open.
     Paused,
 }
 
@@ -131,7 +132,7 @@ impl Fault {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HostTrap {
     /// The function returned after the deadline of the plugin call.
-    #[error("an import exceeded the deadline")]
+    #[error("the plugin call exceeded the deadline in a host function")]
     Deadline,
     /// The plugin violated the plugin API.
     #[error("{0}")]

@@ -209,10 +209,9 @@ impl<W: World> InstanceFactory<W> {
             return Err(Fault::new(FaultKind::Configure, description));
         }
         let used = instance.store.data().memory.used_bytes;
-        // The instance is reused until its memory is halfway between that of a new instance and the
-        // limit.
+        // The instance is reused until it has consumed half of the memory that is still free now.
         instance.max_reusable_bytes = used + limits.memory_bytes.saturating_sub(used) / 2;
-        // An instance has at most 256 MiB.
+        // The number of MiB fits in `u32`, because an instance has at most 256 MiB.
         instance.warm_up = (WARM_UP_PER_MIB * (used >> 20) as u32).min(MAX_WARM_UP);
         Ok(instance)
     }

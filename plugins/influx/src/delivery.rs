@@ -15,13 +15,14 @@ use crate::{
     response::{Conflict, Culprits, Failure, RefusedLine},
 };
 
-/// Number of renamed fields that are logged.
+/// Maximum number of different fields whose renaming is logged.
 const MAX_LOGGED_FIELDS: usize = 100;
 
-/// Number of fields that are renamed in one point. Each takes a request, and all have to fit into a call.
+/// Maximum number of fields that are renamed in one point. Each renaming needs another HTTP
+/// request, and all requests must finish within one call of `deliver`.
 const MAX_RENAMED_FIELDS: u8 = 10;
 
-/// Message that has been converted.
+/// Message in InfluxDB's line protocol.
 struct Point<'a> {
     /// Position in the batch.
     index: usize,
@@ -44,14 +45,15 @@ pub struct Delivery<'a> {
 }
 
 impl Delivery<'_> {
-    /// Writes points and records their outcomes. Each has its position in the batch and in `lines`.
+    /// Writes points and records their outcomes. Each element of `points` is the index of a message
+    /// in the batch and the byte range of its line in `lines`.
     pub fn send(&mut self, lines: &[u8], points: &[(usize, Range<usize>)]) {
         let points = points.iter().map(|(index, range)| Point {
             index: *index,
             line: lines[range.clone()].into(),
             renamed_fields: 0,
         });
-        // The last request is sent first.
+        // Stack of pending requests. A refused request is replaced by its two parts.
         let mut requests = vec![Vec::from_iter(points)];
         while let Some(points) = requests.pop() {
             match self.write(&points) {
@@ -101,7 +103,8 @@ impl Delivery<'_> {
                     .into_iter()
                     .partition(|point| key_end(&point.line, &conflict).is_some());
                 match (suspects.is_empty(), others.is_empty()) {
-                    // Each shard has its own types, so the server may accept some of the suspects.
+                    // Sends the points with the conflicting field again, separately. Field types
+                    // are per shard, so the server may accept some of them.
                     (false, false) => return (suspects, others),
                     (false, true) => {
                         points = suspects;
@@ -114,7 +117,7 @@ impl Delivery<'_> {
                 }
             }
             Culprits::Oldest(dropped) if (1..count).contains(&dropped) => {
-                // Points with the same time keep their order.
+                // The sort is stable, so points with the same time keep their order.
                 points.sort_by_cached_key(|point| line::time(&point.line));
                 let newer = points.split_off(dropped);
                 return (points, newer);
@@ -132,7 +135,8 @@ impl Delivery<'_> {
         (points, later)
     }
 
-    /// Handles the lines that the server has named. Returns the points to send again.
+    /// Renames a field in each refused line, or rejects its message. Returns the points to send
+    /// again.
     fn remove_lines<'p>(
         &mut self,
         points: Points<'p>,
@@ -148,7 +152,8 @@ impl Delivery<'_> {
             }
         }
         if !has_written_others {
-            // One request is faster than two, because InfluxDB 3 answers once a second.
+            // Sends the renamed and the unwritten points in one request, because InfluxDB 3 answers
+            // writes only once a second.
             renamed.extend(points.into_iter().flatten());
             renamed.sort_by_key(|point| point.index);
         }

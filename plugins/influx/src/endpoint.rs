@@ -56,14 +56,14 @@ impl Endpoint {
         })
     }
 
-    /// Checks that the server is granted and reachable. Any status counts, because not all servers
-    /// have this path.
+    /// Checks that the plugin may connect to the server and can reach it. Any HTTP status is a
+    /// success, because not all servers have the ping endpoint.
     pub fn ping(&self) -> Result<(), String> {
         self.ping.send()?;
         Ok(())
     }
 
-    /// Writes lines.
+    /// Sends lines of line protocol to the server in one request.
     pub fn write<'a>(&mut self, lines: impl Iterator<Item = &'a [u8]>) -> Result<(), Failure> {
         self.write.body.clear();
         lines.for_each(|line| self.write.body.extend_from_slice(line));
@@ -75,7 +75,8 @@ impl Endpoint {
     }
 }
 
-/// Returns the URL for writing. Timestamps are in nanoseconds, which only version 3 has to be told.
+/// Returns the URL for writing. Timestamps are in nanoseconds, which needs a query parameter only
+/// in version 3 of the API.
 fn write_url(base: &str, api: Api, config: &Config) -> Result<String, String> {
     let (database, bucket) = (config.database.as_deref(), config.bucket.as_deref());
     let (policy, org) = (config.retention_policy.as_deref(), config.org.as_deref());

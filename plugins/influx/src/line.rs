@@ -45,7 +45,7 @@ pub fn time(line: &[u8]) -> Option<u64> {
     str::from_utf8(digits).ok()?.parse().ok()
 }
 
-/// Returns the offset of the next of `wanted` that isn't escaped, or the length of the line.
+/// Returns the offset of the next unescaped byte that is in `wanted`, or the length of the line.
 fn find(line: &[u8], mut at: usize, wanted: &[u8]) -> usize {
     while let Some(byte) = line.get(at) {
         if wanted.contains(byte) {

@@ -27,7 +27,7 @@ const TIME: &str = "time";
 /// Rules for creating a point from a message.
 pub struct Mapping {
     measurement: Template,
-    /// Sorted by name, which saves the server from sorting them.
+    /// Configured tags, sorted by name, so that the server doesn't have to sort them.
     tags: Vec<Column>,
     fields: Vec<Column>,
     fields_from: Option<Template>,
@@ -39,7 +39,7 @@ pub struct Mapping {
 /// Configured tag or field.
 struct Column {
     name: String,
-    /// Escaped name between `,` and `=`.
+    /// Text before the value in a line: a comma, the escaped name and `=`.
     prefix: Vec<u8>,
     template: Template,
 }
@@ -50,9 +50,10 @@ pub struct Lines {
     pub bytes: Vec<u8>,
     /// Start of the current line.
     start: usize,
-    /// Positions of the current line's keys from `fields_from`.
+    /// Byte ranges of the field keys that the setting `fields_from` has added to the current line.
     keys: Vec<Range<usize>>,
-    /// Name of the current member, after the names of its parents.
+    /// Field name for the current JSON member: the names of its parent objects, followed by its
+    /// own.
     path: String,
 }
 
@@ -134,23 +135,23 @@ impl Mapping {
         Ok(())
     }
 
-    /// Appends the line for a message. `queued_ns` is the time of the point if the message doesn't
-    /// provide one.
+    /// Appends the line for a message. `accepted_ns`, the time at which the broker accepted the
+    /// message, is the time of the point if the message doesn't provide one.
     ///
     /// # Errors
     /// If the message doesn't fit the mapping. The lines are then unchanged.
     pub fn append(
         &self,
         input: &Input<'_>,
-        queued_ns: u64,
+        accepted_ns: u64,
         lines: &mut Lines,
     ) -> Result<(), String> {
         lines.start = lines.bytes.len();
-        let written = self.write(input, queued_ns, lines);
+        let written = self.write(input, accepted_ns, lines);
         written.inspect_err(|_| lines.bytes.truncate(lines.start))
     }
 
-    fn write(&self, input: &Input<'_>, queued_ns: u64, lines: &mut Lines) -> Result<(), String> {
+    fn write(&self, input: &Input<'_>, accepted_ns: u64, lines: &mut Lines) -> Result<(), String> {
         self.write_measurement(input, &mut lines.bytes)?;
         for tag in &self.tags {
             write_tag(tag, input, &mut lines.bytes)?;
@@ -162,7 +163,7 @@ impl Mapping {
             .bytes
             .get_mut(fields_start)
             .ok_or("the message has no field values")? = b' ';
-        let ns = self.own_time(input)?.unwrap_or(queued_ns);
+        let ns = self.own_time(input)?.unwrap_or(accepted_ns);
         // Writing to a vector cannot fail.
         let _ = writeln!(lines.bytes, " {ns}");
         Ok(())
@@ -269,7 +270,8 @@ impl Lines {
         self.bytes.push(b',');
         let start = self.bytes.len();
         syntax::name(&mut self.bytes, Name::FieldKey, &self.path)?;
-        // The servers disagree about repeated keys: they keep the last value, both or neither.
+        // Refuses a repeated field key, because servers handle it differently: they store the last
+        // value, both values or neither.
         let key = &self.bytes[start..];
         if self
             .keys

@@ -31,7 +31,7 @@ const LIMITS: [(&str, Limit); 6] = [
     ("service limit reached", Limit::Columns),
 ];
 
-/// Number of refused lines from which a server may have left out further ones.
+/// Number of refused lines in a response from which the server may have truncated the list.
 const MAX_COMPLETE_LINES: usize = 100;
 
 #[derive(Clone, Copy)]
@@ -41,7 +41,8 @@ enum Limit {
     Columns,
 }
 
-/// Parts of the schema that messages can add. A limit on the others is a fault of the configuration.
+/// Parts of the database schema that messages can create. If InfluxDB's limit for another part is
+/// reached, the configuration is at fault instead of a message.
 #[derive(Clone, Copy)]
 pub struct Additions {
     pub tables: bool,
@@ -53,7 +54,7 @@ pub enum Failure {
     /// The server refuses at least one of the points, or the size of the request. It may have
     /// written the other points.
     Refused(String, Culprits),
-    /// The points are not the cause.
+    /// The request failed for a reason other than its points, so all of them are retried.
     Unavailable(String),
 }
 
@@ -61,7 +62,7 @@ pub enum Failure {
 pub enum Culprits {
     /// The lines that the server names, and whether it has written all others.
     Lines(Vec<RefusedLine>, bool),
-    /// Number of refused points. At least one of them has the conflict.
+    /// Number of refused points, and a field type conflict that at least one of them has.
     Conflict(usize, Conflict),
     /// Number of points that are older than the retention period.
     Oldest(usize),
@@ -77,7 +78,7 @@ pub struct RefusedLine {
 
 /// Field that exists with another type.
 pub struct Conflict {
-    /// `None` if the server names the line instead.
+    /// Measurement that contains the field. `None` if the server reports the line number instead.
     pub measurement: Option<String>,
     pub field: String,
     /// Type of the refused value, such as `float`.
@@ -86,7 +87,8 @@ pub struct Conflict {
 
 pub fn interpret(response: &Response, additions: Additions) -> Result<(), Failure> {
     let status = response.status;
-    // A page with status 200 comes from something else than a database, such as a login form.
+    // A response with status 200 and a body is no success: it comes from something other than a
+    // database, such as a login form.
     if status == 204 || (status == 200 && response.body.is_empty()) {
         return Ok(());
     }
@@ -141,7 +143,8 @@ pub fn interpret(response: &Response, additions: Additions) -> Result<(), Failur
 
 /// Returns the positions and errors of the lines that InfluxDB 3 names.
 fn named_lines<'a>(json: &'a Value, message: &'a str) -> Vec<(usize, &'a str)> {
-    // A conflict quotes a name, which a client can make look like a list.
+    // Ignores a list that follows a quote. Errors about type conflicts quote field names, and a
+    // client could choose a name that looks like a list of refused lines.
     if let Some((start, list)) = message.split_once(LINE_LIST)
         && !start.contains(['"', '\''])
     {
@@ -155,7 +158,8 @@ fn named_lines<'a>(json: &'a Value, message: &'a str) -> Vec<(usize, &'a str)> {
         let number = usize::try_from(entry["line_number"].as_u64()?).ok()?;
         Some((number.checked_sub(1)?, entry["error_message"].as_str()?))
     };
-    // A list that can only be read in part would confirm refused lines.
+    // Ignores the whole list if an entry is unreadable. Otherwise, the refused line of that entry
+    // would count as written.
     let lines: Option<Vec<_>> = match &json["data"] {
         Value::Array(entries) => entries.iter().map(line).collect(),
         entry => line(entry).map(|line| vec![line]),
@@ -164,7 +168,8 @@ fn named_lines<'a>(json: &'a Value, message: &'a str) -> Vec<(usize, &'a str)> {
 }
 
 fn limit(text: &str) -> Option<Limit> {
-    // The names that follow a quote come from messages, and must not be able to block the queue.
+    // Searches only the text before the first quote. Quoted names come from messages, and a name
+    // that looks like a limit error would block the queue.
     let quote = text
         .find(['"', '`'])
         .into_iter()

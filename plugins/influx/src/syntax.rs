@@ -18,10 +18,10 @@ const MAX_STRING_BYTES: usize = 2 << 20;
 /// Numbers without an exponent that are shorter than this cannot overflow a float.
 const SHORT_NUMBER_BYTES: usize = 300;
 
-/// Largest range in which a float represents all integers.
+/// Magnitude up to which an `f64` represents all integers exactly.
 const MAX_EXACT_FLOAT: f64 = (1_u64 << 53) as f64;
 
-/// Position of a name in a line.
+/// Kind of name in line protocol, which determines how it is escaped.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Name {
     Measurement,
@@ -57,7 +57,7 @@ pub fn name(line: &mut Vec<u8>, kind: Name, text: &str) -> Result<(), &'static s
             {
                 return Err("has a backslash at its end or before a special character");
             }
-            // VictoriaMetrics would read it as the start of a string.
+            // VictoriaMetrics would read a double quote in a field key as the start of a string.
             b'"' if kind == Name::FieldKey => return Err("contains a double quote"),
             0..0x20 | 0x7f => return Err("contains a control character"),
             _ => {}

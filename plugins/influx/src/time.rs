@@ -6,11 +6,11 @@ use crate::config::TimeUnit;
 
 const NS_PER_MS: u64 = 1_000_000;
 
-/// Sequence number from which a new millisecond restarts at 0, so that the numbers don't wrap
-/// within a millisecond and points keep their order.
+/// Sequence number from which the sequence restarts at 0 with the next millisecond. The early
+/// restart avoids wrapping within a millisecond, which would reorder points.
 const RESTART_FROM: u64 = 900_000;
 
-/// Source of distinct timestamps for messages that the broker queued in the same millisecond.
+/// Source of distinct timestamps for messages that the broker accepted in the same millisecond.
 ///
 /// InfluxDB overwrites a point with the same series and timestamp. So the digits below the
 /// millisecond contain a sequence number, which continues across batches. A new instance starts at

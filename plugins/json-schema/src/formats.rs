@@ -18,7 +18,7 @@ use crate::decimal;
 /// Maximum number of different values for `multipleOf` in a schema.
 pub const MAX_DIVISORS: usize = 16 * 16;
 
-/// Name of the format with the checks that `email` lacks.
+/// Name of the custom format that adds the checks that the validator's format `email` lacks.
 pub const EMAIL: &str = "dunlin-email";
 const MULTIPLE_OF: &str = "dunlin-multiple-of-";
 
@@ -35,11 +35,11 @@ static CHECKS: [[Check; 16]; 16] = checks!(0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15
 static NAMES: [OnceLock<String>; MAX_DIVISORS] = [const { OnceLock::new() }; MAX_DIVISORS];
 
 thread_local! {
-    /// Divisors of the schema with which this thread validates.
+    /// Values of `multipleOf` in the schema that this thread currently validates against.
     static DIVISORS: RefCell<Arc<[Number]>> = RefCell::default();
 }
 
-/// Returns the name of the format for the divisor with an index.
+/// Returns the name of the custom format that checks `multipleOf` for the divisor at `index`.
 pub fn multiple_of(index: usize) -> String {
     format!("{MULTIPLE_OF}{index}")
 }
@@ -99,7 +99,7 @@ fn check_multiple<const INDEX: usize>(value: &Value) -> Result<(), Box<dyn Error
     check_divisor(value, INDEX)
 }
 
-// Inlining would copy the function for each index.
+// Not inlined, because each instance of `check_multiple` would get its own copy of the code.
 #[inline(never)]
 fn check_divisor(value: &Value, index: usize) -> Result<(), Box<dyn Error>> {
     DIVISORS.with_borrow(|divisors| match value {

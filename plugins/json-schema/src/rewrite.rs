@@ -13,8 +13,8 @@ pub enum Formats {
     ByDraft,
 }
 
-/// Rewrites a schema, and returns its divisors in the order of their formats. Subschemas stay in their place, so that
-/// references remain valid.
+/// Replaces `multipleOf` with custom formats, and adapts `format`. Returns the values of `multipleOf`, indexed like
+/// their formats. Subschemas stay in their place, so that references remain valid.
 pub fn rewrite(schema: &mut Value, formats: Formats) -> Vec<Number> {
     let draft = schema["$schema"].as_str().unwrap_or_default();
     let mut rewriter = Rewriter {
@@ -60,7 +60,8 @@ impl Rewriter {
 
     fn correct_format(&self, schema: &mut Map<String, Value>) {
         match schema.get("format").and_then(Value::as_str) {
-            // The compiler has to enforce all formats for the sake of the custom ones.
+            // Removes a format that is only an annotation. The custom formats need format checks to be enabled, so the
+            // compiler would enforce it.
             Some(_) if !self.enforces_formats => {
                 schema.remove("format");
             }
@@ -90,7 +91,7 @@ fn require_format(schema: &mut Map<String, Value>, name: &str) {
     let format = json!({"format": name});
     match schema.get_mut("allOf") {
         Some(Value::Array(all)) if !all.is_empty() => all.push(format),
-        // The compiler refuses any other `allOf`.
+        // An `allOf` that is empty or not an array stays unchanged, so that the compiler reports it.
         Some(_) => {}
         None => {
             schema.insert("allOf".into(), json!([format]));

@@ -28,7 +28,7 @@ pub struct Cluster {
     pub pool: Pool,
     bootstrap: Vec<Address>,
     brokers: BTreeMap<i32, Address>,
-    /// ID from the latest metadata.
+    /// ID of the Kafka cluster, from the latest metadata.
     pub id: String,
     topics: BTreeMap<String, Result<Topic, Code>>,
     refresh_interval: Duration,
@@ -36,7 +36,8 @@ pub struct Cluster {
     expires: Duration,
     /// Monotonic time of the last failure, for addresses in `bootstrap` and `brokers`.
     failures: BTreeMap<Address, Duration>,
-    /// Rotates the brokers that are asked, so that a broker with outdated metadata isn't the only source.
+    /// Counter that rotates which Kafka broker is asked first, so that one with outdated metadata isn't the only
+    /// source.
     turn: usize,
 }
 
@@ -55,7 +56,7 @@ impl Cluster {
         }
     }
 
-    /// Requests the metadata of the topics for which it is missing, outdated or an error.
+    /// Requests the metadata of each topic whose cached metadata is missing, is outdated or contains an error.
     pub fn load<'a>(
         &mut self,
         topics: impl Iterator<Item = &'a str>,

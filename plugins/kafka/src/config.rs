@@ -35,9 +35,9 @@ pub struct Config {
     metadata_refresh_ms: u32,
 
     topic: Option<Template>,
-    /// Defaults to the MQTT topic.
+    /// Template for the key of a record. Defaults to the MQTT topic.
     pub key: Option<Template>,
-    /// Defaults to the payload.
+    /// Template for the value of a record. Defaults to the payload.
     pub value: Option<Template>,
     pub partition: Option<Template>,
     pub headers: BTreeMap<String, Template>,

@@ -73,7 +73,8 @@ impl Connection {
             tcp::Error::NotGranted(_) => format!(
                 "{error}; add \"{address}\" to grants.tcp, which must cover all addresses that Kafka advertises"
             ),
-            // The caller names the address. The host's text is only kept if it has another one, the resolved address.
+            // Removes the address from the error, because the caller adds it. A resolved IP address that differs from
+            // it stays.
             tcp::Error::Failed(why) if why.starts_with("cannot connect") => {
                 why.replacen(&format!(" to {address}:"), ":", 1)
             }
@@ -122,7 +123,8 @@ impl Connection {
         self.throttled_until.saturating_sub(clock::monotonic())
     }
 
-    /// Waits, by reading while no response is due. Returns early if the connection is closed.
+    /// Sleeps for `time` by reading from the idle connection until the read times out. Returns early if the connection
+    /// is closed.
     pub fn pause(&mut self, time: Duration, budget: Budget) -> Result<(), String> {
         self.stream.set_timeout(time.min(budget.next()));
         match self.stream.read(1) {

@@ -11,7 +11,8 @@ use crate::{
     sasl,
 };
 
-/// Number of timeouts that one call into the plugin may take. By default, this is 40 s of the deadline of 60 s.
+/// Maximum duration of a call into the plugin, as a multiple of the configured timeout. By default, this is 40 s of the
+/// deadline of 60 s.
 const TIMEOUTS_PER_CALL: u32 = 4;
 
 /// Maximum number of connections. The host allows 256.
@@ -55,7 +56,8 @@ impl Pool {
         self.with(address, |it| Ok(it.supports(api)))
     }
 
-    /// Sends a request. If this succeeds, the caller must call [`Pool::receive`] before it sends another one there.
+    /// Sends a request. If this succeeds, the caller must call [`Pool::receive`] before it sends another request to the
+    /// same address.
     pub fn send(
         &mut self,
         address: &Address,
@@ -98,8 +100,8 @@ impl Pool {
         self.receive(address)
     }
 
-    /// Waits while no request is in progress. A plugin can only wait for a connection, so this returns at once if
-    /// there is none.
+    /// Sleeps for `time`. No request may be in progress. A plugin can only sleep by reading from a connection, so this
+    /// returns at once if none is open.
     pub fn pause(&mut self, time: Duration) {
         self.connections
             .retain(|_, connection| connection.is_usable());

@@ -63,7 +63,8 @@ fn exchange(connection: &mut Connection, message: &str, budget: Budget) -> Resul
     if response.version >= 1
         && let lifetime_ms @ 1.. = reader.i64()?
     {
-        // The broker closes a connection that sends a request after the lifetime of its session (KIP-368).
+        // Replaces the connection after 80% of the SASL session's lifetime, because Kafka closes it on the first
+        // request after the session has expired (KIP-368).
         connection.expires = start.checked_add(Duration::from_millis(lifetime_ms as u64) / 5 * 4);
     }
     Ok(answer)

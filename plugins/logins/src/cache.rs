@@ -103,7 +103,7 @@ impl Cache {
             let Some((oldest, inserted_at)) = self.order.pop_front() else {
                 break;
             };
-            // The entry may have been replaced by a newer one.
+            // Compares the insertion times, because a newer result may have replaced the entry for this key.
             if self
                 .results
                 .get(&oldest)

@@ -48,7 +48,7 @@ pub trait Database: DeserializeOwned {
 pub struct Account {
     /// Password hash. Its salt may be binary.
     pub hash: Vec<u8>,
-    /// `None` if the user may use all topics.
+    /// Topic filters that the user may access. `None` if the user may use all topics.
     pub filters: Option<Filters>,
     pub tenant: Option<String>,
 }

@@ -71,7 +71,8 @@ impl<D: Database> Auth for Logins<D> {
         outcome
     }
 
-    /// Checks that the user of a connection can still log in. This needs neither its password nor time for a hash.
+    /// Checks that the user of a connected client can still log in. Doesn't verify a password, so it computes no slow
+    /// hash.
     fn resume(&mut self, request: &Request, _: &[u8], _: &[u8]) -> Outcome {
         let (Some(username), None) = (&request.username, &request.method) else {
             return Outcome::Denied(Denial::BadMethod);
@@ -89,7 +90,8 @@ impl<D: Database> Auth for Logins<D> {
 impl<D: Database> Logins<D> {
     fn decide(&mut self, username: &str, password: &[u8]) -> Result<Outcome, String> {
         let Some(account) = self.servers.account(username)? else {
-            // The broker refuses a user name that no authenticator accepts.
+            // Leaves an unknown user to the next authenticator. If none accepts the user, the broker refuses the
+            // client.
             return Ok(Outcome::Next);
         };
         let Some(hash) = password::normalize(&account.hash, self.salt_encoding) else {
@@ -116,7 +118,7 @@ impl<D: Database> Logins<D> {
     /// Refuses a client in a way that counts neither for the circuit breaker nor for bans.
     fn unavailable(&mut self, username: &str, error: String, now: Duration) -> Outcome {
         if !matches!(&self.logged, Some((last, at)) if *last == error && now < *at + LOG_INTERVAL) {
-            // A long name may be a token for another plugin.
+            // Truncates the user name in the log, because a long one may be a secret token for another plugin.
             log::warn(format!(
                 "cannot check the login of \"{username:.64}\": {error}"
             ));

@@ -109,7 +109,7 @@ fn intersect(one: &str, other: &str, username: &str) -> Option<String> {
     ) {
         return None;
     }
-    // The text must be literal, or the user `%c` would make both placeholders equal.
+    // `text` must contain no placeholder. Otherwise, `%u` would equal `%c` for a user with the name `%c`.
     let expands_to = |pattern: &str, text: &str| {
         pattern.contains('%') && !text.contains('%') && pattern.replace("%u", username) == text
     };

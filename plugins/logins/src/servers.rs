@@ -10,7 +10,7 @@ use crate::database::{Account, Database};
 /// Maximum duration of a lookup, as a multiple of the time for one attempt.
 const TIMEOUTS_PER_LOOKUP: u32 = 2;
 
-/// Time after its failure at which the first host is preferred again.
+/// Time after a failure of the first configured host until lookups try that host first again.
 const FAILBACK_DELAY: Duration = Duration::from_secs(10);
 
 /// Servers that have the same accounts.
@@ -80,7 +80,8 @@ impl<D: Database> Servers<D> {
                 continue;
             }
             if is_reused {
-                // A firewall may have dropped the idle connection. The server may also hang, so the others go first.
+                // Tries this host again, because a firewall may have dropped the idle connection. The other hosts come
+                // first, because this one may hang.
                 candidates.push_back(host);
             }
             if host == 0 {
@@ -109,7 +110,8 @@ impl<D: Database> Servers<D> {
             Some(connection) => connection,
             None => self.database.connect(&self.hosts[self.current], deadline)?,
         };
-        // The check comes first, because an empty replica could finish its synchronization right after the read.
+        // Checks the replica before reading the account. In the opposite order, an empty replica could miss the
+        // account, finish its synchronization, and pass the check.
         if self.check_replicas.unwrap_or(true) {
             self.database.check_replica(&mut connection, deadline)?;
         }
@@ -119,7 +121,8 @@ impl<D: Database> Servers<D> {
     }
 }
 
-/// Leaves 2 s of the default `limits.deadline` for the password hash.
+/// Returns the default timeout for one attempt, with which a lookup leaves 2 s of the default `limits.deadline` for the
+/// password hash.
 fn default_timeout_ms() -> u32 {
     1500
 }

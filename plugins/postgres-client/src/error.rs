@@ -23,7 +23,7 @@ const AMBIGUOUS_CODES: &str = "0A 20 2F 38 39 42601 42602 42622 XX000";
 /// Function of the server that checks rows against policies. Unlike the message, its name is never translated.
 const ROW_SECURITY_ROUTINE: &str = "ExecWithCheckOptions";
 
-/// A data exception that isn't the row's fault.
+/// SQLSTATE for a sequence that has reached its limit. Unlike other data exceptions, it isn't caused by the row.
 const SEQUENCE_EXHAUSTED: &str = "2200H";
 const QUERY_CANCELED: &str = "57014";
 pub const FEATURE_NOT_SUPPORTED: &str = "0A000";
@@ -46,7 +46,8 @@ pub struct ServerError {
     pub code: String,
     /// Whether the server closes the connection.
     pub is_fatal: bool,
-    /// Whether the server had accepted the parameters. Before that, it only converts them and plans the statement.
+    /// Whether the error occurred after the Bind step, in which the server only converts the parameters and plans the
+    /// statement.
     pub is_after_bind: bool,
     /// Whether the error has a context, such as a line of a trigger function.
     pub has_context: bool,
@@ -92,7 +93,7 @@ impl Error {
 }
 
 impl ServerError {
-    /// Returns whether the code doesn't tell if the row or the statement is at fault.
+    /// Returns whether both the values of a row and a faulty statement could have caused the error.
     pub fn is_ambiguous(&self) -> bool {
         let mut prefixes = AMBIGUOUS_CODES.split(' ');
         let violates_policy =
@@ -108,7 +109,7 @@ impl ServerError {
             .filter_map(<[u8]>::split_first)
         {
             match kind {
-                // Only `V` is never translated, but connection poolers don't send it.
+                // Reads both severity fields: `S` may be translated, and connection poolers don't send `V`.
                 b'S' | b'V' => error.is_fatal |= matches!(value, b"FATAL" | b"PANIC"),
                 b'C' => error.code = printable(value),
                 b'M' => error.message = printable(value),

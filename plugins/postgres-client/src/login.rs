@@ -24,7 +24,7 @@ const NONCE_BYTES: u32 = 18;
 pub struct Login<'a> {
     pub user: &'a str,
     pub password: Option<&'a str>,
-    /// `None` for the database with the name of the role.
+    /// Name of the database. `None` selects the database with the name of the role.
     pub database: Option<&'a str>,
     /// Whether TLS is required.
     pub tls: bool,

@@ -44,7 +44,7 @@ pub struct Session {
     process_id: i32,
 }
 
-/// Answer to the messages up to a Sync.
+/// Server's answer to all protocol messages up to a Sync message.
 #[derive(Default)]
 pub struct Answer {
     /// Columns of the last result row. Only set by [`Session::query`].
@@ -62,7 +62,8 @@ impl Session {
         let limit = timeout.min(deadline.saturating_sub(clock::monotonic()));
         let connection =
             tcp::Connection::connect(host, port, limit).map_err(|error| match error {
-                // The caller names the address. The host's text is only kept if it has another one, the resolved address.
+                // Removes the address from the error, because the caller adds it. A resolved IP address that differs
+                // from it stays.
                 tcp::Error::Failed(why) if why.starts_with("cannot connect") => {
                     Error::Other(why.replacen(&format!(" to {address}:"), ":", 1))
                 }
@@ -99,7 +100,7 @@ impl Session {
         self.deadline = deadline;
     }
 
-    /// Returns the process ID that the server has named at the login. Connection poolers invent one.
+    /// Returns the ID of the server process, as reported during the login. Connection poolers report a fake ID.
     pub fn process_id(&self) -> i32 {
         self.process_id
     }
@@ -110,7 +111,7 @@ impl Session {
 
     pub fn close(mut self) {
         self.deadline = clock::monotonic() + self.timeout;
-        // Without this message, the server only logs that the connection was lost.
+        // Ignores errors: the Terminate message only prevents the server from logging a lost connection.
         let _ = self.send(Request::default().terminate());
     }
 

@@ -21,7 +21,7 @@ pub struct Request(Vec<u8>);
 /// Encoded parameters of a Bind message.
 #[derive(Clone, Copy)]
 pub struct Parameters<'a> {
-    /// Two bytes for each parameter.
+    /// Format code of each parameter (text or binary), in two bytes each.
     pub formats: &'a [u8],
     /// Length and content of each parameter.
     pub values: &'a [u8],

@@ -37,7 +37,7 @@ impl Config {
             tcp::split_address(address)?;
         }
         self.login().check()?;
-        // The name becomes part of SQL statements.
+        // Restricts the name of the progress table, because it is inserted into SQL statements.
         let is_name = |name: &str| {
             name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
                 && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')

@@ -21,7 +21,8 @@ const NUMBERS_AND_TEXTS: [Oid; 9] = [20, 21, 23, 25, 700, 701, 1042, 1043, 1700]
 /// `date`, `timestamp`, `timestamptz` and `uuid`, for which `1` is not a valid value.
 const TIMES_AND_IDS: [Oid; 4] = [1082, 1114, 1184, 2950];
 
-/// Furthest step that a control row has passed.
+/// Furthest step of a statement that a control row has passed. A control row has harmless values, and shows whether the
+/// statement itself works.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Passed {
     Nothing,
@@ -46,7 +47,7 @@ impl Passed {
     }
 }
 
-/// Statement to try with control rows.
+/// Test of a statement with control rows, whose harmless values show whether the statement or a message is at fault.
 pub struct Control<'a> {
     pub statement: &'a Statement,
     /// Parameter types for one row.
@@ -73,7 +74,8 @@ impl Control<'_> {
             })?;
             passed = match result {
                 Ok(answer) if !answer.has_no_effect => Passed::Everything,
-                // A plain INSERT has no condition, so the row has met ON CONFLICT DO NOTHING.
+                // A plain INSERT can only have no effect because of ON CONFLICT DO NOTHING, so the row has passed all
+                // checks.
                 Ok(_) if self.statement.max_rows() > 1 => Passed::Checks,
                 Ok(_) => Passed::Bind,
                 Err(error) if error.code == UNIQUE_VIOLATION && !error.has_context => {

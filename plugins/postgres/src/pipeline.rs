@@ -16,8 +16,8 @@ use crate::{
     rows::{Rows, SavedRow},
 };
 
-// Limits for the isolated rows of one round trip. Their errors can quote the values, and have to fit into the network
-// buffers while the request is written.
+// Limits for one round trip when each row has its own subtransaction. The server's errors can quote the values, and
+// have to fit into the network buffers while the request is still being written.
 const MAX_ISOLATED_ROWS: usize = 100;
 const MAX_ISOLATED_BYTES: usize = 128 << 10;
 
@@ -37,18 +37,18 @@ pub struct Pipeline<'a> {
 struct Pass {
     /// Number of rows that have been run.
     rows: usize,
-    /// Reasons by row, for errors that only values cause.
+    /// Error texts by row index, for errors that only the values of a row can cause.
     invalid: BTreeMap<usize, String>,
-    /// Errors by row that can also be the fault of the statement.
+    /// Errors by row index, for errors that either the values or a faulty statement can cause.
     suspects: BTreeMap<usize, ServerError>,
-    /// Whether a row has had an effect.
+    /// Whether the statement has changed the database for at least one row.
     has_written: bool,
 }
 
 impl Pipeline<'_> {
     /// Adds all rows to a request, with up to `group` rows in each execution. One error aborts the transaction.
     pub fn together(&self, request: &mut Request, group: usize) {
-        // The rest is for message headers and statements.
+        // Reserves space for the values, plus an estimate for the headers of protocol messages and the SQL text.
         request.reserve(self.rows.encoded_bytes() + 32 * self.rows.count() + 4096);
         let mut prepared_rows = 0;
         for start in (0..self.rows.count()).step_by(group) {
@@ -87,8 +87,9 @@ impl Pipeline<'_> {
         Ok(())
     }
 
-    /// Repeats a pass if it has suspects. Fails unless they fail again while the statement works for other values.
-    /// After one pass, a fault that has started or ended in its middle would look like invalid rows.
+    /// Runs the rows again if some have failed with ambiguous errors. Returns an error unless those rows fail again
+    /// while the statement works for other values. With a single pass, a server problem that starts or ends during the
+    /// pass would look like invalid rows.
     fn confirm(&self, session: &mut Session, first: Pass) -> Result<Pass, Error> {
         let Some(&suspect) = first.suspects.keys().next() else {
             return Ok(first);
@@ -136,8 +137,8 @@ impl Pipeline<'_> {
             while next < count.min(first + MAX_ISOLATED_ROWS)
                 && request.as_bytes().len() < MAX_ISOLATED_BYTES
             {
-                // A valid row moves the savepoint behind itself, so that the rollback only undoes an invalid row. The
-                // request therefore doesn't depend on the answers.
+                // A successful row sets a new savepoint, so the unconditional rollback only undoes a failed row. Many
+                // rows can therefore be sent without waiting for answers.
                 request
                     .parse(&sql, self.types)
                     .execute(self.rows.parameters(next..next + 1))

@@ -18,7 +18,7 @@ use crate::config::Config;
 const COLUMNS: &str = "batch bigint PRIMARY KEY, connector text NOT NULL, messages integer NOT NULL DEFAULT 0, \
                        rejected text NOT NULL DEFAULT '{}', updated timestamptz NOT NULL DEFAULT now()";
 
-/// Age at which the rows that stopped instances have left are deleted.
+/// Age at which rows of the progress table are deleted if a stopped instance has left them behind.
 const RETENTION: &str = "30 days";
 
 /// Maximum length of all stored reasons of a batch. With escape sequences, the row stays below the limit for reading it.
@@ -29,7 +29,7 @@ const MAX_STORED_CHARS: usize = 1 << 20;
 pub struct Progress {
     /// Number of messages that have an outcome.
     pub messages: usize,
-    /// Reasons by the index of the message.
+    /// Reasons for rejecting messages, by their index in the batch.
     pub rejected: BTreeMap<usize, String>,
 }
 

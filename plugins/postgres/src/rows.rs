@@ -22,7 +22,7 @@ const MICROS_PER_DAY: i64 = 86_400_000_000;
 /// Limit for times in milliseconds, at about 250,000 years. It keeps the microseconds within an `i64`.
 const MAX_TIME_MS: f64 = 8e15;
 
-/// Largest range in which a float represents all integers.
+/// Magnitude up to which an `f64` represents all integers exactly.
 const MAX_EXACT_FLOAT: f64 = (1_u64 << 53) as f64;
 
 #[derive(Clone, Copy)]
@@ -64,7 +64,7 @@ impl<'a> Rows<'a> {
         }
     }
 
-    /// Returns an empty list for the same parameters.
+    /// Returns a list without rows that has the same templates and parameter types.
     pub fn empty(&self) -> Self {
         Rows::new(self.templates, self.types)
     }
@@ -172,7 +172,7 @@ fn encode(
             let micros =
                 micros_since_2000(number).ok_or_else(|| invalid("the time is out of range"))?;
             if oid == DATE {
-                // `MAX_TIME_MS` is less than 100 million days.
+                // The number of days fits in 32 bits, because `MAX_TIME_MS` is less than 100 million days.
                 wire::put_value(
                     values,
                     &(micros.div_euclid(MICROS_PER_DAY) as i32).to_be_bytes(),

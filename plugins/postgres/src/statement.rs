@@ -13,7 +13,7 @@ const COMMANDS: [&str; 7] = [
     "INSERT", "UPDATE", "DELETE", "MERGE", "WITH", "SELECT", "CALL",
 ];
 
-/// Maximum number of rows in one INSERT. More rows take longer to parse than they save.
+/// Maximum number of rows in one INSERT. With more rows, parsing the longer statement costs more time than it saves.
 const MAX_COMBINED_ROWS: usize = 50;
 
 #[derive(Debug, Deserialize)]

@@ -30,7 +30,7 @@ use crate::{
 /// Size of the encoded rows at which a transaction ends. It limits the memory for statements that repeat the payload.
 const MAX_TRANSACTION_BYTES: usize = 8 << 20;
 
-/// Maximum size of a row that is kept as a control row.
+/// Maximum size of a written row that is saved to test later whether the statement still works.
 const MAX_CONTROL_BYTES: usize = 256 << 10;
 
 /// Settings for one transaction. With `synchronous_commit = off`, a crash would lose confirmed rows.
@@ -47,7 +47,7 @@ pub struct History {
     max_rows: Option<usize>,
     /// Whether the server has refused the statement with several rows, as it does with set-returning functions.
     needs_single_rows: bool,
-    /// Recently written row, which serves as a control row.
+    /// Recently written row. After an ambiguous error, it is tried again to test whether the statement still works.
     written: Option<SavedRow>,
 }
 
@@ -177,7 +177,7 @@ impl Writer<'_> {
                         && rows.parameters(row..row + 1).values.len() <= MAX_CONTROL_BYTES
                 });
                 written = latest.map(|row| rows.save(row)).or(written);
-                // Slow growth keeps further timeouts rare.
+                // Raises the row limit by only an eighth, so that further timeouts are rare.
                 if rows.count() == max_rows {
                     self.history.max_rows = Some(max_rows + max_rows.div_ceil(8));
                 }

@@ -65,7 +65,8 @@ fn input(message: &Message, timestamp_ms: Option<u64>) -> Input<'_> {
     Input::from(fields).with_metadata(None, None, None)
 }
 
-/// Adds the properties of the original, including those with which bridges detect loops.
+/// Creates a message from a rule's output and the properties of the original message, including those with which
+/// bridges detect loops.
 fn complete(Output { topic, payload }: Output, rule: &Rule, original: &Message) -> Message {
     let is_same_payload = payload == original.payload;
     Message {

@@ -9,12 +9,12 @@ use dunlin_sdk::{
 use serde::Deserialize;
 use serde_json::Value as Json;
 
-/// Valid rule.
+/// Validated rule with parsed templates.
 pub struct Rule {
     pub filter: String,
     pub direction: Option<Direction>,
     pub split: Option<Template>,
-    /// Conditions, each after its parsed placeholder.
+    /// Conditions of the rule, each with the placeholder that selects the value to test.
     pub when: Vec<(Template, Condition<String>)>,
     pub topic: Template,
     pub payload: Template,
@@ -50,7 +50,8 @@ impl Rule {
 
     /// Returns a result for the message, or for each of its items, unless a condition is false.
     pub fn apply(&self, input: &Input<'_>) -> Vec<Result<Output, String>> {
-        // Conditions on the whole message are tested once, and may exclude one that can't be split.
+        // Tests the conditions that don't use `{item}` once, before splitting. A message that they exclude then causes
+        // no error if it can't be split.
         let mut outcomes = Vec::with_capacity(self.when.len());
         for (place, condition) in &self.when {
             let outcome = (!place.uses_item()).then(|| holds(place, condition, input));
@@ -76,7 +77,7 @@ impl Rule {
                 }
                 results
             }
-            // Without the array, `{item}` is missing too, which a condition may exclude.
+            // A missing array is no error if a condition is false without `{item}`, which is then missing as well.
             Err(_) if split.lacks_value(input) && self.accepts(input, &outcomes) == Ok(false) => {
                 Vec::new()
             }
@@ -84,8 +85,8 @@ impl Rule {
         }
     }
 
-    /// Returns the message that clears the rule's retained result, for an original that clears its own topic. Returns
-    /// `None` if the rule's topic depends on the payload.
+    /// Returns the message that clears the rule's retained result, when an empty retained message clears the original
+    /// topic. Returns `None` if the rule's topic depends on the payload.
     pub fn clear(&self, input: &Input<'_>) -> Option<Output> {
         Some(Output {
             topic: self.render_topic(input).ok()?,

@@ -2,20 +2,20 @@
 
 use std::path::PathBuf;
 
-/// Reason why the grants, key sets or TLS files of a plugin cannot be used. Strings after a name are the findings of
-/// the parser for that value.
+/// Reason why the grants, key sets or TLS files of a plugin cannot be used. `Pattern`, `KeySet` and
+/// `File` contain the invalid pattern, name or path, followed by the cause.
 #[derive(Debug, thiserror::Error)]
 pub enum SettingsError {
-    #[error("too many origins: {0}")]
+    #[error("too many HTTP origins are granted: {0}")]
     TooManyOrigins(usize),
     /// An HTTP origin is malformed. The message quotes it.
     #[error("{0}")]
     Origin(String),
-    #[error("{count} patterns, at most {max} are allowed")]
+    #[error("{count} HOST:PORT patterns are granted, but at most {max} are allowed")]
     TooManyPatterns { count: usize, max: usize },
     #[error("{0:?}: {1}")]
     Pattern(String, String),
-    #[error("too many key sets: {0}")]
+    #[error("too many key sets are configured: {0}")]
     TooManyKeySets(usize),
     #[error("key set {0:?}: {1}")]
     KeySet(String, String),

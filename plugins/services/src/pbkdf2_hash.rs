@@ -7,9 +7,10 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD_NO_PAD;
 use ring::pbkdf2::{self, Algorithm, PBKDF2_HMAC_SHA256, PBKDF2_HMAC_SHA512};
 
-/// Limits a verification to a few seconds, together with the length of the digest.
+/// Maximum number of PBKDF2 rounds. Together with the limit for the digest's length, it bounds a
+/// verification to a few seconds.
 const MAX_ROUNDS: u32 = 2_000_000;
-/// Wrong passwords could match a shorter digest.
+/// Allowed length of the digest. Wrong passwords could match a shorter one.
 const DIGEST_BYTES: RangeInclusive<usize> = 16..=128;
 
 /// Hash of the form `PBKDF2$ALGORITHM$ROUNDS$SALT$DIGEST`, with salt and digest in base64.

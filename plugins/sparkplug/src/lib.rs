@@ -35,13 +35,15 @@ impl Plugin for Sparkplug {
 
 impl Filter for Sparkplug {
     fn on_publish(&mut self, _: &Client, message: &Message) -> Verdict {
-        // An empty message is no birth. On the topic of a certificate, it deletes that of a retired device.
+        // An empty message is not a birth certificate. It may pass even below `$sparkplug/certificates/`, to delete the
+        // retained certificate of a retired device.
         if message.payload.is_empty() {
             return Verdict::Pass;
         }
         if message.topic.starts_with(CERTIFICATES) {
             return Verdict::Drop(format!("only the broker publishes below {CERTIFICATES}"));
         }
+        // Publishes a retained copy of the birth certificate, as Sparkplug requires of an aware MQTT server:
         // [tck-id-conformance-mqtt-aware-nbirth-mqtt-retain] [tck-id-conformance-mqtt-aware-dbirth-mqtt-retain]
         let topic = format!("{CERTIFICATES}{}", message.topic);
         if let Err(error) = broker::publish(&topic, &message.payload, message.qos, true) {

@@ -25,7 +25,8 @@ pub fn matches(expected: &Value, found: &Value) -> bool {
     }
 }
 
-/// Removes the texts of a connector's errors and outcomes for which any text is expected.
+/// Removes the reason from each error or outcome in a connector's answer for which the test case
+/// accepts any reason.
 pub fn generalize(mut answer: Value, expected: &Value) -> Value {
     if expected["error"] == true && answer["error"].is_string() {
         answer["error"] = true.into();

@@ -46,7 +46,8 @@ use recorded::Network;
 mod connector;
 mod recorded;
 
-// The broker runs compiled plugins with these modules, so that both accept the same test cases.
+// The broker also uses these public modules to test compiled plugins, so that it accepts the same
+// test cases as native tests.
 #[doc(hidden)]
 pub mod compare;
 #[doc(hidden)]

@@ -21,7 +21,7 @@ type Tokens = Box<dyn FnMut(&str, &str) -> Result<String, TokenError>>;
 
 thread_local! {
     static BROKER: RefCell<Broker> = RefCell::default();
-    // Separate from `BROKER`, because these functions may access it.
+    // The test's callbacks are stored outside `BROKER`, because they may borrow it while they run.
     pub(super) static HTTP: RefCell<Option<Http>> = const { RefCell::new(None) };
     pub(super) static TCP: RefCell<Option<Tcp>> = const { RefCell::new(None) };
     pub(super) static TOKENS: RefCell<Option<Tokens>> = const { RefCell::new(None) };

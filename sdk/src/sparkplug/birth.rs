@@ -12,9 +12,9 @@ use super::{
 /// Metrics that an edge node or a device has declared in its NBIRTH or DBIRTH message.
 #[derive(Clone, Debug, Default)]
 pub struct Birth {
-    /// Sorted by name.
+    /// Declared metrics, sorted by name.
     metrics: Vec<Declaration>,
-    /// Indexes into `metrics`.
+    /// Index into `metrics` for each alias.
     aliases: BTreeMap<u64, usize>,
     timestamp: Option<u64>,
 }
@@ -41,8 +41,8 @@ impl Birth {
         })
     }
 
-    /// Returns whether a payload has an earlier timestamp, so that its aliases may have had other
-    /// meanings.
+    /// Returns whether this birth certificate has a later timestamp than a payload. The payload's
+    /// aliases may then refer to other metrics.
     pub fn is_newer_than(&self, payload: &[u8]) -> bool {
         let other = decompress(payload)
             .and_then(|content| Message::parse(&content)?.integer(payload::TIMESTAMP));

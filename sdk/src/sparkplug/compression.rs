@@ -35,7 +35,8 @@ pub fn decompress(payload: &[u8]) -> Result<Cow<'_, [u8]>> {
     refuse_envelope(content)
 }
 
-/// Like [`complete_prefix`], for a truncated payload that may be compressed.
+/// Returns the part of a truncated payload that can be decoded, like [`complete_prefix`], but first
+/// decompresses the payload if it is compressed.
 ///
 /// # Errors
 /// If the compressed data is damaged.
@@ -75,7 +76,8 @@ fn refuse_envelope(content: Vec<u8>) -> Result<Cow<'static, [u8]>> {
 /// Decompresses at most one byte more than the limit.
 fn inflate(body: &[u8], content: &mut Vec<u8>) -> io::Result<usize> {
     let limit = MAX_JSON_BYTES as u64 + 1;
-    // The metric `algorithm` of the envelope is optional, so the header of the data decides.
+    // Detects the compression from the first bytes, because the envelope's metric `algorithm` is
+    // optional.
     if body.starts_with(GZIP_MAGIC) {
         MultiGzDecoder::new(body).take(limit).read_to_end(content)
     } else {

@@ -25,7 +25,7 @@ pub enum Error {
     TooLong,
     /// A birth certificate has more than 65,536 metrics.
     TooManyMetrics,
-    /// The payload is only valid without its birth certificate.
+    /// The payload doesn't match its birth certificate, but can be decoded without it.
     BirthMismatch,
 }
 

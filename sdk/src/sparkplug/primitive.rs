@@ -10,14 +10,16 @@ use super::{
 };
 use crate::encoding;
 
-/// Writes the scalar in the six fields from the number `first`, or `null` if there is none.
+/// Writes a scalar value, or `null` if there is none. `first` is the lowest of six consecutive
+/// field numbers, one for each scalar type.
 pub fn scalar(
     json: &mut Writer,
     message: &Message<'_>,
     first: usize,
     data_type: Option<DataType>,
 ) -> Result {
-    // The field decides instead of the type, because encoders disagree on the field for UInt32.
+    // Uses whichever field is present instead of the one for the declared type, because encoders
+    // disagree on the field for UInt32.
     match (0..6).find_map(|offset| Some((offset, message.field(first + offset)?))) {
         None => json.value(()),
         Some((0, Field::Integer(bits))) => integer(json, u64::from(bits as u32), data_type),
@@ -30,7 +32,7 @@ pub fn scalar(
     }
 }
 
-/// Writes an array if that is the type of the bytes, and otherwise Base64.
+/// Writes bytes as a JSON array if `data_type` is an array type, and otherwise as Base64.
 pub fn bytes(json: &mut Writer, bytes: &[u8], data_type: Option<DataType>) -> Result {
     use DataType::*;
     match data_type {
@@ -74,7 +76,8 @@ fn numbers<const N: usize, T: Serialize>(
     })
 }
 
-/// Writes booleans that are encoded as their number, followed by one bit each, from the highest.
+/// Writes a boolean array. Its encoding is the number of elements, followed by one bit for each,
+/// starting with the most significant bit.
 fn booleans(json: &mut Writer, mut bytes: &[u8]) -> Result {
     let count = u32::from_le_bytes(take_array(&mut bytes)?) as usize;
     if count.div_ceil(8) > bytes.len() {

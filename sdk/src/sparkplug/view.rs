@@ -42,7 +42,8 @@ pub fn to_json_with_latest(payload: &[u8], birth: Option<&Birth>) -> Result<Stri
 
 fn convert(payload: &[u8], birth: Option<Declarations<'_>>) -> Result<String> {
     let message = Message::parse(payload)?;
-    // Many short texts are valid messages that consist of unknown fields.
+    // Requires a known field, because many short texts parse as Protocol Buffers with only unknown
+    // fields.
     if (payload::TIMESTAMP..=payload::BODY).all(|number| message.field(number).is_none()) {
         return Err(Error::Malformed("it has neither a timestamp nor metrics"));
     }

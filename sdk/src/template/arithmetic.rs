@@ -98,7 +98,8 @@ fn significant(number: f64) -> Option<f64> {
     format!("{number:.decimals$e}").parse().ok()
 }
 
-/// Adds with the precision of the larger term, whose error would show in a small difference.
+/// Adds two numbers, and rounds the sum to the precision of the larger one. Otherwise, its
+/// floating-point error would be visible when the numbers nearly cancel out.
 fn sum(a: f64, b: f64) -> Option<f64> {
     let larger = a.abs().max(b.abs()).max(f64::MIN_POSITIVE);
     let decimals = (f64::from(f64::DIGITS - 1) - larger.log10().floor()).max(0.0) as usize;

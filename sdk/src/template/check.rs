@@ -33,7 +33,8 @@ pub fn check(text: &str, parts: &[Part], escape: Escape) -> Result<(), ParseErro
         undouble_braces(&mut sample[literal_start..span.start], escape);
         sample[span.clone()].fill(b'x');
         if escape == Escape::Json && *json == JsonContext::Value {
-            // An array, because only strings are valid as names of members.
+            // Uses an empty array as the sample value. Unlike a string, it is invalid as the name
+            // of a member, so the check refuses a placeholder in that position.
             sample[span.clone()].fill(b' ');
             (sample[span.start], sample[span.end - 1]) = (b'[', b']');
         }

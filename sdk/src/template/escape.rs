@@ -201,7 +201,8 @@ impl<'b> Output<'b> {
             source,
             Source::Topic | Source::Levels(_) | Source::MultiWildcard(_) | Source::Named(_)
         ) || placeholder.filters.contains(&Filter::Levels);
-        // The filter of a rule decides which levels `{1}` and `{#}` can be.
+        // `{1}` and `{#}` may start the topic with `$`, because the configured topic filter
+        // restricts their values.
         let is_wildcard = matches!(source, Source::SingleWildcard(_) | Source::MultiWildcard(_));
         let reason = if text.contains(['+', '#', '\0']) {
             "a topic must not contain wildcards or U+0000"

@@ -14,16 +14,17 @@ use super::{
 };
 use crate::{encoding, rfc3339};
 
-/// Numbers that are times from 1973 to 5138 in seconds, but before 1974 in milliseconds.
+/// Timestamps that are probably in seconds by mistake: they mean the years 1973 to 5138 in seconds,
+/// but a time before 1974 in milliseconds.
 const PROBABLY_SECONDS: Range<u64> = 100_000_000..100_000_000_000;
 
 /// Kind of value that the destination of a placeholder accepts.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Expected {
     Any,
-    /// No binary data.
+    /// The value must not be binary data.
     Text,
-    /// No binary data, and `{payload}` is parsed as JSON.
+    /// The value must not be binary data, and `{payload}` is parsed as JSON.
     Json,
 }
 
@@ -125,7 +126,8 @@ fn evaluate_with<'a, 'm: 'a>(
             (Filter::Rfc3339, Ok(value)) => time(&value).map(Short::rfc3339).map(Evaluated::Time),
             (Filter::Date, Ok(value)) => time(&value).map(Short::date).map(Evaluated::Time),
             (Filter::Seconds, Ok(value)) => {
-                // The value may be a duration, such as an uptime, so any size is plausible.
+                // Doesn't refuse values that look like seconds, because the value may be a
+                // duration, such as an uptime.
                 milliseconds(&value).map(|ms| Evaluated::Number(Short::integer(ms / 1_000)))
             }
         };

@@ -63,7 +63,9 @@ enum BirthSource<'a> {
     None,
     Given(&'a Birth),
     Lazy(&'a LazyBirth),
-    /// Function of the broker and index of the message, as in [`MetadataSource::Broker`].
+    /// Host function that decodes the payload with the retained birth certificate, and the index of
+    /// the message in its batch. It is a pointer so that only plugins that use it import the
+    /// function.
     Broker(BrokerDecode, usize),
 }
 

@@ -78,7 +78,7 @@ impl<'t> Parser<'t> {
                 self.expect(".")?;
                 Source::Property(self.name("")?)
             }
-            // A plugin may have its own placeholder with one of the following names.
+            // A plugin's own placeholders take precedence over the built-in names in this `match`.
             word => match (self.scope.names.iter().position(|name| *name == word), word) {
                 (Some(index), _) => Source::Named(index),
                 (None, "message_id") => Source::Metadata(Metadata::MessageId),
@@ -244,7 +244,8 @@ impl<'t> Parser<'t> {
 
     fn number(&mut self) -> Result<usize, ParseError> {
         let start = self.at;
-        // The range must not depend on the platform.
+        // Parses a `u32` instead of a `usize`, so that the allowed range is the same on all
+        // platforms.
         let number = self.take(|c| c.is_ascii_digit()).parse::<u32>();
         let number = number.map_err(|_| self.error(start, "expected a number"))?;
         Ok(number as usize)

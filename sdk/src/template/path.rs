@@ -41,7 +41,8 @@ fn child<'a>(mut json: &'a str, step: &Step) -> Option<&'a str> {
             let mut found = None;
             while let Some(key) = scan::next_item(&mut json) {
                 let value = scan::next_item(&mut json);
-                // Escape sequences only make a name longer.
+                // Skips decoding a key that is too short to match: quotes and escape sequences only
+                // make it longer than the name.
                 if key.len() >= name.len() + 2 && scan::unquote(key) == name.as_str() {
                     found = value;
                 }

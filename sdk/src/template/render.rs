@@ -286,7 +286,8 @@ impl Template {
         }
     }
 
-    /// Appends the result. `unescaped` applies to the kinds of results that accept binary data.
+    /// Appends the rendered template to `buffer`. `unescaped` is the kind of value that
+    /// placeholders may have with `Escape::None` and `Escape::Url`, which can accept binary data.
     fn write(
         &self,
         input: &Input<'_>,

@@ -4,7 +4,8 @@ use std::{borrow::Cow, collections::HashMap};
 
 use super::{error::Reason, scan};
 
-/// Maximum size of an array or object that is split. The broker accepts no more derived messages.
+/// Maximum number of items in an array or object that is split. It equals the broker's limit for
+/// the messages derived from one message.
 const MAX_ITEMS: usize = 10_000;
 
 /// Value of a placeholder.
@@ -90,7 +91,8 @@ impl<'a> Value<'a> {
         let mut items: Vec<Item<'a>> = Vec::with_capacity(members.len());
         let mut positions = HashMap::with_capacity(members.len());
         for (name, value) in members {
-            // As in paths, the last member with a name counts, which is the one that a schema checks.
+            // Of several members with the same name, the last one counts, as it does in paths and
+            // in schema validation.
             let position = *positions.entry(name.clone()).or_insert(items.len());
             match items.get_mut(position) {
                 Some(earlier) => earlier.value = value,

@@ -16,7 +16,7 @@ use crate::{
     plugin::bridge::{Direction, MAX_CHUNK_MESSAGES},
 };
 
-/// Keys of which each test case has exactly one.
+/// JSON keys that name the request of a test case. Each test case has exactly one of them.
 const REQUESTS: [&str; 7] = [
     "authenticate",
     "authorize",
@@ -27,7 +27,8 @@ const REQUESTS: [&str; 7] = [
     "poll",
 ];
 
-/// Objects and their fields that only native tests may omit, because the broker always sets them.
+/// Required fields of a test case, each with the JSON pointer of its object. The broker always sets
+/// them, so only the SDK's native tests may omit them.
 const REQUIRED: [(&str, &str); 6] = [
     ("/authenticate", "client_id"),
     ("/authenticate/certificate", "subject"),

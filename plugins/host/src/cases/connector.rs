@@ -19,12 +19,12 @@ use crate::{
     },
 };
 
-/// Call that a test case makes after `check` and `open`.
+/// Connector function that a test case calls after `check` and `open`.
 #[derive(Clone, Debug)]
 pub(crate) enum ConnectorCall {
-    /// `deliver`, with each message of the delivery in the broker's form.
+    /// Call of `deliver`, with its arguments and its messages converted to the broker's type.
     Deliver(Delivery, Vec<MappedMessage>),
-    /// `poll`, followed by `commit` if it returns messages.
+    /// Call of `poll`, followed by `commit` if it returns messages.
     Poll(PollLimits),
 }
 

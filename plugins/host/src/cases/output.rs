@@ -41,7 +41,7 @@ pub(super) fn outcome_json(outcome: &CheckedOutcome, rules: Option<&[auth::Rule]
             Denial::NotAuthorized => json!({"denied": "not-authorized"}),
             Denial::BadMethod => json!({"denied": "bad-method"}),
             Denial::Unavailable(what) => json!({"denied": "unavailable", "what": what}),
-            // Not reached, because `auth_convert` creates only the denials above.
+            // Not reached, because `auth_convert` creates no other kinds of denials.
             other => json!({"denied": other.to_string()}),
         },
         CheckedOutcome::Next => json!({"next": true}),

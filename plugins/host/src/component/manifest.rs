@@ -27,7 +27,8 @@ pub struct Manifest {
     /// plugins.
     #[serde(default)]
     pub topics: Vec<String>,
-    /// Whether a filter plugin describes itself again when it is configured, with other `topics`.
+    /// Whether a filter plugin's `topics` depend on its configuration. The host then calls
+    /// `describe` again after `configure`.
     #[serde(default)]
     pub configures_topics: bool,
     /// Topic filters for the messages that a filter plugin neither changes nor drops.
@@ -42,7 +43,8 @@ pub struct Manifest {
     /// Whether a filter plugin sees and sets topics without the publisher's mount point.
     #[serde(default)]
     pub uses_client_topics: bool,
-    /// Whether the messages that a filter plugin publishes belong to the message that it filters.
+    /// Whether the messages that a filter plugin publishes are derived from the filtered message,
+    /// and are only published if that message is accepted.
     #[serde(default)]
     pub derives_messages: bool,
     /// JSON Schema of the configuration. `None` if the plugin has no configuration.

@@ -14,7 +14,8 @@ use crate::{
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Inspection {
-    /// Class of the plugin, unless it is loaded as a mapper.
+    /// Class of the plugin. A filter that can also serve as a bridge plugin has the class of a
+    /// filter.
     pub class: PluginClass,
     /// Name of the WIT world that the component implements.
     pub world: &'static str,

@@ -189,7 +189,7 @@ fn new_context(
 ) -> Result<Arc<PluginContext>, String> {
     let http = match grants.http.as_slice() {
         [] => None,
-        // Each instance of a connector has its own client.
+        // Connectors get no shared HTTP client, because each of their instances has its own.
         _ if class == PluginClass::Connector => None,
         origins => Some(HttpClient::new(origins).map_err(|error| format!("grants.http: {error}"))?),
     };

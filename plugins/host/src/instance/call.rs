@@ -19,7 +19,8 @@ const MAX_CPU_OVERRUN: Duration = Duration::from_micros(500);
 /// operation, but at most a tenth of the remaining time.
 const PROCESSING_TIME: Duration = Duration::from_millis(50);
 
-/// Time that is reserved for a connector, which has to answer for a whole batch.
+/// Time before the deadline of a connector's call that is reserved for processing the result of a
+/// network operation. It is long because the result may concern a whole batch.
 const CONNECTOR_PROCESSING_TIME: Duration = Duration::from_secs(1);
 
 /// Lifecycle phase of an instance, which determines its permitted imports.
@@ -108,7 +109,8 @@ impl PluginCall {
     }
 
     fn ticks(&self, time: Duration) -> u64 {
-        // The ticks of connectors vary in length, and each of them checks for cancellation.
+        // Connectors are checked at every timer tick, to notice cancellation and because the
+        // interval between their ticks varies.
         if self.is_connector() {
             return 1;
         }
@@ -136,7 +138,8 @@ impl PluginCall {
     /// # Errors
     /// If the call is cancelled or the deadline has passed.
     pub(crate) fn check_deadline(&self) -> Result<(), HostTrap> {
-        // Host functions for inline plugins never wait, so `on_epoch_end` covers their time.
+        // Inline plugins need no check here: their host functions never wait, so the CPU time limit
+        // in `on_epoch_end` includes the time in those functions.
         let has_time = self.is_inline() || Instant::now() < self.deadline;
         if has_time && !self.is_cancelled() {
             Ok(())

@@ -10,7 +10,8 @@ use std::{
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// Time for which a reading is reused, and so the maximum error of a measurement.
+/// Time for which a reading of the thread's CPU clock is reused. It is also the maximum error of a
+/// measurement.
 const RESOLUTION: Duration = Duration::from_micros(100);
 
 thread_local! {

@@ -36,7 +36,8 @@ pub trait Broker: Send + Sync + 'static {
 pub(crate) struct Effects {
     effects: Vec<Effect>,
     bytes: usize,
-    /// Published messages, while a filter that derives messages is called. Otherwise `None`.
+    /// Messages that a filter plugin has derived from the filtered message during the current call.
+    /// `None` in all calls that don't derive messages.
     pub(crate) derived: Option<Vec<DerivedMessage>>,
 }
 
@@ -111,8 +112,9 @@ impl Effects {
         self.effects.push(Effect::Disconnect(client_id));
     }
 
-    /// Passes the requests of a plugin to the broker. Most plugin calls make no requests. If the call was about
-    /// the client of a tenant, topics and client IDs are those of that tenant.
+    /// Passes a plugin's publish and disconnect requests to the broker. If `client_id`, the client
+    /// that caused the call, belongs to a tenant, their topics and client IDs get that tenant's
+    /// prefix.
     pub(crate) fn execute(&mut self, plugin: &str, client_id: Option<&str>, broker: &dyn Broker) {
         if self.effects.is_empty() {
             return;
@@ -127,7 +129,8 @@ impl Effects {
                     }
                 }
             } else if client_id.is_some() && effect.target().starts_with(tenant::PREFIX) {
-                // The client may have supplied the name.
+                // The plugin may have taken the topic or client ID from the client, which must not
+                // be able to reach into a tenant.
                 tracing::warn!(
                     plugin,
                     client_id,

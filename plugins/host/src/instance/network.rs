@@ -86,7 +86,7 @@ pub(crate) struct LiveNetwork {
     /// Open connections by handle. `tcp` limits their number.
     connections: HashMap<u32, TcpConnection>,
     last_handle: u32,
-    /// Time spent in network operations since it was last taken.
+    /// Time spent in network operations since the last call of `take_waiting_time`.
     waited: Duration,
 }
 

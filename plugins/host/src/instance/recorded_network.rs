@@ -13,7 +13,7 @@ const MAX_SENT_BYTES: usize = 64 << 20;
 /// Recorded replies, and the data that the connector has sent.
 #[derive(Default)]
 pub(crate) struct RecordedNetwork {
-    /// Servers for future connections.
+    /// Recorded servers that the plugin hasn't connected to yet, one for each further connection.
     servers: VecDeque<RecordedServer>,
     /// Servers that the connector has connected to, with the bytes that it has sent to them. The
     /// index is the handle of the connection.

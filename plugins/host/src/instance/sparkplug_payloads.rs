@@ -2,9 +2,11 @@
 
 use dunlin_sdk::sparkplug::{self, LazyBirth};
 
-/// Copies of the payloads that may have a birth certificate, by their ascending index in the batch.
+/// Copies of the Sparkplug B payloads in a plugin call, each with its index in the batch and its
+/// birth certificate. Sorted by index.
 ///
-/// The host decodes them, because a large certificate would exceed the deadline of a filter.
+/// The host decodes the payloads, because a filter plugin would exceed its deadline on a large
+/// birth certificate.
 #[derive(Default)]
 pub(crate) struct SparkplugPayloads(Vec<(usize, Box<[u8]>, LazyBirth)>);
 

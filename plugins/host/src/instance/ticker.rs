@@ -35,7 +35,7 @@ struct State {
     connectors_in_flight: AtomicUsize,
     /// Whether the thread has stopped ticking at the interval [`TICK`].
     parked: AtomicBool,
-    /// Whether the thread has stopped ticking for connectors too.
+    /// Whether the timer thread has stopped completely, including the slow ticks for connectors.
     asleep: AtomicBool,
     stop: AtomicBool,
 }

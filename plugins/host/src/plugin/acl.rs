@@ -34,8 +34,8 @@ const UNAVAILABLE: AccessResponse = AccessResponse {
     validity: Validity::Once,
 };
 
-/// Time charged to a client for a request that is too large to pass to the plugin. It pays for
-/// checking the size.
+/// CPU time charged to a client for a request that is too large to pass to the plugin. It accounts
+/// for checking the size.
 const OVERSIZED_REQUEST_TIME: Duration = Duration::from_micros(10);
 
 impl AclPlugin {

@@ -41,9 +41,10 @@ pub struct AuthPlugin {
     /// Limits the number of plugin calls that run at the same time. Each call owns its permit, so
     /// the permit stays taken if the caller stops waiting.
     permits: Arc<Semaphore>,
-    /// Limits the checks of connected users to a quarter of the instances, so that logins get the rest.
+    /// Limits the periodic rechecks of connected users to a quarter of the plugin's instances, so
+    /// that the other instances stay available for logins.
     recheck_permits: Semaphore,
-    /// `None` if the plugin doesn't import `tcp`.
+    /// Network destinations that the plugin may connect to. `None` if it doesn't import `tcp`.
     network: Option<Arc<NetworkGrants>>,
 }
 
@@ -127,7 +128,8 @@ impl AuthPlugin {
         let (core, network) = (Arc::clone(&self.core), self.network.clone());
         let call = spawn_blocking(move || {
             let answer = if Instant::now() < until {
-                // Before the login, anybody can claim the names of a tenant.
+                // The call counts for no tenant's circuit breaker, because an unauthenticated
+                // client could claim to belong to any tenant.
                 let caller = Caller {
                     client_id: Some(&request.client_id),
                     tenant: None,
@@ -212,7 +214,8 @@ fn provide_network(
     grants: Option<&NetworkGrants>,
 ) -> wasmtime::Result<()> {
     if let (None, Some(grants)) = (&state.network, grants) {
-        // HTTP requests use the client that all instances share, and only its deadline ends a call.
+        // This network only serves TCP, because HTTP requests use the client that all instances
+        // share. Auth calls are never cancelled: only their deadline ends them.
         let network = grants.for_instance(0, &Cancellation::new());
         state.network = Some(network.map_err(wasmtime::Error::msg)?);
     }

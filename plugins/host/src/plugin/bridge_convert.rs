@@ -85,8 +85,8 @@ pub enum BridgeOutput {
 }
 
 impl BridgeOutput {
-    /// Adds `before`, the number of messages in earlier plugin calls, to the index. It then refers
-    /// to the whole batch.
+    /// Converts an index within one plugin call to an index within the whole batch. `before` is the
+    /// number of messages in earlier calls.
     pub(crate) fn offset_by(self, before: usize) -> Self {
         match self {
             Self::Pass(index) => Self::Pass(before + index),

@@ -16,8 +16,8 @@ use parking_lot::Mutex;
 
 use crate::plugin::breaker::{Admission, Breaker, EXPIRY};
 
-/// Number of client breakers up to which any client gets one. Faults of a client that gets none
-/// count for the shared breaker.
+/// Number of per-client circuit breakers above which only reserved ones are created. Faults of a
+/// client without its own breaker count for the shared breaker.
 const MAX_CLIENTS: usize = 1_024;
 
 /// Number of client breakers that a tenant can have even if others have used up `MAX_CLIENTS`.
@@ -36,7 +36,7 @@ pub(crate) struct ClientBreakers {
 
 #[derive(Default)]
 struct Clients {
-    /// The key is the hash of the client ID, which may have 64 KiB.
+    /// Circuit breakers by the hash of the client ID, because the ID itself may have 64 KiB.
     by_id: HashMap<u64, ClientBreaker>,
     /// Earliest time at which a breaker can expire.
     next_expiry: Option<Instant>,
@@ -56,7 +56,7 @@ pub(crate) enum ClientFault {
     First,
     /// The plugin has recently failed for this client.
     Repeated,
-    /// The client's breaker has opened for this time.
+    /// The fault has opened the client's breaker. Contains the length of the pause.
     Paused(Duration),
 }
 

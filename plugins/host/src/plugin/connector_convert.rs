@@ -23,7 +23,7 @@ use crate::{
 /// Maximum length of a reason or an error from a connector. Longer texts are truncated.
 const MAX_REASON_BYTES: usize = 1_024;
 
-/// Task of a connector instance.
+/// Direction in which a connector instance transfers messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConnectorDirection {
     /// Send messages to the remote system.
@@ -39,7 +39,7 @@ pub struct ConnectorMessage<'a> {
     pub message: BridgeMessage<'a>,
     /// Time at which the broker accepted the message, in milliseconds since 1970.
     pub timestamp_ms: u64,
-    /// ID and publisher.
+    /// Message ID, and the client ID and user name of the publisher.
     pub metadata: MessageMetadata<'a>,
 }
 

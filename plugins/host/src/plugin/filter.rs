@@ -58,7 +58,8 @@ impl FilterPlugin {
         })
     }
 
-    /// Passes a message to an instance. The outcome includes the messages that it has derived.
+    /// Passes a message to a plugin instance. The outcome includes the messages that the plugin has
+    /// derived from it.
     pub(crate) fn call_guest(
         &self,
         store: &mut Store<InstanceState>,
@@ -67,7 +68,8 @@ impl FilterPlugin {
         message: filter::Message<'_>,
     ) -> Result<FilterOutcome, GuestError> {
         if self.derives_messages() {
-            // A derived message may contain the whole payload.
+            // Raises the size limit for data from the plugin, because a derived message may contain
+            // the whole payload.
             store.set_hostcall_fuel(self.core.limits.answer_bytes + message.payload.len());
             store.data_mut().effects.derived = Some(Vec::new());
         }
@@ -81,7 +83,7 @@ impl FilterPlugin {
         Ok(FilterOutcome::Replace(Replacement { derived, ..changes }))
     }
 
-    /// Decides about a message for which the plugin has no answer.
+    /// Decides whether to accept a message for which the plugin has failed or is paused.
     fn failure_outcome(&self, topic: TopicName<'_>, error: &PluginError) -> FilterOutcome {
         let is_observed = self.observed_topics.matches(topic);
         let is_oversized =
@@ -104,7 +106,8 @@ impl FilterPlugin {
     fn time_limit(&self, payload: &[u8]) -> TimeLimit {
         let mut bytes = payload.len();
         if self.uses_births && dunlin_sdk::sparkplug::is_compressed(payload) {
-            // The content may be large, so a failure must not pause the plugin for other clients.
+            // A compressed payload may expand to a large one, so it always counts as a large
+            // request. A failure then doesn't pause the plugin for other clients.
             bytes = bytes
                 .saturating_mul(COMPRESSION_RATIO)
                 .max(DEADLINE_PAYLOAD_BYTES);
@@ -190,14 +193,15 @@ impl PublishFilter for FilterPlugin {
 /// the deadline. Parsing 8 KiB of JSON takes half a millisecond.
 const DEADLINE_PAYLOAD_BYTES: usize = 8 << 10;
 
-/// Payload size for which a plugin that derives messages gets one more deadline. Two bytes can be
-/// an element of an array, which becomes a message.
+/// Number of payload bytes for which a plugin that derives messages gets one more deadline. It is
+/// small because each array element can become a message, and may take only two bytes.
 const DERIVING_PAYLOAD_BYTES: usize = 512;
 
-/// Assumed ratio of the content of a compressed Sparkplug payload to its size.
+/// Assumed ratio of a Sparkplug payload's decompressed size to its compressed size.
 const COMPRESSION_RATIO: usize = 8;
 
-/// Maximum number of additional deadlines for derived messages, whose number is limited, too.
+/// Maximum number of additional deadlines for deriving messages. A fixed limit is enough, because
+/// the number of derived messages is limited.
 const MAX_DERIVING_DEADLINES: usize = 32;
 
 /// Returns a fault if a message is too large for the plugin.

@@ -111,7 +111,7 @@ impl<'c> Caller<'c> {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PluginError {
     /// The plugin was not called, because a circuit breaker of the caller is open.
-    #[error("paused, because it keeps failing")]
+    #[error("the plugin is paused, because it keeps failing")]
     BreakerOpen,
     /// The call failed, or no instance was available for it.
     #[error("{0}")]
@@ -136,9 +136,10 @@ impl From<wasmtime::Error> for GuestError {
 /// Time limit of a plugin call.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum TimeLimit {
-    /// Number of deadlines that the call may take.
+    /// Time limit as a multiple of the plugin's configured deadline.
     Deadlines(u32),
-    /// Number of deadlines for a request that is so large that it may cause a failure.
+    /// Time limit as a multiple of the plugin's configured deadline, for a request whose size alone
+    /// may make the plugin fail.
     LargeRequest(u32),
     /// Time at which the call must end, set by the caller.
     Until(Instant),
@@ -242,8 +243,8 @@ impl<W: World> PluginCore<W> {
         }
     }
 
-    /// Asks the client's circuit breaker first, so that a paused client doesn't use up the probe of
-    /// the shared breaker.
+    /// Asks the circuit breakers whether a call may run. Asks the client's breaker first, so that a
+    /// paused client doesn't use up the probe of the shared breaker.
     fn admit<'c>(&self, caller: Caller<'c>, now: Instant) -> Option<Admissions<'c>> {
         let client = match caller.client_id {
             Some(id) => Some((id, self.client_breakers.admit(id, now)?)),
@@ -263,7 +264,8 @@ impl<W: World> PluginCore<W> {
         }
         let (plugin, now) = (&*self.context.name, Instant::now());
         let mut counts_for_shared = true;
-        // No client can cause the failure to create an instance.
+        // A failure to create an instance doesn't count for the client's breaker, because no client
+        // can cause it.
         let client = admissions.client.filter(|_| kind != FaultKind::Configure);
         if let Some((client_id, admission)) = client {
             let fault = self
@@ -391,7 +393,8 @@ impl<W: World> PluginCore<W> {
     /// Returns the manifest of a configured instance as JSON text.
     pub(crate) fn describe_configured(&self) -> Result<String, Fault> {
         let mut instance = self.new_instance()?;
-        // The manifest may repeat parts of the configuration.
+        // Raises the size limit for the answer, because the manifest may repeat parts of the
+        // configuration.
         instance
             .store
             .set_hostcall_fuel(self.limits.answer_bytes + self.config.len());
@@ -467,7 +470,8 @@ impl<W: World> PluginCore<W> {
         }
     }
 
-    /// Counts a message that has passed a paused plugin. The pause itself is already logged.
+    /// Counts a message that was accepted unfiltered because the plugin is paused. Doesn't log,
+    /// because the start of the pause was logged.
     pub(crate) fn count_skipped_call(&self) {
         self.faults.add(FaultKind::Paused);
     }

@@ -38,7 +38,7 @@ pub(crate) struct TenantBreakers {
     tenants: Mutex<Tenants>,
 }
 
-/// Effects of a fault that the operator should know.
+/// Consequences of a plugin fault for a tenant, which the caller logs.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct TenantFault {
     /// Length of the pause, if the fault has opened the tenant's breaker.
@@ -63,7 +63,8 @@ struct Tenant {
     charged_faults: u32,
     /// Whether the tenant's latest call has failed.
     is_failing: bool,
-    /// Whether the budget has stopped a call since the tenant's last successful one.
+    /// Whether a call of the tenant was refused since its last successful one, because the fault
+    /// budget was used up.
     was_stopped: bool,
 }
 
@@ -82,7 +83,8 @@ impl TenantBreakers {
         let Some(tenant) = tenants.find(name) else {
             return Some(Admission::Ordinary);
         };
-        // The budget comes first, so that a stopped call doesn't use up the breaker's probe.
+        // Checks the fault budget before the breaker, so that a call that the budget refuses
+        // doesn't use up the breaker's probe.
         if is_exhausted && tenant.is_failing {
             tenant.was_stopped = true;
             return None;

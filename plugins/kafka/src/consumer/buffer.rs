@@ -13,7 +13,7 @@ pub struct Buffer {
     batches: Vec<u8>,
     /// Number of bytes in `batches` that have been decoded.
     consumed: usize,
-    /// Aborted transactions that start after the decoded batches, the next one last.
+    /// Aborted transactions that start after the decoded batches, sorted by descending first offset.
     aborted: Vec<Aborted>,
     /// Producers whose current transaction is aborted.
     aborting: BTreeSet<i64>,
@@ -41,8 +41,8 @@ impl Buffer {
         }
     }
 
-    /// Passes the records from `next` on to `accept`, and advances `next`. Skips transaction markers and aborted
-    /// records. If `accept` breaks, its record stays in the buffer.
+    /// Passes each record at or after the position `next` to `accept`, and advances `next`. Skips transaction markers
+    /// and aborted records. If `accept` returns `Break`, that record stays in the buffer.
     pub fn read(
         &mut self,
         next: &mut Mark,
@@ -54,7 +54,8 @@ impl Buffer {
                 while current.consumed < current.records.len() {
                     let mut reader = Reader(&current.records[current.consumed..]);
                     let record = current.header.record(&mut reader)?;
-                    // A response starts with the whole batch that contains the requested offset.
+                    // Skips records before the requested offset. Kafka returns the whole record batch that contains
+                    // that offset.
                     if record.offset >= next.offset {
                         if accept(&record).is_break() {
                             return Ok(ControlFlow::Break(()));

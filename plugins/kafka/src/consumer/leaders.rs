@@ -11,7 +11,7 @@ use crate::{
     },
 };
 
-/// Returns the first or the next offsets. The result contains all requested partitions.
+/// Returns the earliest or the latest offset of each requested partition.
 pub fn list_offsets(
     cluster: &mut Cluster,
     topic: &str,
@@ -51,8 +51,8 @@ pub fn list_offsets(
 /// End of an epoch in a leader's log, `None` if the leader cannot tell, or the reason why it hasn't answered.
 pub type EpochEnd = Result<Option<Mark>, String>;
 
-/// Asks a leader where epochs end. Each partition has its expected leader epoch, and the epoch to look up. Returns one
-/// result for each of them.
+/// Asks a partition leader for the offsets at which leader epochs end. Each entry of the request contains the expected
+/// current leader epoch and the epoch to look up. Returns one result for each entry.
 pub fn epoch_ends(
     cluster: &mut Cluster,
     address: &Address,

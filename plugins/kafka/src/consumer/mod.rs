@@ -35,26 +35,29 @@ const MAX_BUFFERED_BYTES: usize = 8 << 20;
 /// Memory that a header takes in addition to its name and value.
 const HEADER_OVERHEAD: usize = 48;
 
-/// Longest wait for records if there are several leaders. An idle leader delays the records of the others by it.
+/// Maximum time that a fetch waits for records if there are several leaders. An idle leader delays the records of the
+/// other leaders by this time.
 const SHARED_WAIT: Duration = Duration::from_millis(100);
 
 /// Minimum interval between warnings about problems that only affect some partitions.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Time without a fetch after which the metadata is requested again. A fetch only names its topic, so it wouldn't
-/// notice if that has been deleted and created again in the meantime.
+/// Time without a fetch after which the metadata is requested again. A fetch identifies its topic only by name, so it
+/// wouldn't notice that the topic has been deleted and created again.
 const MAX_UNWATCHED_TIME: Duration = Duration::from_secs(1);
 
 pub struct Consumer {
     cluster: Cluster,
     positions: Positions,
-    /// Fetched data with the index of its topic and its partition. Positions only change otherwise while it is empty.
+    /// Fetched records, each buffer with the index of its topic and its partition number. While any buffer exists, only
+    /// reading from it changes the consumer's positions.
     buffers: VecDeque<(usize, usize, Buffer)>,
     /// Whether messages have been returned since the last call of `commit`.
     unconfirmed: bool,
     /// Whether the last requests returned data, so that the next ones shouldn't wait for an idle leader.
     busy: bool,
-    /// Rotates the order of brokers and partitions, because the first ones can use up the size limits.
+    /// Counter that rotates the order of brokers and partitions in fetches, because the first ones can use up the size
+    /// limits.
     turn: usize,
     /// Monotonic time until which warnings are suppressed.
     quiet_until: Duration,
@@ -104,7 +107,8 @@ impl Consumer {
             messages = self.drain(consume, limits, &mut problem);
             if let Some(problem) = &problem {
                 self.cluster.invalidate();
-                // An error makes the host pause, which would also delay the partitions that work.
+                // Returns an error only if this poll has no messages, because the host then pauses the connector, which
+                // also delays the partitions that work.
                 if messages.is_empty() && (self.busy || !answered) {
                     return Err(problem.clone());
                 }
@@ -144,7 +148,8 @@ impl Consumer {
         for topic in &self.positions.topics {
             for (partition, position) in (0..).zip(&topic.partitions) {
                 match self.cluster.leader(&topic.name, partition) {
-                    // `prepare` has reported why the check has failed.
+                    // Skips a partition whose check for log truncation has failed. `prepare` has already reported that
+                    // error.
                     Ok((_, leader_epoch)) if position.may_be_truncated(leader_epoch) => {}
                     Ok((address, leader_epoch)) => {
                         let offset = position.next.offset;

@@ -15,7 +15,7 @@ const RENEWAL_INTERVAL: Duration = Duration::from_secs(3600);
 
 pub struct Positions {
     group: Group,
-    /// Start for the partitions of a topic for which the group has no offsets.
+    /// Where to start reading a topic for which the consumer group has no committed offsets.
     start: Edge,
     pub topics: Vec<Topic>,
     /// Monotonic time at which all offsets are committed again.
@@ -59,8 +59,8 @@ impl Positions {
         }
     }
 
-    /// Commits the confirmed offsets that the group doesn't have. Returns the first problem of a single partition, whose
-    /// offset the next call commits again.
+    /// Commits the confirmed offsets that differ from those of the consumer group. Returns the first error that affects
+    /// only one partition. The next call commits that partition's offset again.
     pub fn commit(&mut self, cluster: &mut Cluster) -> Result<Option<String>, String> {
         let now = clock::monotonic();
         let renew = now >= self.renewal;

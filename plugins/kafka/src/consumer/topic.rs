@@ -20,25 +20,25 @@ use crate::{
 
 pub struct Topic {
     pub name: String,
-    /// Log to which the positions belong.
+    /// Kafka cluster and topic ID for which the positions in `partitions` are valid.
     pub origin: Origin,
     /// Partitions by number.
     pub partitions: Vec<Position>,
-    /// Whether the topic has been missing or replaced since the last partition was added. All records of a topic that
-    /// is created later are new.
+    /// Whether the topic was missing or was created again since partitions were last added. Such a topic is read from
+    /// its beginning, because all its records are new.
     is_new: bool,
 }
 
 pub struct Position {
-    /// Place of the next record to return.
+    /// Position of the next record to return to the host.
     pub next: Mark,
-    /// Place up to which the host has stored all records.
+    /// Position up to which the MQTT broker has stored all records.
     pub confirmed: Mark,
-    /// Place that the group has stored.
+    /// Position that is committed in the consumer group.
     pub committed: Option<Mark>,
-    /// Whether Kafka has answered that `next` doesn't exist.
+    /// Whether Kafka has answered `OFFSET_OUT_OF_RANGE` for the position `next`.
     pub out_of_range: bool,
-    /// Epoch of the last leader whose log has been compared with `next`.
+    /// Latest leader epoch for which `next` has been checked for log truncation.
     checked_epoch: i32,
 }
 
@@ -77,19 +77,22 @@ impl Topic {
     ) -> Result<(), String> {
         let count = self.identify(cluster).map_err(|code| code.to_string())?;
         let added = self.add_partitions(cluster, group, count, start);
-        // The point of truncation is more exact than the end of the log, so it must be found first.
+        // Handles truncations first. Resetting an out-of-range position to the end of the log would skip the records
+        // that were written after the truncation.
         let corrected = self
             .follow_truncations(cluster)
             .and_then(|()| self.reset_out_of_range(cluster, group));
         added.and(corrected)
     }
 
-    /// Forgets the positions if they belong to another log. Returns the number of partitions.
+    /// Discards the positions if the topic has been created again or is in another cluster. Returns the number of
+    /// partitions.
     fn identify(&mut self, cluster: &Cluster) -> Result<usize, Code> {
         let topic = cluster.topic(&self.name).inspect_err(|code| {
             if *code == Code::UNKNOWN_TOPIC_OR_PARTITION {
                 self.is_new = true;
-                // Without IDs, the group tells whether the topic was really gone: Kafka deletes its offsets with it.
+                // Without a topic ID, reloads the positions from the consumer group. If the topic was really deleted,
+                // Kafka has also deleted the group's offsets.
                 if self.origin.topic == 0 {
                     self.partitions.clear();
                 }
@@ -131,7 +134,8 @@ impl Topic {
             return Ok(());
         }
         let stored = group.fetch(cluster, &self.name, new.end)?;
-        // After the first start, partitions without an offset have been added later.
+        // The configured start only applies the first time. Afterwards, a partition without a committed offset is new,
+        // and is read from its beginning.
         let is_first_start = !self.is_new && self.partitions.is_empty() && stored.is_empty();
         let start = if is_first_start {
             start
@@ -145,7 +149,8 @@ impl Topic {
             if origin.is_none_or(|origin| origin.cluster != self.origin.cluster) {
                 mark.epoch = -1;
             }
-            // A commit for the old topic can arrive after the new one has been created.
+            // Ignores an offset for a deleted topic of the same name. Its commit can arrive after the topic was created
+            // again.
             if !origin.is_some_and(|origin| self.origin.replaces(origin)) {
                 committed.insert(partition, mark);
             }
@@ -170,8 +175,8 @@ impl Topic {
         Ok(())
     }
 
-    /// Goes back to where the log of a new leader differs from the consumed records (KIP-320). After an unclean
-    /// election or a power failure, Kafka gives the offsets of lost records to new ones.
+    /// Rewinds each position to the offset at which a new leader's log diverges from the consumed records (KIP-320).
+    /// After an unclean election or a power failure, Kafka reuses the offsets of lost records.
     fn follow_truncations(&mut self, cluster: &mut Cluster) -> Result<(), String> {
         let mut requests = BTreeMap::<Address, Vec<_>>::new();
         for (partition, position) in (0..).zip(&self.partitions) {
@@ -216,7 +221,7 @@ impl Topic {
         result
     }
 
-    /// Moves positions that don't exist to the nearest offset that does.
+    /// Moves each out-of-range position to the nearest offset that exists.
     fn reset_out_of_range(
         &mut self,
         cluster: &mut Cluster,
@@ -232,7 +237,8 @@ impl Topic {
         }
         let earliest = list_offsets(cluster, &self.name, &affected, Edge::Earliest)?;
         let latest = list_offsets(cluster, &self.name, &affected, Edge::Latest)?;
-        // Without IDs, only the deleted offsets of the group tell a new topic from a truncated one.
+        // Without a topic ID, a topic that was created again looks like a truncated one, except that Kafka has deleted
+        // the offsets of the consumer group.
         let count = self.partitions.len() as i32;
         let is_replaced = self.origin.topic == 0
             && self.partitions.iter().any(|it| it.committed.is_some())
@@ -245,7 +251,7 @@ impl Topic {
             let (first, end) = (earliest[&partition], latest[&partition]);
             let position = &mut self.partitions[partition as usize];
             position.out_of_range = false;
-            // The offset can be valid, because the error may have come from a former leader.
+            // Leaves an offset within the range unchanged: the out-of-range error may have come from a former leader.
             if position.next.offset < first.offset {
                 position.reset(&self.name, partition, "has been deleted", first);
             } else if position.next.offset > end.offset {

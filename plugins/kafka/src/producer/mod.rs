@@ -22,8 +22,8 @@ use sequences::Sequences;
 use unknown::Unknown;
 use work::Work;
 
-/// Pauses after rounds with errors. They cover the creation of a topic and the move of a leader. Longer problems are
-/// left to the host's retries.
+/// Pauses before successive retries of failed Produce requests. They are long enough for Kafka to create a topic or
+/// move a leader. If a problem lasts longer, the host retries the batch.
 const RETRY_PAUSES: [Duration; 4] = [
     Duration::ZERO,
     Duration::from_millis(100),
@@ -35,7 +35,7 @@ pub struct Producer {
     cluster: Cluster,
     sequences: Sequences,
     unknown: Unknown,
-    /// Batch that was answered with `retry`.
+    /// State of the last batch, if the host has to retry some of its messages.
     unfinished: Option<Work>,
 }
 
@@ -97,7 +97,8 @@ impl Producer {
             {
                 return Ok(work);
             }
-            // Kafka would take other records with the sequence numbers of an abandoned batch for duplicates.
+            // Switches to a new producer ID. If new records reused the sequence numbers of the abandoned batch, Kafka
+            // would discard them as duplicates.
             Some(_) => self.sequences = Sequences::default(),
             None => {}
         }

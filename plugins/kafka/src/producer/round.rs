@@ -29,14 +29,14 @@ const REQUEST_BYTES: usize = 950_000;
 const RECORD_OVERHEAD: usize = 24;
 const BATCH_OVERHEAD: usize = 128;
 
-/// State of one round.
+/// State of one round of Produce requests, with at most one request to each partition leader.
 pub struct Round<'a> {
     pub config: &'a Config,
     pub cluster: &'a mut Cluster,
     pub sequences: &'a mut Sequences,
     pub unknown: &'a mut Unknown,
     pub work: &'a mut Work,
-    /// First error that calls for a retry.
+    /// First error of the round that requires a retry.
     pub error: Option<String>,
 }
 
@@ -61,8 +61,8 @@ impl Round<'_> {
         self.error.map_or(Ok(()), Err)
     }
 
-    /// Assigns records to partitions. They stay there if the topic gets more partitions, because Kafka may have
-    /// written them already.
+    /// Assigns records to partitions. A record keeps its partition if the topic gets more partitions, because Kafka may
+    /// have written it already.
     fn assign(&mut self) {
         for (topic, records) in mem::take(&mut self.work.unassigned) {
             match self.cluster.leaders(&topic) {
@@ -146,7 +146,7 @@ impl Round<'_> {
                 batches.push((partition.0.as_str(), partition.1, sealed.bytes.as_slice()));
             }
         }
-        // The broker gives up first, so that the error says why.
+        // Kafka's timeout is shorter than that of the connection, so that Kafka's error with the cause arrives in time.
         let timeout = self.config.timeout() / 5 * 4;
         let body = |out: &mut Vec<u8>, _| produce::encode(out, &batches, timeout);
         self.cluster.pool.send(address, PRODUCE, body)
@@ -192,13 +192,15 @@ impl Round<'_> {
                 self.unknown.clear(topic, *number);
                 metrics::add("produced_bytes", sealed.bytes.len() as u64);
             }
-            // The data may have been damaged on the way. Before version 2.4, Kafka also uses this code for invalid records.
+            // Sends the batch once more, because it may have been damaged in transit. Before version 2.4, Kafka also
+            // uses this code for invalid records.
             Code::CORRUPT_MESSAGE if sealed.attempts == 1 => queue.sealed = Some(sealed),
             Code::MESSAGE_TOO_LARGE
             | Code::RECORD_LIST_TOO_LARGE
             | Code::INVALID_RECORD
             | Code::CORRUPT_MESSAGE => {
-                // A refused batch uses no sequence numbers, but Kafka may have accepted an earlier attempt.
+                // Kafka may have accepted an earlier attempt, which would have used the sequence numbers. The partition
+                // then needs a new producer ID.
                 if sealed.attempts > 1 + u32::from(*code == Code::CORRUPT_MESSAGE) {
                     self.sequences.restart(partition, sealed.sequence);
                 }
@@ -207,7 +209,7 @@ impl Round<'_> {
                     self.work.outcomes[record.index] = Some(Outcome::Rejected(reason()));
                 }
             }
-            // The records would only get older.
+            // Uses the current time, because Kafka would refuse the old timestamps in every retry.
             Code::INVALID_TIMESTAMP if self.config.timestamp != Timestamp::Message => {
                 if sealed.is_restamped {
                     self.error.get_or_insert_with(reason);
@@ -237,11 +239,13 @@ impl Round<'_> {
             }
             _ => {
                 queue.sealed = Some(sealed);
-                // A broker that is no longer a replica also calls a partition unknown, so only metadata decides that.
+                // `UNKNOWN_TOPIC_OR_PARTITION` rejects no records here, because a broker that is no longer a replica
+                // also returns it. Only the metadata shows that a partition doesn't exist.
                 if *code != Code::UNKNOWN_TOPIC_OR_PARTITION
                     && self.unknown.is_final(self.config, topic, None, *code)
                 {
-                    // Without earlier attempts, the sequence numbers are certainly unused.
+                    // If Kafka has refused the only attempt, the sequence numbers are unused, and the partition can
+                    // keep its producer ID.
                     queue.sealed.take_if(|sealed| sealed.attempts == 1);
                     let records = self.abandon(partition);
                     self.work.reject(records, &reason());

@@ -11,12 +11,12 @@ use crate::{
     protocol::{api::INIT_PRODUCER_ID, produce, records::Sequence},
 };
 
-/// Number of partitions above which all of them start again with a new producer ID.
+/// Number of tracked partitions above which all sequence numbers are discarded, and a new producer ID is requested.
 const MAX_PARTITIONS: usize = 50_000;
 
 #[derive(Default)]
 pub struct Sequences {
-    /// First sequence of the newest producer ID, which no partition outside of `next` has used.
+    /// Initial sequence of the newest producer ID, for partitions that have no entry in `next`.
     first: Option<Sequence>,
     next: BTreeMap<Partition, Sequence>,
 }

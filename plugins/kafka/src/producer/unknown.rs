@@ -6,7 +6,7 @@ use dunlin_sdk::clock;
 
 use crate::{config::Config, protocol::code::Code};
 
-/// Number of destinations above which all are forgotten.
+/// Number of refused topics and partitions above which all entries are discarded.
 const MAX_DESTINATIONS: usize = 10_000;
 
 /// Monotonic time at which Kafka first refused each topic or partition.
@@ -37,7 +37,7 @@ impl Unknown {
                 | Code::INVALID_TOPIC_EXCEPTION
         );
         if !refused {
-            // Kafka has another problem with the topic, and that time must not count.
+            // The topic has another kind of error, so its `unknown_topic_timeout_ms` starts again.
             self.0.retain(|(name, _), _| name != topic);
         }
         if !from_message || !refused {
@@ -56,12 +56,14 @@ impl Unknown {
         }
     }
 
-    /// Forgets all errors, so that the time of an outage doesn't count. A starting broker may not know all topics yet.
+    /// Discards all errors, so that an outage doesn't count towards `unknown_topic_timeout_ms`. A Kafka broker that is
+    /// starting may not know all topics yet.
     pub fn reset(&mut self) {
         self.0.clear();
     }
 
-    /// Limits the memory for destinations. Called between batches, so that a batch's timeout always expires.
+    /// Discards all entries if there are too many. Only called between batches, because it restarts
+    /// `unknown_topic_timeout_ms`, which could then never expire for the current batch.
     pub fn trim(&mut self) {
         if self.0.len() > MAX_DESTINATIONS {
             self.0.clear();

@@ -20,7 +20,7 @@ use crate::{
     },
 };
 
-/// Header with the time of a message whose record has a later timestamp.
+/// Name of the record header that holds the time of the MQTT message if the record has a later timestamp.
 const TIME_HEADER: &[u8] = b"dunlin-timestamp";
 
 /// Name of a topic and number of a partition.
@@ -46,7 +46,7 @@ pub struct Record {
     pub timestamp: i64,
     /// Whether `timestamp` is the time of the message.
     has_message_time: bool,
-    /// Place in [`Work::bodies`].
+    /// Byte range of the encoded key, value and headers in [`Work::bodies`].
     pub body: Range<usize>,
     placement: Placement,
 }
@@ -59,7 +59,8 @@ enum Placement {
 /// Records for one partition.
 pub struct Queue {
     pub records: VecDeque<Record>,
-    /// Record batch with the first records. It is repeated unchanged until Kafka accepts or refuses it.
+    /// Encoded record batch with the first records of the queue. It is sent unchanged until Kafka accepts or refuses
+    /// it.
     pub sealed: Option<Sealed>,
     /// Maximum number of records in the next record batch. It shrinks to isolate a record that Kafka refuses.
     pub max_records: usize,
@@ -70,9 +71,9 @@ pub struct Sealed {
     pub bytes: Vec<u8>,
     pub records: usize,
     pub sequence: Sequence,
-    /// Number of times that it has been sent.
+    /// Number of times that the record batch has been sent.
     pub attempts: u32,
-    /// Whether Kafka has refused its timestamps, so that they have been replaced.
+    /// Whether the timestamps of the records were replaced with the current time, because Kafka refused them.
     pub is_restamped: bool,
 }
 
@@ -238,7 +239,7 @@ fn encode_body(
         Some(template) => render("key", template, input, scratch)?,
     };
     let key = Some(key).filter(|key| !key.is_empty());
-    // Records without a key also keep the order of their MQTT topic.
+    // Without a key, the MQTT topic selects the partition, so that the messages of one topic stay in order.
     let hash = key_hash(key.unwrap_or(mqtt_topic));
     out.varbytes(key);
 

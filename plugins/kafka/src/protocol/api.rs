@@ -28,7 +28,7 @@ pub const FIND_COORDINATOR: Api = Api::new("FindCoordinator", 10, 1, 2, 2);
 pub const SASL_HANDSHAKE: Api = Api::new("SaslHandshake", 17, 1, 1, i16::MAX);
 pub const API_VERSIONS: Api = Api::new("ApiVersions", 18, 0, 0, i16::MAX);
 pub const INIT_PRODUCER_ID: Api = Api::new("InitProducerId", 22, 0, 1, 1);
-/// Older versions need a permission that only brokers have.
+/// OffsetForLeaderEpoch request. Versions before 3 need a permission that only Kafka brokers have.
 pub const OFFSET_FOR_LEADER_EPOCH: Api = Api::new("OffsetForLeaderEpoch", 23, 3, 3, i16::MAX);
 pub const SASL_AUTHENTICATE: Api = Api::new("SaslAuthenticate", 36, 0, 1, i16::MAX);
 
@@ -51,7 +51,7 @@ impl Api {
 
     /// Returns how long the client has to wait after a response before it sends the next request.
     pub fn throttle_time(self, version: i16, response: &[u8]) -> Duration {
-        // The field is the last one in Produce responses, and the first one in all others.
+        // The throttle time is the last field of a Produce response, and the first field of other responses.
         let field = if self == PRODUCE {
             response.last_chunk()
         } else {

@@ -83,8 +83,9 @@ impl Compression {
                 while !input.is_empty() {
                     let mut header = [0; 6];
                     input.read_exact(&mut header)?;
-                    // The highest levels declare up to 128 MiB even for a few bytes, and the decoder would fill that
-                    // before it returns any. No frame within the size limit can use more than the limit.
+                    // Limits the window size of the frame. The highest compression levels declare up to 128 MiB even
+                    // for a few bytes, and the decoder fills the window before it returns data. A frame within the size
+                    // limit never needs a window above that limit.
                     if header[4] & ZSTD_SINGLE_SEGMENT == 0 {
                         header[5] = header[5].min(MAX_ZSTD_WINDOW);
                     }

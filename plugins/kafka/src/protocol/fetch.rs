@@ -62,7 +62,7 @@ pub fn encode(out: &mut Vec<u8>, version: i16, from: &[(&str, i32, Position)], w
     }
 }
 
-/// Topic, partition and response of each partition.
+/// Topic name, partition number and fetched data for each partition in a Fetch response.
 pub type Partitions<'a> = Vec<(&'a str, i32, Fetched<'a>)>;
 
 /// Returns the error code of the whole request, and the partitions.

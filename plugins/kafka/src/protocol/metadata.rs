@@ -42,9 +42,9 @@ pub struct Leader {
     pub epoch: i32,
 }
 
-/// Available topic.
+/// Metadata of a topic for which Kafka has reported no error.
 pub struct Topic {
-    /// ID, which changes if the topic is created again. Brokers before version 2.8 have none, which is 0.
+    /// Topic ID, which changes if the topic is created again. 0 for Kafka before version 2.8, which has no topic IDs.
     pub id: u128,
     /// Leaders by partition, of which there is at least one.
     pub leaders: Vec<Leader>,

@@ -5,7 +5,7 @@ use super::{
     wire::{Malformed, Reader, Writer},
 };
 
-/// Place in the log of a partition.
+/// Position in the log of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Mark {
     /// Offset of the next record. Negative in a response if there is none.
@@ -14,13 +14,13 @@ pub struct Mark {
     pub epoch: i32,
 }
 
-/// Offset of a group with the text that its consumer has attached.
+/// Committed offset of a consumer group, and the metadata string that was committed with it.
 pub type Commit<'a> = (Mark, &'a str);
 
 /// Topic, partition, error code and result of each partition.
 pub type Results<'a, T> = Vec<(&'a str, i32, (Code, T))>;
 
-/// End of a partition, with the timestamp that stands for it in a request.
+/// Beginning or end of a partition's log. The value is the special timestamp that selects it in a ListOffsets request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Edge {

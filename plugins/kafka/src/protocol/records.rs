@@ -9,7 +9,7 @@ use super::{
 /// Maximum number of headers that are read from a record.
 const MAX_HEADERS: i64 = 1000;
 
-/// Size of the base offset and the length, which the length doesn't include.
+/// Size of the first two fields of a record batch, base offset and length. The value of the length field excludes them.
 const PREFIX_BYTES: usize = 12;
 const MAGIC_AT: usize = 16;
 const CRC_AT: usize = MAGIC_AT + 1;

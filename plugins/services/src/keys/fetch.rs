@@ -188,12 +188,12 @@ impl SharedState {
             Err(error) => {
                 let has_old_keys = state.keys.is_ok();
                 if has_old_keys {
-                    tracing::warn!(url, error, "cannot fetch keys, keeping the previous keys");
+                    tracing::warn!(url, error, "cannot fetch token keys, keeping the previous keys");
                 } else {
                     tracing::warn!(
                         url,
                         error,
-                        "cannot fetch keys, rejecting tokens until a fetch succeeds"
+                        "cannot fetch token keys, rejecting tokens until a fetch succeeds"
                     );
                 }
                 if !has_old_keys {

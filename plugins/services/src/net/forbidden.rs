@@ -38,7 +38,8 @@ fn kind_v4(address: Ipv4Addr) -> Option<&'static str> {
         [0, ..] => Some(UNSPECIFIED),
         [169, 254, ..] => Some(LINK_LOCAL),
         [224..=239, ..] | [255, 255, 255, 255] => Some(MULTICAST),
-        // Alibaba Cloud, Azure and Oracle Cloud. Other providers use link-local addresses.
+        // Metadata services of Alibaba Cloud, Azure and Oracle Cloud. Other providers use
+        // link-local addresses.
         [100, 100, 100, 200] | [168, 63, 129, 16] | [192, 0, 0, 192] => Some(METADATA),
         _ => None,
     }
@@ -54,11 +55,11 @@ fn kind_v6(address: Ipv6Addr) -> Option<&'static str> {
         | [0, 0, 0, 0, 0xffff, 0, high, low]
         | [0x64, 0xff9b, 0 | 1, _, _, _, high, low]
         | [0x2002, high, low, ..] => embedded(high, low),
-        // Teredo addresses contain it with inverted bits (RFC 4380, 4).
+        // Teredo addresses contain an IPv4 address with inverted bits (RFC 4380, 4).
         [0x2001, 0, .., high, low] => embedded(!high, !low),
         [0xfe80..=0xfebf, ..] => Some(LINK_LOCAL),
         [0xff00..=0xffff, ..] => Some(MULTICAST),
-        // AWS, Google Cloud, Oracle Cloud and Akamai.
+        // Metadata services of AWS, Google Cloud, Oracle Cloud and Akamai.
         [0xfd00, 0xec2, 0, 0, 0, 0, 0, _]
         | [0xfd20, 0xce, 0, 0, 0, 0, 0, 0x254]
         | [0xfd00, 0xc1, 0, 0, 0, 0, 0xa9fe, 0xa9fe]

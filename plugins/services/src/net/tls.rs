@@ -38,9 +38,9 @@ pub struct TlsFiles {
 pub struct ClientTls {
     /// `None` if there are no trusted root certificates.
     config: Option<Arc<ClientConfig>>,
-    /// Name to send instead of the host.
+    /// Server name to send in the TLS handshake (SNI) instead of the host.
     server_name: Option<ServerName<'static>>,
-    /// Whether errors can refer to the settings of a connector.
+    /// Whether error messages may suggest changing a `tls` setting, which only some clients have.
     has_settings: bool,
 }
 
@@ -76,7 +76,8 @@ impl ClientTls {
         let server_name = files.server_name.clone();
         Ok(Self {
             config: client_config(&roots, trust, identity)?,
-            // A common name need not be a host name.
+            // Sends the configured name (SNI) only if it is a valid server name. It may instead be
+            // a certificate's common name, which can be any text.
             server_name: server_name.and_then(|name| name.try_into().ok()),
             has_settings: true,
         })
@@ -159,7 +160,8 @@ impl TrustedRoots {
     }
 }
 
-/// Returns `None` if no server could be trusted. Without `trust`, a certificate must name its host.
+/// Creates the rustls configuration, or returns `None` if there are neither root nor pinned
+/// certificates. Without `trust`, a server's certificate must be valid for its host.
 fn client_config(
     roots: &TrustedRoots,
     trust: Option<Trust>,
@@ -200,7 +202,8 @@ fn parse_file<T>(
             Err(format!("larger than {} MiB", MAX_FILE_BYTES >> 20))
         }
         Ok(_) => {
-            // PEM is ASCII. This removes byte order marks, and the other half of UTF-16.
+            // PEM is ASCII, so removing all other bytes drops byte order marks and the zero bytes
+            // of UTF-16.
             pem.retain(|byte| (1..0x80).contains(byte));
             parse(&String::from_utf8_lossy(&pem))
         }

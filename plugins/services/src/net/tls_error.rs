@@ -4,7 +4,7 @@ use rustls::{AlertDescription, CertificateError, Error, OtherError};
 
 const PIN: &str = "set tls.pinned_certificates to a copy of it";
 
-/// Returns the cause of an error, and the fix if a setting is one.
+/// Returns the cause of a TLS error, and a suggested fix if changing a setting can help.
 pub(super) fn explain(error: &Error) -> (String, Option<&'static str>) {
     match error {
         Error::InvalidCertificate(error) => {

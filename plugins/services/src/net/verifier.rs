@@ -55,8 +55,8 @@ impl ServerCertVerifier for Verifier {
         Ok(ServerCertVerified::assertion())
     }
 
-    // The usual functions for signatures refuse certificates of version 1, so both methods take the
-    // key from the certificate themselves.
+    // The signature functions of rustls refuse X.509 version 1 certificates, so the methods for TLS
+    // 1.2 and 1.3 extract the public key themselves.
     fn verify_tls12_signature(
         &self,
         message: &[u8],
@@ -66,7 +66,8 @@ impl ServerCertVerifier for Verifier {
         let key = public_key(certificate)?;
         let key = webpki::RawPublicKeyEntity::try_from(&key)
             .map_err(|_| CertificateError::BadEncoding)?;
-        // In TLS 1.2, a scheme doesn't determine the curve.
+        // Tries all algorithms of the signature scheme, because in TLS 1.2 it doesn't determine the
+        // curve.
         let schemes = self.algorithms.mapping.iter();
         let mut candidates = schemes
             .filter(|it| it.0 == signed.scheme)
@@ -101,8 +102,9 @@ fn verify_name(
     common_name: Option<&str>,
     name: &str,
 ) -> Result<(), Error> {
-    // A common name such as `project:instance` is no host name. The check of a reserved name then
-    // only lists the alternative names (RFC 6761, 6.4).
+    // The expected name may be a common name that is no host name, such as `project:instance`.
+    // Checking the reserved name `invalid` instead (RFC 6761, 6.4) fails with an error that lists
+    // the certificate's alternative names.
     let host = ServerName::try_from(name).or(ServerName::try_from("invalid"));
     match verify_server_name(
         parsed,

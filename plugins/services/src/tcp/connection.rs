@@ -25,7 +25,8 @@ pub struct TcpConnection {
     tls: Option<Box<ClientConnection>>,
     /// Decrypted data that the plugin hasn't read. `lease` limits its size.
     incoming: VecDeque<u8>,
-    /// End of the incoming data: `Ok` if the server has closed the connection.
+    /// Reason why no more data will arrive: `Ok` if the server has closed the connection, or the
+    /// error. `None` while more data can arrive.
     end: Option<Result<(), TcpError>>,
     /// Whether a write has failed, so that the server may have received only a part of it.
     has_failed_write: bool,
@@ -133,8 +134,8 @@ impl TcpConnection {
         if self.tls.is_some() {
             return Err(TcpError::failed("the connection already uses TLS"));
         }
-        // Anyone on the network could have sent this data, and the plugin would mistake it for
-        // encrypted data from the server.
+        // Checks for data that arrived before the handshake. Anyone on the network could have sent
+        // it, and the plugin would mistake it for encrypted data from the server.
         self.receive();
         if !self.incoming.is_empty() {
             return Err(TcpError::failed(

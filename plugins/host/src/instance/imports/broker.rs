@@ -37,7 +37,8 @@ impl Host for BrokerImport<'_> {
         retain: bool,
     ) -> wasmtime::Result<Result<(), String>> {
         self.call.check_serving()?;
-        // Derived messages need no rate limit, because their publisher waits for them.
+        // Derived messages need no rate limit: the publisher of the original message waits for
+        // them, which provides backpressure.
         let is_derived = self.effects.derived.is_some();
         if !is_derived && !self.is_within_limit() {
             return Ok(Err("limit of 100 calls per second exceeded".into()));

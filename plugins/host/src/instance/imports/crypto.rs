@@ -85,8 +85,9 @@ impl CryptoImport<'_> {
                 "this hash is too slow for plugins that run inline; verify it in an auth plugin",
             );
         }
-        // A quarter of the time remains for the hash. Otherwise calls would exceed their deadline when
-        // many clients connect at once, and open the circuit breaker.
+        // Stops waiting early enough to leave a quarter of the remaining time for computing the
+        // hash. Otherwise calls would exceed their deadline when many clients connect at once, and
+        // open the circuit breaker.
         let deadline = self.call.deadline();
         let reserve = deadline.saturating_duration_since(Instant::now()) / 4;
         let permit = self.hashing.acquire(deadline - reserve);
