@@ -160,7 +160,7 @@ async fn receive_steps(admin: &Admin, client: &Client, topic: &str) -> Vec<Step>
     if let Some(address) = consuming::parse(topic) {
         match admin.feeds.feeds.catalog().get(&address.id) {
             Some(definition) => {
-                return consuming::by_address(admin, client, &address, definition).await;
+                return consuming::explain_address(admin, client, &address, definition).await;
             }
             None => steps.push(consuming::undeclared(&address.id)),
         }
@@ -173,7 +173,7 @@ async fn receive_steps(admin: &Admin, client: &Client, topic: &str) -> Vec<Step>
         return vec![Step::new("Topic", false, text)];
     };
     steps.push(permission::receive(client, topic).await);
-    if let Some(through_feed) = consuming::by_topic(admin, client, topic).await {
+    if let Some(through_feed) = consuming::explain_topic(admin, client, topic).await {
         steps.extend(through_feed);
         return steps;
     }

@@ -37,7 +37,8 @@ impl QueueForecast {
         let growth = trend.map(|it| it.growth(router.now().monotonic, size));
         let growth = growth.unwrap_or_default();
         let until = |limit: usize, used: usize, rate| {
-            (limit < usize::MAX).then(|| seconds(limit.saturating_sub(used) as u64, rate))?
+            (limit < usize::MAX)
+                .then(|| seconds_to_reach(limit.saturating_sub(used) as u64, rate))?
         };
         let disk = DiskForecast::read(admin).filter(|_| session.is_stored() && growth.bytes > 0.0);
         let times = [
@@ -45,12 +46,12 @@ impl QueueForecast {
             until(limits.messages, size.messages, growth.messages),
             until(limits.total_bytes(), size.bytes, growth.bytes),
             // A short queue is still in memory, so the disk's growth doesn't include it. Use the higher of both rates.
-            disk.and_then(|it| seconds(it.room, it.bytes_per_second.max(growth.bytes))),
+            disk.and_then(|it| seconds_to_reach(it.room, it.bytes_per_second.max(growth.bytes))),
         ];
         QueueForecast {
             age: age(router, session),
             full_in: times.into_iter().flatten().min(),
-            drained_in: seconds(size.bytes as u64, -growth.bytes),
+            drained_in: seconds_to_reach(size.bytes as u64, -growth.bytes),
         }
     }
 }
@@ -68,7 +69,7 @@ impl DiskForecast {
         Some(DiskForecast {
             space,
             room: (space.full_at().saturating_sub(space.used)).min(free.saturating_sub(reserve)),
-            bytes_per_second: trend.map_or(0.0, |it| it.growth(now, size_of_space(space)).bytes),
+            bytes_per_second: trend.map_or(0.0, |it| it.growth(now, used_amount(space)).bytes),
         })
     }
 
@@ -76,13 +77,13 @@ impl DiskForecast {
     pub fn full_in(&self) -> Option<u64> {
         (self.room == 0)
             .then_some(0)
-            .or(seconds(self.room, self.bytes_per_second))
+            .or(seconds_to_reach(self.room, self.bytes_per_second))
     }
 }
 
 /// Records the disk space that backlogs use. Call this every few seconds.
 pub fn sample_disk(admin: &Admin) {
-    let size = admin.storage.backlog_space().map(size_of_space);
+    let size = admin.storage.backlog_space().map(used_amount);
     let mut trends = admin.live_stats.trends.borrow_mut();
     trends.sample_disk(admin.router.now().monotonic, size.unwrap_or_default());
 }
@@ -107,11 +108,11 @@ pub fn describe(seconds: u64) -> String {
     }
 }
 
-fn size_of_space(space: BacklogSpace) -> Amount {
+fn used_amount(space: BacklogSpace) -> Amount {
     Amount::one(usize::try_from(space.used).unwrap_or(usize::MAX))
 }
 
 /// Returns the seconds until `amount` is reached at the rate `per_second`, or `None` if the rate is not positive.
-fn seconds(amount: u64, per_second: f64) -> Option<u64> {
+fn seconds_to_reach(amount: u64, per_second: f64) -> Option<u64> {
     (per_second > 0.0).then(|| (amount as f64 / per_second).ceil() as u64)
 }

@@ -92,7 +92,7 @@ impl ClientQueueState {
 }
 
 /// Converts a limit for the API: `usize::MAX`, which means unlimited, becomes `None`.
-pub fn finite(limit: usize) -> Option<u64> {
+pub fn finite_limit(limit: usize) -> Option<u64> {
     (limit < usize::MAX).then_some(limit as u64)
 }
 

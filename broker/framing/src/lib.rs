@@ -45,7 +45,7 @@ impl Framing {
         stream: &mut (impl AsyncRead + Unpin + ?Sized),
     ) -> io::Result<Vec<u8>> {
         let mut prefix = [0; PREFIX_BYTES];
-        within(limit, stream.read_exact(&mut prefix)).await?;
+        with_timeout(limit, stream.read_exact(&mut prefix)).await?;
         let length = u32::from_be_bytes(prefix);
         if length > self.max_bytes {
             let text = format!(
@@ -56,7 +56,7 @@ impl Framing {
         }
         let mut frame = vec![0; length as usize];
         for part in frame.chunks_mut(PART_BYTES) {
-            within(self.stall_timeout, stream.read_exact(part)).await?;
+            with_timeout(self.stall_timeout, stream.read_exact(part)).await?;
         }
         Ok(frame)
     }
@@ -73,7 +73,7 @@ impl Framing {
         let mut bytes = Vec::new();
         append_frame(&mut bytes, encode);
         for part in bytes.chunks(PART_BYTES) {
-            within(self.stall_timeout, stream.write_all(part)).await?;
+            with_timeout(self.stall_timeout, stream.write_all(part)).await?;
         }
         Ok(())
     }
@@ -92,7 +92,7 @@ pub fn append_frame(out: &mut Vec<u8>, encode: impl FnOnce(&mut Vec<u8>)) {
     out[prefix_at..frame_at].copy_from_slice(&length.to_be_bytes());
 }
 
-async fn within<T>(
+async fn with_timeout<T>(
     limit: Option<Duration>,
     transfer: impl Future<Output = io::Result<T>>,
 ) -> io::Result<T> {

@@ -66,7 +66,9 @@ impl Histogram {
             seen += count;
             seen >= rank
         })?;
-        Some(Duration::from_nanos(top_of(step).min(self.longest_ns)))
+        Some(Duration::from_nanos(
+            max_value_of_step(step).min(self.longest_ns),
+        ))
     }
 
     /// Returns the longest latency, or `None` if the histogram is empty.
@@ -87,7 +89,7 @@ fn step_of(value: u64) -> usize {
 }
 
 /// Returns the largest value that the histogram step with this index contains.
-fn top_of(step: usize) -> u64 {
+fn max_value_of_step(step: usize) -> u64 {
     let step = step as u64;
     if step < STEPS {
         return step;
@@ -103,15 +105,15 @@ mod tests {
     #[test]
     fn small_values_are_exact() {
         for value in 0..2 * STEPS {
-            assert_eq!(top_of(step_of(value)), value);
+            assert_eq!(max_value_of_step(step_of(value)), value);
         }
     }
 
     #[test]
     fn buckets_are_contiguous() {
         for step in 0..step_of(LONGEST_NS) {
-            assert_eq!(step_of(top_of(step)), step);
-            assert_eq!(step_of(top_of(step) + 1), step + 1);
+            assert_eq!(step_of(max_value_of_step(step)), step);
+            assert_eq!(step_of(max_value_of_step(step) + 1), step + 1);
         }
     }
 
@@ -119,7 +121,7 @@ mod tests {
     fn bucket_width_is_at_most_one_128th() {
         let mut value = 1;
         while value < LONGEST_NS {
-            let top = top_of(step_of(value));
+            let top = max_value_of_step(step_of(value));
             assert!(top >= value && top - value <= value / STEPS, "{value}");
             value = value * 3 / 2 + 1;
         }

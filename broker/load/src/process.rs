@@ -68,7 +68,7 @@ impl Process {
     /// usually counts in ticks of 10 ms.
     pub fn cpu_time(self) -> Result<Duration, Error> {
         let path = format!("/proc/{}/stat", self.0);
-        let ticks = read(&path).and_then(|text| find(&path, cpu_ticks(&text)))?;
+        let ticks = read(&path).and_then(|text| require_field(&path, cpu_ticks(&text)))?;
         let per_second = rustix::param::clock_ticks_per_second();
         Ok(Duration::from_secs(1) * ticks / per_second as u32)
     }
@@ -76,14 +76,14 @@ impl Process {
     /// Returns the number of bytes that the process has written to disks.
     pub fn written_bytes(self) -> Result<u64, Error> {
         let path = format!("/proc/{}/io", self.0);
-        read(&path).and_then(|text| find(&path, written_bytes(&text)))
+        read(&path).and_then(|text| require_field(&path, written_bytes(&text)))
     }
 
     /// Returns the resident memory of the process in bytes, measured from the page tables. The counters in
     /// `/proc/PID/status` are less accurate.
     pub fn resident_bytes(self) -> Result<u64, Error> {
         let path = format!("/proc/{}/smaps_rollup", self.0);
-        read(&path).and_then(|text| find(&path, resident_bytes(&text)))
+        read(&path).and_then(|text| require_field(&path, resident_bytes(&text)))
     }
 }
 
@@ -105,7 +105,7 @@ fn read(path: &str) -> Result<String, Error> {
     fs::read_to_string(path).map_err(Error::system(format!("read {path}")))
 }
 
-fn find<T>(path: &str, found: Option<T>) -> Result<T, Error> {
+fn require_field<T>(path: &str, found: Option<T>) -> Result<T, Error> {
     found.ok_or_else(|| {
         let missing = io::Error::new(io::ErrorKind::InvalidData, "the field is missing");
         Error::system(format!("understand {path}"))(missing)

@@ -202,10 +202,10 @@ impl Write for AsyncSocket {
 
 /// Sockets whose waker was called since the last wait.
 #[derive(Default)]
-struct WokenSockets(Mutex<Woken>);
+struct WokenSockets(Mutex<WokenState>);
 
 #[derive(Default)]
-struct Woken {
+struct WokenState {
     /// Tokens of the sockets. Each read or write adds at most one entry.
     tokens: Vec<usize>,
     /// Waker of [`Reactor::wait`].
@@ -213,7 +213,7 @@ struct Woken {
 }
 
 impl WokenSockets {
-    fn lock(&self) -> MutexGuard<'_, Woken> {
+    fn lock(&self) -> MutexGuard<'_, WokenState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

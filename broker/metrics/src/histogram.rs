@@ -8,10 +8,10 @@ use std::time::Duration;
 /// twice the previous one, up to 26 s.
 pub const BUCKETS: usize = 20;
 
-const FIRST_US: u64 = 50;
+const FIRST_BUCKET_BOUND_US: u64 = 50;
 
 /// Upper bound of the last bucket in milliseconds. Quantiles above it are reported as this value.
-pub const MAX_QUANTILE_MS: f64 = (FIRST_US << (BUCKETS - 1)) as f64 / 1e3;
+pub const MAX_QUANTILE_MS: f64 = (FIRST_BUCKET_BOUND_US << (BUCKETS - 1)) as f64 / 1e3;
 
 /// Histogram of durations with exponential buckets. Threads can read it while it is updated.
 #[derive(Debug, Default)]
@@ -56,12 +56,12 @@ impl Histogram {
 }
 
 fn bucket(us: u64) -> usize {
-    let quotient = us.saturating_sub(1) / FIRST_US;
+    let quotient = us.saturating_sub(1) / FIRST_BUCKET_BOUND_US;
     ((u64::BITS - quotient.leading_zeros()) as usize).min(BUCKETS)
 }
 
 fn bound_us(bucket: usize) -> u64 {
-    FIRST_US << bucket
+    FIRST_BUCKET_BOUND_US << bucket
 }
 
 impl HistogramSnapshot {

@@ -51,11 +51,11 @@ struct Slot {
     burst: AtomicU64,
     // Locked when a new incident is recorded, when incidents are read, and once a minute to log repetitions. Not locked
     // to count a repetition, unless another thread records the same incident at that moment.
-    logged: Mutex<Logged>,
+    logged: Mutex<LoggedIncident>,
 }
 
 #[derive(Default)]
-struct Logged {
+struct LoggedIncident {
     incident: Arc<Incident>,
     key: IncidentKey,
     /// Whether the incident first occurred after the last call of [`IncidentLog::summarize`].
@@ -184,7 +184,7 @@ impl IncidentLog {
                     incident.log(format_args!(""));
                     let now = SystemTime::now();
                     self.history.add(listed, 1, now, || incident.clone());
-                    *logged = Logged {
+                    *logged = LoggedIncident {
                         incident,
                         key: listed,
                         is_new: true,
@@ -211,7 +211,7 @@ impl IncidentLog {
     }
 
     /// Adds the slot's repetitions beyond [`MAX_TIMED_REPETITIONS`] to the history. So far, they were only counted.
-    fn end_burst(&self, slot: &Slot, logged: &Logged) {
+    fn end_burst(&self, slot: &Slot, logged: &LoggedIncident) {
         let burst = slot.burst.swap(0, Relaxed);
         if burst > MAX_TIMED_REPETITIONS {
             let count = burst - MAX_TIMED_REPETITIONS;

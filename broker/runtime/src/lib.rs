@@ -45,4 +45,4 @@ pub use serve::run;
 
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/guides/embedding.md")]
-struct Manual;
+struct EmbeddingGuideDoctests;

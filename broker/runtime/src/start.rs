@@ -83,7 +83,7 @@ pub async fn start(
     if let Some(accepted) = accepted {
         fallback::save(accepted).await;
     }
-    follow_logins(&admin);
+    keep_admin_tokens_updated(&admin);
     admin.update_tenants();
     startup.finish(admin.clone());
 
@@ -118,7 +118,7 @@ fn is_admin_exposed(config: &Config) -> bool {
 }
 
 /// Applies the admin tokens, now and after each change of the managed users: the first user makes a token necessary.
-fn follow_logins(admin: &Rc<Admin>) {
+fn keep_admin_tokens_updated(admin: &Rc<Admin>) {
     let weak = Rc::downgrade(admin);
     admin.access.observe(move |_, _| {
         let Some(admin) = weak.upgrade() else { return };

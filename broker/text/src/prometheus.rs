@@ -34,7 +34,7 @@ pub fn labelled_metric(kind: MetricType, value: f64, labels: &[(&str, &str)]) ->
             Metric::from_gauge(gauge)
         }
     };
-    metric.set_label(pairs(labels));
+    metric.set_label(label_pairs(labels));
     metric
 }
 
@@ -52,11 +52,11 @@ pub fn histogram_metric(times: &HistogramSnapshot, labels: &[(&str, &str)]) -> M
     histogram.set_sample_sum(times.sum_seconds());
     let mut metric = Metric::default();
     metric.set_histogram(histogram);
-    metric.set_label(pairs(labels));
+    metric.set_label(label_pairs(labels));
     metric
 }
 
-fn pairs(labels: &[(&str, &str)]) -> Vec<LabelPair> {
+fn label_pairs(labels: &[(&str, &str)]) -> Vec<LabelPair> {
     let pair = |(name, value): &(&str, &str)| {
         let mut pair = LabelPair::default();
         pair.set_name((*name).to_owned());

@@ -27,9 +27,10 @@ pub fn format_utc(millis: u64) -> String {
 /// Converts days since 1970-01-01 into year, month and day.
 pub fn date(days: u64) -> (u64, u64, u64) {
     // The crate `time` ends with the year 9999, but the calendar repeats after 400 years.
-    const IN_400_YEARS: u64 = 146_097;
-    let date = OffsetDateTime::UNIX_EPOCH.date() + Duration::days((days % IN_400_YEARS) as i64);
+    const DAYS_IN_400_YEARS: u64 = 146_097;
+    let date =
+        OffsetDateTime::UNIX_EPOCH.date() + Duration::days((days % DAYS_IN_400_YEARS) as i64);
     let (year, month, day) = date.to_calendar_date();
-    let year = days / IN_400_YEARS * 400 + year as u64;
+    let year = days / DAYS_IN_400_YEARS * 400 + year as u64;
     (year, month as u64, day.into())
 }

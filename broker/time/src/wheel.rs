@@ -8,7 +8,7 @@ const SLOT_BITS: u32 = 6;
 const SLOTS: usize = 1 << SLOT_BITS;
 /// Number of levels of the wheel. Six levels cover 64^6 ticks of 64 ms, which are 139 years.
 const LEVELS: usize = 6;
-const NONE: u32 = u32::MAX;
+const NO_ENTRY: u32 = u32::MAX;
 
 /// Hierarchical timer wheel. Timers are inserted, cancelled and fired in constant time, and take 32 bytes each if the
 /// value is a `Box`. Deadlines are rounded up to a multiple of 64 ms, so timers never fire early.
@@ -47,9 +47,9 @@ impl<T> TimerWheel<T> {
     pub fn new(now: Monotonic) -> Self {
         TimerWheel {
             now: now.0 / TICK_MS,
-            heads: [[NONE; SLOTS]; LEVELS],
+            heads: [[NO_ENTRY; SLOTS]; LEVELS],
             entries: Vec::new(),
-            free: NONE,
+            free: NO_ENTRY,
             len: 0,
         }
     }
@@ -93,7 +93,7 @@ impl<T> TimerWheel<T> {
         while self.now < target {
             if self.len == 0 {
                 debug_assert!(
-                    self.heads.iter().flatten().all(|head| *head == NONE),
+                    self.heads.iter().flatten().all(|head| *head == NO_ENTRY),
                     "a slot contains a timer, but the wheel counts none"
                 );
                 self.now = target;
@@ -115,7 +115,7 @@ impl<T> TimerWheel<T> {
         }
         let within = self.now as usize % SLOTS;
         let ticks = (1..=SLOTS - within)
-            .find(|step| self.heads[0][(within + step) % SLOTS] != NONE)
+            .find(|step| self.heads[0][(within + step) % SLOTS] != NO_ENTRY)
             .unwrap_or(SLOTS - within);
         Some(Monotonic((self.now + ticks as u64) * TICK_MS))
     }
@@ -128,8 +128,8 @@ impl<T> TimerWheel<T> {
                 return;
             }
             let slot = (self.now >> below) as usize % SLOTS;
-            let mut index = std::mem::replace(&mut self.heads[level][slot], NONE);
-            while index != NONE {
+            let mut index = std::mem::replace(&mut self.heads[level][slot], NO_ENTRY);
+            while index != NO_ENTRY {
                 let Entry { next, deadline, .. } = self.entries[index as usize];
                 debug_assert!(deadline >= self.now, "a timer of a higher level is overdue");
                 self.link(index);
@@ -140,8 +140,8 @@ impl<T> TimerWheel<T> {
 
     fn fire(&mut self, fired: &mut Vec<T>) {
         let slot = self.now as usize % SLOTS;
-        let mut index = std::mem::replace(&mut self.heads[0][slot], NONE);
-        while index != NONE {
+        let mut index = std::mem::replace(&mut self.heads[0][slot], NO_ENTRY);
+        while index != NO_ENTRY {
             let next = self.entries[index as usize].next;
             if self.entries[index as usize].deadline > self.now {
                 self.link(index);
@@ -164,20 +164,20 @@ impl<T> TimerWheel<T> {
     fn link(&mut self, index: u32) {
         let (level, slot) = self.place(self.entries[index as usize].deadline);
         let head = std::mem::replace(&mut self.heads[level][slot], index);
-        if head != NONE {
+        if head != NO_ENTRY {
             self.entries[head as usize].previous = index;
         }
         let entry = &mut self.entries[index as usize];
-        entry.previous = NONE;
+        entry.previous = NO_ENTRY;
         entry.next = head;
     }
 
     fn unlink(&mut self, index: u32) {
         let Entry { previous, next, .. } = self.entries[index as usize];
-        if next != NONE {
+        if next != NO_ENTRY {
             self.entries[next as usize].previous = previous;
         }
-        if previous != NONE {
+        if previous != NO_ENTRY {
             self.entries[previous as usize].next = next;
             return;
         }
@@ -189,12 +189,12 @@ impl<T> TimerWheel<T> {
     }
 
     fn allocate(&mut self, deadline: u64, value: T) -> u32 {
-        if self.free == NONE {
-            debug_assert!(self.entries.len() < NONE as usize, "too many timers");
+        if self.free == NO_ENTRY {
+            debug_assert!(self.entries.len() < NO_ENTRY as usize, "too many timers");
             self.entries.push(Entry {
                 deadline,
-                previous: NONE,
-                next: NONE,
+                previous: NO_ENTRY,
+                next: NO_ENTRY,
                 generation: 0,
                 value: Some(value),
             });

@@ -196,7 +196,7 @@ impl<T: Target> SubscriptionIndex<T> {
         let exact = self.exact.get(topic.as_str());
         self.shards.matching(topic, indexes, found);
         let all = exact.iter().chain(&*found);
-        if let Some(partial) = limit.and_then(|limit| pages::partial(all, limit)) {
+        if let Some(partial) = limit.and_then(|limit| pages::partial_matches(all, limit)) {
             found.clear();
             return partial;
         }

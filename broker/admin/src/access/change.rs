@@ -31,7 +31,7 @@ pub const VERSION: Parameter = Parameter::new(
 ///
 /// # Errors
 /// An error response, if `obstacle` gives a reason why no change is possible, or the request names another version.
-pub async fn base(call: &Call, obstacle: Option<&str>) -> Result<Arc<Document>, Reply> {
+pub async fn base_document(call: &Call, obstacle: Option<&str>) -> Result<Arc<Document>, Reply> {
     if let Some(obstacle) = obstacle {
         return Err(reply::error(StatusCode::FORBIDDEN, obstacle));
     }

@@ -72,7 +72,7 @@ fn list(listing: &Listing) -> Rules {
 async fn create(call: &Call, rule: RuleRecord) -> Answer<RuleCreated> {
     let (user, edit) = (rule.user.clone(), Edit::CreateRule(rule));
     let scope = Scope::of(&call.admin);
-    change::base(call, scope.rule_obstacle()).await?;
+    change::base_document(call, scope.rule_obstacle()).await?;
     let check = |base: &Document| require_confirmation(call, scope.first_rule_effect(base));
     let (base, change) = change::commit(call, &edit, check).await?;
     let short_name = user
@@ -93,7 +93,7 @@ async fn create(call: &Call, rule: RuleRecord) -> Answer<RuleCreated> {
 
 async fn delete(call: &Call) -> Answer<AccessChanged> {
     let scope = Scope::of(&call.admin);
-    change::base(call, scope.obstacle()).await?;
+    change::base_document(call, scope.obstacle()).await?;
     let id = call.text("rule").and_then(|id| id.parse().ok());
     let edit = Edit::DeleteRule(id.unwrap_or_default());
     let check = |base: &Document| require_confirmation(call, scope.last_rule_effect(base));

@@ -14,7 +14,7 @@ use dunlin_subsystems::managed_access::leftovers;
 
 use super::change::{self, VERSION};
 use super::status::Scope;
-use super::users::{overriding_file, token_for, unknown_tenants};
+use super::users::{created_token_for, overriding_file, unknown_tenants};
 use crate::call::Call;
 use crate::http::parameter::{Parameter, ParameterType};
 use crate::http::reply::{self, Answer};
@@ -60,7 +60,7 @@ type Hashes = BTreeMap<String, String>;
 
 async fn import(call: &Call, records: UserRecords) -> Answer<UsersImported> {
     let scope = Scope::of(&call.admin);
-    change::base(call, scope.user_obstacle()).await?;
+    change::base_document(call, scope.user_obstacle()).await?;
     let users = validate(records)?;
     let edit = Edit::ImportUsers {
         users: users.clone(),
@@ -85,14 +85,14 @@ async fn import(call: &Call, records: UserRecords) -> Answer<UsersImported> {
             change,
             effects: done.effects,
             warnings: Some(done.warnings).filter(|all| !all.is_empty()),
-            admin_token: token_for(call),
+            admin_token: created_token_for(call),
         },
     })
 }
 
 async fn check(call: &Call, records: UserRecords) -> Answer<ImportPlan> {
     let scope = Scope::of(&call.admin);
-    let base = change::base(call, scope.user_obstacle()).await?;
+    let base = change::base_document(call, scope.user_obstacle()).await?;
     let users = validate(records)?;
     let mut plan = plan(&scope, &base, &users);
     plan.warnings.extend(unknown_tenants(call, users.keys()));

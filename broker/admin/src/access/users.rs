@@ -85,7 +85,7 @@ fn list(listing: &Listing) -> Users {
 async fn create(call: &Call, user: NewUser) -> Answer<UserCreated> {
     let name = user.name;
     let scope = Scope::of(&call.admin);
-    change::base(call, scope.user_obstacle()).await?;
+    change::base_document(call, scope.user_obstacle()).await?;
     let policies = scope.policies.iter().map(|(_, policy)| &**policy);
     if let Some(file) = overriding_file(policies, &name) {
         let what = format!("user {name:?} exists already in {file}");
@@ -111,7 +111,7 @@ async fn create(call: &Call, user: NewUser) -> Answer<UserCreated> {
         change,
         effects: scope.first_user_effects(),
         warnings: (!warnings.is_empty()).then_some(warnings),
-        admin_token: token_for(call),
+        admin_token: created_token_for(call),
     })
 }
 
@@ -146,7 +146,7 @@ pub fn unknown_tenants<'a>(
 
 async fn set_password(call: &Call, user: NewPassword) -> Answer<AccessChanged> {
     let scope = Scope::of(&call.admin);
-    let base = change::base(call, scope.obstacle()).await?;
+    let base = change::base_document(call, scope.obstacle()).await?;
     let name = call.text("name").unwrap_or_default().to_owned();
     if !base.users.contains_key(&name) {
         refuse_configured(&scope, &name)?;
@@ -158,7 +158,7 @@ async fn set_password(call: &Call, user: NewPassword) -> Answer<AccessChanged> {
 
 async fn delete(call: &Call) -> Answer<UserDeleted> {
     let scope = Scope::of(&call.admin);
-    let base = change::base(call, scope.obstacle()).await?;
+    let base = change::base_document(call, scope.obstacle()).await?;
     let name = call.text("name").unwrap_or_default().to_owned();
     if !base.users.contains_key(&name) {
         refuse_configured(&scope, &name)?;
@@ -193,7 +193,7 @@ async fn delete(call: &Call) -> Answer<UserDeleted> {
 
 /// Returns the admin token that the broker has created, if the caller has sent no token. Creating the first user makes
 /// the API require a token, and the caller must not be locked out.
-pub(super) fn token_for(call: &Call) -> Option<String> {
+pub(super) fn created_token_for(call: &Call) -> Option<String> {
     let had_no_token = call.caller.name.is_none() && !call.caller.is_node;
     let token = call.admin.tokens.created().filter(|_| had_no_token);
     token.map(|token| token.reveal().into())
@@ -202,7 +202,7 @@ pub(super) fn token_for(call: &Call) -> Option<String> {
 /// Returns an error response if a password file has this user.
 fn refuse_configured(scope: &Scope, name: &str) -> Answer<()> {
     let mut policies = scope.policies.iter();
-    match policies.find_map(|(_, policy)| file_with(policy, name)) {
+    match policies.find_map(|(_, policy)| password_file_with_user(policy, name)) {
         Some(file) => {
             let what = format!(
                 "user {name:?} is in {file}, which is read-only here: change it with `dunlin passwd`"
@@ -219,11 +219,11 @@ pub(super) fn overriding_file<'a>(
     name: &str,
 ) -> Option<String> {
     let mut policies = policies.filter(|policy| policy.uses_managed_users());
-    policies.find_map(|policy| file_with(policy, name))
+    policies.find_map(|policy| password_file_with_user(policy, name))
 }
 
 /// Returns the path of a policy's password file if the file has this user.
-fn file_with(policy: &AccessPolicy, name: &str) -> Option<String> {
+fn password_file_with_user(policy: &AccessPolicy, name: &str) -> Option<String> {
     let (path, users) = policy.password_file()?;
     let has_user = users.file().contains_user(name);
     has_user.then(|| path.display().to_string())

@@ -16,7 +16,7 @@ pub fn document(routes: &[Route], needs_token: bool) -> Value {
     let mut settings = SchemaSettings::draft2020_12().for_serialize();
     settings.definitions_path = "/components/schemas".into();
     let mut schemas = settings
-        .with_transform(RecursiveTransform(tighten))
+        .with_transform(RecursiveTransform(make_schema_strict))
         .into_generator();
     let mut paths = json!({});
     for route in routes {
@@ -37,7 +37,7 @@ pub fn document(routes: &[Route], needs_token: bool) -> Value {
 
 fn operation(route: &Route, schemas: &mut SchemaGenerator) -> Value {
     let placeholders = route.placeholders().map(|name| {
-        let schema = values(ParameterType::for_placeholder(name));
+        let schema = parameter_schema(ParameterType::for_placeholder(name));
         json!({ "name": name, "in": "path", "required": true, "schema": schema })
     });
     let parameters = placeholders.chain(route.parameters.iter().map(parameter));
@@ -71,7 +71,7 @@ fn operation(route: &Route, schemas: &mut SchemaGenerator) -> Value {
     }
     if let Some(describe) = route.body {
         let mut body = describe(&mut SchemaGenerator::default());
-        RecursiveTransform(tighten).transform(&mut body);
+        RecursiveTransform(make_schema_strict).transform(&mut body);
         operation["requestBody"] = json!({ "required": true, "content": json_of(body) });
     }
     operation
@@ -79,7 +79,7 @@ fn operation(route: &Route, schemas: &mut SchemaGenerator) -> Value {
 
 /// Makes the schema of a struct forbid additional fields, and removes details that only apply to the Rust type: the
 /// defaults of missing fields, and the bit widths of numbers.
-fn tighten(schema: &mut Schema) {
+fn make_schema_strict(schema: &mut Schema) {
     let Some(schema) = schema.as_object_mut() else {
         return;
     };
@@ -94,7 +94,7 @@ fn tighten(schema: &mut Schema) {
 }
 
 fn parameter(parameter: &Parameter) -> Value {
-    let mut schema = values(parameter.kind);
+    let mut schema = parameter_schema(parameter.kind);
     if parameter.allows_empty {
         schema = json!({ "anyOf": [schema, { "const": "" }] });
     }
@@ -108,7 +108,7 @@ fn parameter(parameter: &Parameter) -> Value {
     })
 }
 
-fn values(kind: ParameterType) -> Value {
+fn parameter_schema(kind: ParameterType) -> Value {
     let text = |pattern: &str| json!({ "type": "string", "minLength": 1, "pattern": pattern });
     match kind {
         ParameterType::Text => json!({ "type": "string", "minLength": 1 }),

@@ -33,7 +33,10 @@ pub fn routes() -> Vec<Route> {
     let about_add = "Ban a client ID, a user name, an address, or a client ID from an address";
     vec![
         Route::get("bans", "Bans with their expiry and reason", list)
-            .with_parameters(&[NODE, Parameter::new(ALL, ParameterType::Flag, about_all)])
+            .with_parameters(&[
+                NODE,
+                Parameter::new(WITH_LIFTED_PARAMETER, ParameterType::Flag, about_all),
+            ])
             .on_all_nodes(merge_bans),
         Route::post_json("bans", about_add, add).on_all_nodes(|answers| {
             merge_change(answers).map(|(set, missing)| BanSet { missing, ..set })
@@ -44,7 +47,7 @@ pub fn routes() -> Vec<Route> {
     ]
 }
 
-const ALL: &str = "all";
+const WITH_LIFTED_PARAMETER: &str = "all";
 /// Interval at which this node fetches the bans from the other nodes.
 const SYNC_INTERVAL: Duration = Duration::from_secs(10);
 /// Interval at which a node that has no ban list yet requests one from the other nodes.
@@ -62,7 +65,7 @@ async fn list(call: &Call) -> Answer<Bans> {
         Some(MissingBans::Lost) => return Err(reply::conflict(BanGate::REASON)),
         None => {}
     }
-    let mut bans = match call.flag(ALL) {
+    let mut bans = match call.flag(WITH_LIFTED_PARAMETER) {
         Some(true) => bans.list_with_lifted(now),
         _ => bans.list(now),
     };
@@ -113,7 +116,8 @@ fn merge_change<T: DeserializeOwned>(answers: NodeReplies) -> Answer<(T, Vec<Str
 /// Periodically fetches the bans set by operators from other nodes, because this node may have been unreachable when a
 /// ban was set or lifted. Never returns.
 pub async fn sync_from_nodes(admin: Rc<Admin>) {
-    let request_to_nodes = NodeRequest::from_this_node(&format!("/api/v1/bans?{ALL}=true"));
+    let request_to_nodes =
+        NodeRequest::from_this_node(&format!("/api/v1/bans?{WITH_LIFTED_PARAMETER}=true"));
     let gate = admin.admissions.bans().gate();
     loop {
         let (answers, _) = request_to_nodes.send_to_all(&admin.cluster).await;

@@ -17,7 +17,7 @@ use crate::forecast::QueueForecast;
 use crate::http::parameter::{NODE, Parameter, ParameterType};
 use crate::http::reply::{self, Answer};
 use crate::peers::replies::{NodeReplies, NodeReply};
-use crate::queue_state::{ClientQueueState, finite};
+use crate::queue_state::{ClientQueueState, finite_limit};
 use crate::route::{NoContent, Route};
 
 /// Time limit for a connection to return details about its client, and for other nodes to confirm that they received
@@ -103,12 +103,12 @@ async fn details_of(call: &Call) -> Answer<NodeClientDetails> {
             inflight: details.map(|details| details.inflight),
             inflight_limit: details.map(|details| details.inflight_limit),
             // If only `limits.disk` limits the queue, as by default, report `u32::MAX`: scripts expect a number.
-            queue_limit: finite(queue.limits.messages).or(queue
+            queue_limit: finite_limit(queue.limits.messages).or(queue
                 .limits
                 .lifted
                 .messages
                 .then_some(u32::MAX.into())),
-            queue_limit_bytes: Some(finite(queue.limits.total_bytes())),
+            queue_limit_bytes: Some(finite_limit(queue.limits.total_bytes())),
             queue_full: Some(queue.is_overloaded()),
             queue_dropped: Some(queue.dropped()),
             queue_dropped_at: Some(queue.drops.map(|drops| unix_millis(drops.at))),

@@ -127,7 +127,11 @@ impl<'c> Search<'c> {
 
 /// Returns the first `count` sessions after a cursor, in the default order. Returns `None` if the cursor or a client ID
 /// is very long, because the truncated sort keys of long IDs are ordered differently from the index.
-async fn from_index(router: &Router, after: &str, count: usize) -> Option<Vec<Arc<Session>>> {
+async fn sessions_from_index(
+    router: &Router,
+    after: &str,
+    count: usize,
+) -> Option<Vec<Arc<Session>>> {
     let listing = Listing::of(router);
     while listing.index_clients() {
         yield_now().await;
@@ -137,7 +141,11 @@ async fn from_index(router: &Router, after: &str, count: usize) -> Option<Vec<Ar
     // like the last one.
     while sessions.len() < count {
         let ids = listing.client_ids(&after, count - sessions.len());
-        if !ids.iter().chain([&after]).all(|id| order::is_short(id)) {
+        if !ids
+            .iter()
+            .chain([&after])
+            .all(|id| order::is_below_truncation_limit(id))
+        {
             return None;
         }
         let Some(last) = ids.last() else { break };
@@ -170,7 +178,7 @@ async fn list(call: &Call) -> Answer<Clients> {
     if order == Order::BY_CLIENT_ID
         && search.is_empty()
         && let Some(sessions) =
-            from_index(&admin.router, after.unwrap_or_default(), limit + 1).await
+            sessions_from_index(&admin.router, after.unwrap_or_default(), limit + 1).await
     {
         sessions.into_iter().for_each(&mut add);
         let listing = Listing::of(&admin.router);

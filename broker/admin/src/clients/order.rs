@@ -85,7 +85,7 @@ impl Order {
 
 /// Returns whether a client ID or cursor is too short to be affected by the truncation of sort keys. In the default
 /// order, comparing it with a full client ID then gives the same result as comparing it with the sort key of that ID.
-pub fn is_short(text: &str) -> bool {
+pub fn is_below_truncation_limit(text: &str) -> bool {
     // A long client ID is cut at a character boundary, up to three bytes early.
     text.len() < MAX_COMPARED_BYTES - 3
 }

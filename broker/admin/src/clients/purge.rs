@@ -22,13 +22,14 @@ pub fn routes() -> Vec<Route> {
     let about = "Delete the queued messages of a client";
     let about_bridge = "Delete the queued messages of a bridge, webhook or connector";
     let routes = [
-        Route::post("client/purge", about, of_client).with_parameters(&[ID, NODE]),
-        Route::post("bridges/{name}/purge", about_bridge, of_bridge).with_parameters(&[NODE]),
+        Route::post("client/purge", about, purge_client_queue).with_parameters(&[ID, NODE]),
+        Route::post("bridges/{name}/purge", about_bridge, purge_bridge_queue)
+            .with_parameters(&[NODE]),
     ];
     routes.map(Route::on_any_node).into()
 }
 
-async fn of_client(call: &Call) -> Answer<Purged> {
+async fn purge_client_queue(call: &Call) -> Answer<Purged> {
     // Don't purge the queue for another node, because it contains the messages of many sessions.
     let id = call
         .text("id")
@@ -36,7 +37,7 @@ async fn of_client(call: &Call) -> Answer<Purged> {
     purge(call, id.unwrap_or_default()).await
 }
 
-async fn of_bridge(call: &Call) -> Answer<Purged> {
+async fn purge_bridge_queue(call: &Call) -> Answer<Purged> {
     let name = call.text("name").unwrap_or_default();
     if call.admin.bridges.borrow().stats_of(name).is_none() {
         let what = format!("no running bridge, webhook or connector is called {name}");

@@ -53,7 +53,7 @@ fn merge(answers: NodeReplies) -> Answer<Subscriptions> {
 }
 
 /// Returns the first `count` subscriptions after a cursor, or `None` if memory is too short for their index.
-async fn from_index(
+async fn subscriptions_from_index(
     router: &Router,
     after: Option<&str>,
     filter: Option<&str>,
@@ -88,7 +88,7 @@ async fn list(call: &Call) -> Answer<Subscriptions> {
             .session(client_id)
             .into_iter()
             .for_each(&mut add_session);
-    } else if let Some(entries) = from_index(router, after, filter, limit + 1).await {
+    } else if let Some(entries) = subscriptions_from_index(router, after, filter, limit + 1).await {
         // Entries with equal sort keys collapse on the page, so count the index entries to find out whether more
         // follow.
         has_more = entries.len() > limit;

@@ -51,7 +51,7 @@ pub fn routes() -> Vec<Route> {
 
 /// Reply of one node to `GET nodes`.
 #[derive(Serialize, Deserialize, JsonSchema)]
-struct OwnView {
+struct NodeListReply {
     #[serde(flatten)]
     own: Nodes,
     /// What the node knows about the other nodes, for those that don't reply themselves.
@@ -59,7 +59,7 @@ struct OwnView {
     others: Vec<Node>,
 }
 
-async fn list(call: &Call) -> Answer<OwnView> {
+async fn list(call: &Call) -> Answer<NodeListReply> {
     let alone = Node {
         role: "alone".into(),
         ..Node::default()
@@ -73,7 +73,7 @@ async fn list(call: &Call) -> Answer<OwnView> {
         cluster,
         missing: Vec::new(),
     };
-    Ok(OwnView { own, others })
+    Ok(NodeListReply { own, others })
 }
 
 /// Adds this node's current state and load to `known`, its entry in the cluster's list of nodes.
@@ -113,7 +113,7 @@ fn with_load(admin: &Admin, known: Node) -> Node {
 
 /// Merges the replies of all nodes into one list of nodes, which includes those that didn't reply.
 fn merge_nodes(answers: NodeReplies) -> Answer<Nodes> {
-    let (parts, missing) = answers.parts::<OwnView>()?;
+    let (parts, missing) = answers.parts::<NodeListReply>()?;
     let mut parts = parts.into_iter();
     let (mut whole, others) = parts
         .next()

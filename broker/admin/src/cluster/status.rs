@@ -99,15 +99,17 @@ async fn status(call: &Call) -> Answer<Cluster> {
     let mut status = status.ok_or_else(|| reply::not_found(what))?;
     // From cluster version 2, nodes report a full disk to each other, and the status already contains it.
     if status.cluster_version == 1 {
-        let short = short_of_storage(call).await.into_iter();
-        status.troubles.extend(short.map(|node| full_disk(&node)));
+        let short = nodes_short_of_storage(call).await.into_iter();
+        status
+            .troubles
+            .extend(short.map(|node| full_disk_text(&node)));
     }
     Ok(status)
 }
 
 /// Returns the names of other nodes whose disk is full or has less free space than `limits.disk_reserve`. Nodes that
 /// don't respond are left out.
-async fn short_of_storage(call: &Call) -> Vec<String> {
+async fn nodes_short_of_storage(call: &Call) -> Vec<String> {
     if call.caller.is_node {
         return Vec::new();
     }
@@ -120,7 +122,7 @@ async fn short_of_storage(call: &Call) -> Vec<String> {
     short.map(|answer| answer.node).collect()
 }
 
-fn full_disk(node: &str) -> String {
+fn full_disk_text(node: &str) -> String {
     format!(
         "the disk of {node} is full or below limits.disk_reserve: the node rejects retained messages and messages above \
          QoS 0. Free some disk space there"

@@ -46,7 +46,7 @@ impl MqttEndpoint {
     /// Creates an endpoint that passes its MQTT connections to the worker threads.
     pub fn new(workers: Workers, admissions: &Arc<Admissions>, config: &Config) -> Self {
         let connections = admissions.for_listener(Some(MAX_CONNECTIONS));
-        let (terms, limits) = terms_and_limits(config);
+        let (terms, limits) = options_and_limits(config);
         let context = ListenerContext {
             name: NAME.into(),
             key: NAME.into(),
@@ -64,7 +64,7 @@ impl MqttEndpoint {
 
     /// Applies the limits of a reloaded configuration.
     pub fn set_limits(&self, config: &Config, tokens: &[AdminToken]) {
-        let (terms, limits) = terms_and_limits(config);
+        let (terms, limits) = options_and_limits(config);
         self.context.options.store(Arc::new(terms));
         self.context.limits.store(Arc::new(limits));
         // Open connections read the new limits when they notice a new access policy.
@@ -136,7 +136,7 @@ impl MqttEndpoint {
     }
 }
 
-fn terms_and_limits(config: &Config) -> (ServerOptions, ConnectionLimits) {
+fn options_and_limits(config: &Config) -> (ServerOptions, ConnectionLimits) {
     let listener = ListenerConfig::default();
     let terms = ServerOptions {
         assign_client_ids: true,

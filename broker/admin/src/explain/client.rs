@@ -45,12 +45,12 @@ impl Client {
 /// explains why it is unknown.
 pub async fn find(admin: &Admin, client_id: &str) -> Result<(Client, Step), Step> {
     let Some(session) = admin.router.session(client_id) else {
-        return without_session(admin, client_id);
+        return find_in_recent_refusals(admin, client_id);
     };
     let info = session.client_info();
     let listener = info.listener.as_deref();
     let listener = listener.and_then(|name| admin.listeners.borrow().find_context(name));
-    let as_whom = as_whom(admin.listeners.borrow().user_of(&session).as_deref());
+    let as_whom = describe_user(admin.listeners.borrow().user_of(&session).as_deref());
     let from = match (info.address(), &info.listener) {
         (Some(address), Some(name)) => format!("from {} on listener {name}, ", address.ip()),
         (None, Some(name)) => format!("on listener {name}, "),
@@ -103,7 +103,7 @@ pub fn assume(
     };
     let mut text = format!(
         "Assuming that {client_id} connects to listener {wanted} {}.",
-        as_whom(user)
+        describe_user(user)
     );
     let access = listener.access.load_full();
     let tenancy = access.tenancy();
@@ -140,7 +140,7 @@ pub fn assume(
 }
 
 /// Looks for a client without a session among the recent refusals.
-fn without_session(admin: &Admin, client_id: &str) -> Result<(Client, Step), Step> {
+fn find_in_recent_refusals(admin: &Admin, client_id: &str) -> Result<(Client, Step), Step> {
     let records = admin.router.metrics().incidents().recent(0);
     // Skip incidents about a client's queue, because they don't record its listener and user name.
     let is_its = |incident: &&Incident| {
@@ -169,7 +169,7 @@ fn without_session(admin: &Admin, client_id: &str) -> Result<(Client, Step), Ste
     Err(Step::new(TITLE, false, text))
 }
 
-fn as_whom(user: Option<&str>) -> String {
+fn describe_user(user: Option<&str>) -> String {
     match user {
         Some(user) => format!("as user {user}"),
         None => "without a user name".to_owned(),

@@ -74,7 +74,7 @@ pub fn undeclared_for_topic(admin: &Admin, client: &Client, topic: &str) -> Opti
 
 /// Explains whether the client may consume the queue or stream in `address`, and whether it would receive the topic in
 /// `address` from there.
-pub async fn by_address(
+pub async fn explain_address(
     admin: &Admin,
     client: &Client,
     address: &Address,
@@ -85,20 +85,21 @@ pub async fn by_address(
     let mounted = address.filter.as_deref().map(|it| client.mounted(it));
     let topic = (mounted.as_deref()).and_then(|it| TopicName::new_bounded(it, usize::MAX).ok());
     let topics = Vec::from_iter(definition.topics.iter().map(SubscriptionBuf::as_str)).join(", ");
-    let declared = match topic.filter(|topic| !takes(definition, *topic)) {
+    let declared = match topic.filter(|topic| !definition_matches(definition, *topic)) {
         Some(_) => Step::new(&title, false, format!("The {id} takes only {topics}.")),
         None => Step::new(&title, true, format!("The {id} takes {topics}.")),
     };
-    let mut steps = vec![declared, may_consume(client, id).await];
+    let mut steps = vec![declared, permission_step(client, id).await];
     if let Some(topic) = topic {
         steps.push(permission::receive(client, topic).await);
     }
     let mut own = subscriptions(admin, client, &catalog).into_iter();
     let found = own.find(|(_, it)| {
-        (it.as_ref()).is_some_and(|it| it.id == *id && topic.is_none_or(|topic| wants(it, topic)))
+        (it.as_ref())
+            .is_some_and(|it| it.id == *id && topic.is_none_or(|topic| address_matches(it, topic)))
     });
     steps.push(match found {
-        Some((subscription, _)) => consumes(client, &subscription, id),
+        Some((subscription, _)) => subscription_step(client, &subscription, id),
         None => {
             let text = format!(
                 "The client gets messages once it subscribes to {}.",
@@ -112,11 +113,19 @@ pub async fn by_address(
 
 /// Explains how the client receives `topic` through a queue or stream. Returns `None` if the client receives the topic
 /// through an ordinary subscription, or not at all.
-pub async fn by_topic(admin: &Admin, client: &Client, topic: TopicName<'_>) -> Option<Vec<Step>> {
+pub async fn explain_topic(
+    admin: &Admin,
+    client: &Client,
+    topic: TopicName<'_>,
+) -> Option<Vec<Step>> {
     let (catalog, mut found) = (admin.feeds.feeds.catalog(), None);
     for (subscription, address) in subscriptions(admin, client, &catalog) {
-        let is_taken = |it: &Address| catalog.get(&it.id).is_some_and(|it| takes(it, topic));
-        match address.filter(|it| is_taken(it) && wants(it, topic)) {
+        let is_taken = |it: &Address| {
+            catalog
+                .get(&it.id)
+                .is_some_and(|it| definition_matches(it, topic))
+        };
+        match address.filter(|it| is_taken(it) && address_matches(it, topic)) {
             Some(address) => found = found.or(Some((subscription, address.id))),
             None if subscription.as_subscription().filter.matches(topic) => return None,
             None => {}
@@ -124,8 +133,8 @@ pub async fn by_topic(admin: &Admin, client: &Client, topic: TopicName<'_>) -> O
     }
     let (subscription, id) = found?;
     Some(vec![
-        may_consume(client, &id).await,
-        consumes(client, &subscription, &id),
+        permission_step(client, &id).await,
+        subscription_step(client, &subscription, &id),
     ])
 }
 
@@ -154,7 +163,7 @@ fn mount_point(client: &Client) -> MountPoint {
     }
 }
 
-async fn may_consume(client: &Client, id: &FeedId) -> Step {
+async fn permission_step(client: &Client, id: &FeedId) -> Step {
     let topic = id.topic();
     let name = TopicName::new(&topic).expect("valid names have no wildcards");
     let step = permission::receive(client, name).await;
@@ -165,7 +174,7 @@ async fn may_consume(client: &Client, id: &FeedId) -> Step {
     }
 }
 
-fn consumes(client: &Client, subscription: &SubscriptionBuf, id: &FeedId) -> Step {
+fn subscription_step(client: &Client, subscription: &SubscriptionBuf, id: &FeedId) -> Step {
     let text = format!(
         "The subscription {} consumes the {id}.",
         subscription.as_str()
@@ -178,12 +187,12 @@ fn consumes(client: &Client, subscription: &SubscriptionBuf, id: &FeedId) -> Ste
     }
 }
 
-fn takes(definition: &Definition, topic: TopicName<'_>) -> bool {
+fn definition_matches(definition: &Definition, topic: TopicName<'_>) -> bool {
     let mut filters = definition.topics.iter();
     filters.any(|it| it.as_subscription().filter.matches(topic))
 }
 
-fn wants(address: &Address, topic: TopicName<'_>) -> bool {
+fn address_matches(address: &Address, topic: TopicName<'_>) -> bool {
     if address.tenant.is_some() {
         return tenant::of(topic.as_str()) == address.tenant.as_deref();
     }

@@ -64,7 +64,7 @@ pub fn steps(
     let reaches_others = reaches_unknown || reaches_clients || feeds.iter().any(|it| it.stores);
     let passes_queues = reaches_others || !bridges.is_empty();
     steps.extend(queues(nodes, passes_queues, !bridges.is_empty()));
-    steps.extend(to_bridges(&bridges, reaches_others));
+    steps.extend(bridges_step(&bridges, reaches_others));
     steps
 }
 
@@ -80,7 +80,7 @@ fn verdict_of(queue: &ClientQueue) -> Option<Verdict> {
 }
 
 /// Appends "on NODE" to the name of a subscriber if the subscriber is on another node.
-fn locate(recipients: &Recipients, name: &str) -> String {
+fn name_with_node(recipients: &Recipients, name: &str) -> String {
     match &recipients.node {
         Some(node) => format!("{name} on {}", node_label(node)),
         None => name.to_owned(),
@@ -88,7 +88,7 @@ fn locate(recipients: &Recipients, name: &str) -> String {
 }
 
 /// Describes whether bridges and webhooks forward a message. Returns `None` if none of them gets it.
-fn to_bridges(bridges: &[&BridgeDelivery], reaches_others: bool) -> Option<Step> {
+fn bridges_step(bridges: &[&BridgeDelivery], reaches_others: bool) -> Option<Step> {
     let texts: Vec<_> = bridges.iter().map(|it| it.text.as_str()).collect();
     if bridges.iter().all(|it| it.obstacle.is_none()) {
         return (!bridges.is_empty()).then(|| Step::new(BRIDGES_TITLE, true, texts.join(" ")));
@@ -135,15 +135,19 @@ fn subscribers(
             .iter()
             .map(|it| (&it.name, &it.obstacle));
         names.extend(bridges.chain(feeds).map(|(name, obstacle)| match obstacle {
-            Some(obstacle) => format!("{} ({obstacle})", locate(node, name)),
-            None => locate(node, name),
+            Some(obstacle) => format!("{} ({obstacle})", name_with_node(node, name)),
+            None => name_with_node(node, name),
         }));
     }
     for node in nodes {
-        names.extend(node.clients.iter().map(|it| locate(node, &it.client_id)));
+        names.extend(
+            node.clients
+                .iter()
+                .map(|it| name_with_node(node, &it.client_id)),
+        );
         unlisted += node.total_clients.saturating_sub(node.clients.len());
         for client_id in &node.denied {
-            let name = locate(node, client_id);
+            let name = name_with_node(node, client_id);
             excluded.push(format!("{name} may not read this topic."));
         }
     }
@@ -192,7 +196,7 @@ fn queues(nodes: &[Recipients], passes: bool, has_bridges: bool) -> Option<Step>
         nodes.flat_map(|node| {
             node.clients
                 .iter()
-                .map(|it| (locate(node, &it.client_id), it))
+                .map(|it| (name_with_node(node, &it.client_id), it))
         })
     };
     let (slowest, queue) = clients().max_by_key(|(_, it)| it.queued_messages)?;
@@ -293,7 +297,7 @@ pub fn to_client(
         None => format!("The subscription {} matches.", matching.as_str()),
     };
     if let Some(bridge) = bridge {
-        let forwarded = to_bridges(&[&to_bridge(bridge, false)], false);
+        let forwarded = bridges_step(&[&to_bridge(bridge, false)], false);
         let matches = Step::new(TITLE, true, text);
         return [matches].into_iter().chain(forwarded).collect();
     }

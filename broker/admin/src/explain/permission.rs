@@ -43,7 +43,7 @@ pub async fn publish(
         Ok(permitted) => {
             let has_plugins = !listener.access.load().filters().is_empty();
             let plugins = has_plugins.then(|| plugins(&permitted));
-            let allowed = explained(TITLE, true, permitted.explanation).await;
+            let allowed = decision_step(TITLE, true, permitted.explanation).await;
             [allowed].into_iter().chain(plugins).collect()
         }
         Err(refused) => {
@@ -52,7 +52,7 @@ pub async fn publish(
                 PublishRefusal::StorageFull => "Disk space",
                 _ => TITLE,
             };
-            vec![explained(title, false, refused.explanation).await]
+            vec![decision_step(title, false, refused.explanation).await]
         }
     }
 }
@@ -82,7 +82,7 @@ pub async fn receive(client: &Client, topic: TopicName<'_>) -> Step {
     let access = listener.access.load_full();
     let allowed = access.authorize(&client.principal, &question).decision == Decision::Allow;
     let reason = access.explain(&client.principal, &question);
-    explained(TITLE, allowed, reason).await
+    decision_step(TITLE, allowed, reason).await
 }
 
 /// Checks a message of a client whose last listener is closed or unknown. Messages that need disk space are refused on
@@ -102,7 +102,7 @@ fn unknown_listener() -> Step {
 }
 
 /// Converts the explanation of a decision, and adds an excerpt of the file with the deciding rule.
-async fn explained(title: &'static str, allowed: bool, reason: Explanation) -> Step {
+async fn decision_step(title: &'static str, allowed: bool, reason: Explanation) -> Step {
     let mut step = Step::new(title, allowed, describe(&reason, allowed));
     if let Some((file, Some(line))) = reason.location {
         let read = tokio::task::spawn_blocking(move || excerpt(&file, line as usize));

@@ -33,23 +33,23 @@ pub async fn deliveries(admin: &Admin, feeds: &[(FeedId, QueueState)]) -> Vec<St
             status,
         ) {
             (Some(Settings::Queue(settings)), Some((verdict, shortage)), _) => {
-                to_full(verdict, &limit_of_queue(settings, shortage))
+                outcome_when_full(verdict, &limit_of_queue(settings, shortage))
             }
             (Some(Settings::Queue(settings)), None, _)
                 if is_over_budget && drops_oldest(settings) =>
             {
-                to_full(
+                outcome_when_full(
                     Verdict::DropOldest,
                     &limit_of_queue(settings, Shortage::DiskBudget),
                 )
             }
-            (Some(Settings::Queue(_)), None, Some(status)) => to_queue(status),
+            (Some(Settings::Queue(_)), None, Some(status)) => outcome_with_room(status),
             (Some(Settings::Stream(_)), verdict, _) if is_over_budget => {
                 let verdict = verdict.map_or(Verdict::DropOldest, |(verdict, _)| verdict);
-                to_full(verdict, "its share of limits.disk")
+                outcome_when_full(verdict, "its share of limits.disk")
             }
             (_, Some((verdict, _)), _) if verdict != Verdict::DropOldest => {
-                to_full(verdict, "its limit")
+                outcome_when_full(verdict, "its limit")
             }
             _ => Storing {
                 text: "stores the message.".into(),
@@ -85,7 +85,7 @@ fn drops_oldest(settings: &QueueSettings) -> bool {
 
 /// Describes what a queue or stream that has reached `limit` does with a message. The caller adds the name of the queue
 /// or stream to `name` and `text`.
-fn to_full(verdict: Verdict, limit: &str) -> Storing {
+fn outcome_when_full(verdict: Verdict, limit: &str) -> Storing {
     let effect = match verdict {
         Verdict::Accept => "stores the message beyond it",
         Verdict::Wait => "makes the publisher wait for room, or drops the message if it has QoS 0",
@@ -103,7 +103,7 @@ fn to_full(verdict: Verdict, limit: &str) -> Storing {
 }
 
 /// Describes what a queue that has room does with a message. The caller adds the queue's name to `name` and `text`.
-fn to_queue(status: &FeedStatus) -> Storing {
+fn outcome_with_room(status: &FeedStatus) -> Storing {
     let waiting = format_thousands(status.messages);
     let (obstacle, text) = if status.consumers.is_empty() {
         let text =

@@ -3,7 +3,7 @@
 use dunlin_api::feeds::{DeadLetter, DeadLetterSelection, DeadLetters, Deleted, Retried};
 use dunlin_queues::{FeedKind, Selection};
 
-use super::request::{AFTER, failure, named, page_start};
+use super::request::{AFTER, failure, feed_id_from_path, page_start};
 use super::stored;
 use crate::call::Call;
 use crate::http::parameter::LIMIT;
@@ -32,7 +32,7 @@ pub fn routes() -> Vec<Route> {
 }
 
 async fn list(call: &Call) -> Answer<DeadLetters> {
-    let id = named(call, FeedKind::Queue)?;
+    let id = feed_id_from_path(call, FeedKind::Queue)?;
     let read = async |from, limit| {
         let letters = call.admin.feeds.feeds.dead_letters(&id, from, limit).await;
         letters.map_err(|error| failure(&id, error))
@@ -59,14 +59,20 @@ async fn list(call: &Call) -> Answer<DeadLetters> {
 }
 
 async fn retry(call: &Call, body: DeadLetterSelection) -> Answer<Retried> {
-    let (id, feeds) = (named(call, FeedKind::Queue)?, &call.admin.feeds.feeds);
+    let (id, feeds) = (
+        feed_id_from_path(call, FeedKind::Queue)?,
+        &call.admin.feeds.feeds,
+    );
     let retried = feeds.retry_dead_letters(&id, selection(body)?).await;
     let retried = retried.map_err(|error| failure(&id, error))?;
     Ok(Retried { retried })
 }
 
 async fn delete(call: &Call, body: DeadLetterSelection) -> Answer<Deleted> {
-    let (id, feeds) = (named(call, FeedKind::Queue)?, &call.admin.feeds.feeds);
+    let (id, feeds) = (
+        feed_id_from_path(call, FeedKind::Queue)?,
+        &call.admin.feeds.feeds,
+    );
     let deleted = feeds.delete_dead_letters(&id, selection(body)?).await;
     let deleted = deleted.map_err(|error| failure(&id, error))?;
     tracing::warn!(

@@ -70,7 +70,7 @@ pub fn routes() -> Vec<Route> {
 
 async fn declare(call: &Call, kind: FeedKind) -> Answer<Declared> {
     let admin = &call.admin;
-    let id = changeable(call, kind)?;
+    let id = changeable_feed_id(call, kind)?;
     let edit = Edit::SetFeed {
         id: id.clone(),
         settings: body(call)?,
@@ -84,7 +84,7 @@ async fn declare(call: &Call, kind: FeedKind) -> Answer<Declared> {
 }
 
 async fn patch(call: &Call, kind: FeedKind) -> Answer<Declared> {
-    let id = changeable(call, kind)?;
+    let id = changeable_feed_id(call, kind)?;
     let patch = body(call)?;
     check_unset(kind, &patch).map_err(|what| reply::bad_request(&what))?;
     let edit = Edit::PatchFeed {
@@ -126,7 +126,7 @@ async fn apply(call: &Call, id: &FeedId, edit: &Edit) -> Answer<Declared> {
 }
 
 /// Returns the ID of the queue or stream named in the URL path, if the API may set its definition.
-fn changeable(call: &Call, kind: FeedKind) -> Answer<FeedId> {
+fn changeable_feed_id(call: &Call, kind: FeedKind) -> Answer<FeedId> {
     if matches!(call.admin.storage, Storage::Memory) {
         let what = "queues and streams keep their messages on disk: set `store = \"disk\"`";
         return Err(reply::error(StatusCode::FORBIDDEN, what));

@@ -9,7 +9,7 @@ use dunlin_subsystems::managed_access::deletions;
 use dunlin_subsystems::managed_access::edit::Edit;
 use hyper::StatusCode;
 
-use super::request::{failure, named, refuse_configured, stored_messages};
+use super::request::{failure, feed_id_from_path, refuse_configured, stored_messages};
 use crate::access::change;
 use crate::call::Call;
 use crate::http::reply::{self, Answer};
@@ -39,7 +39,7 @@ pub fn routes() -> Vec<Route> {
 
 async fn delete(call: &Call, kind: FeedKind) -> Answer<Deleted> {
     let admin = &call.admin;
-    let id = named(call, kind)?;
+    let id = feed_id_from_path(call, kind)?;
     refuse_configured(call, &id, "remove it there")?;
     let document = admin.access.document();
     let is_managed = document.feeds.contains(&id);
@@ -80,7 +80,7 @@ async fn delete(call: &Call, kind: FeedKind) -> Answer<Deleted> {
 }
 
 async fn purge(call: &Call) -> Answer<Purged> {
-    let id = named(call, Queue)?;
+    let id = feed_id_from_path(call, Queue)?;
     let purged = call.admin.feeds.feeds.purge(&id).await;
     let purged = purged.map_err(|error| failure(&id, error))?;
     tracing::warn!(

@@ -18,7 +18,7 @@ use crate::feed_state;
 const UNLIMITED: &str = "unlimited";
 
 /// A queue or stream as this node knows it.
-pub struct Known {
+pub struct KnownFeed {
     pub definition: Option<Arc<Definition>>,
     /// State, with all counts 0 unless `is_here`.
     pub status: FeedStatus,
@@ -26,7 +26,7 @@ pub struct Known {
     pub is_here: bool,
 }
 
-pub fn queue(admin: &Admin, known: &Known) -> Queue {
+pub fn queue(admin: &Admin, known: &KnownFeed) -> Queue {
     let (status, totals) = (&known.status, known.status.totals);
     let worker = |it: &ConsumerStatus| Worker {
         client_id: it.client_id.clone(),
@@ -50,7 +50,7 @@ pub fn queue(admin: &Admin, known: &Known) -> Queue {
     }
 }
 
-pub fn stream(admin: &Admin, known: &Known) -> Stream {
+pub fn stream(admin: &Admin, known: &KnownFeed) -> Stream {
     let status = &known.status;
     let reader = |it: &ConsumerStatus| Reader {
         client_id: it.client_id.clone(),
@@ -75,7 +75,7 @@ pub fn settings(definition: &Definition) -> Value {
     }
 }
 
-fn summary(admin: &Admin, known: &Known) -> Summary {
+fn summary(admin: &Admin, known: &KnownFeed) -> Summary {
     let (status, definition) = (&known.status, known.definition.as_deref());
     let state = match (known.is_here, definition) {
         (false, _) => "unavailable",

@@ -8,8 +8,8 @@ use dunlin_queues::{FeedId, FeedKind, FeedStatus, ManageError};
 use dunlin_topic::TopicFilter;
 use serde::de::DeserializeOwned;
 
-use super::describe::{self, Known};
-use super::request::{failure, named};
+use super::describe::{self, KnownFeed};
+use super::request::{failure, feed_id_from_path};
 use crate::call::Call;
 use crate::context::Admin;
 use crate::feed_state;
@@ -38,14 +38,14 @@ pub fn routes() -> Vec<Route> {
 }
 
 async fn queues(call: &Call) -> Answer<Queues> {
-    let all = known(&call.admin, |id| id.kind() == FeedKind::Queue).await;
+    let all = known_feeds(&call.admin, |id| id.kind() == FeedKind::Queue).await;
     let queues = all.iter().map(|it| describe::queue(&call.admin, it));
     let (queues, missing) = (queues.collect(), Vec::new());
     Ok(Queues { queues, missing })
 }
 
 async fn streams(call: &Call) -> Answer<Streams> {
-    let mut all = known(&call.admin, |id| id.kind() == FeedKind::Stream).await;
+    let mut all = known_feeds(&call.admin, |id| id.kind() == FeedKind::Stream).await;
     // The route has checked the parameter.
     if let Some(Ok(wanted)) =
         (call.text("topic")).map(|it| TopicFilter::new_bounded(it, usize::MAX))
@@ -70,20 +70,20 @@ async fn stream(call: &Call) -> Answer<Stream> {
     Ok(describe::stream(&call.admin, &found))
 }
 
-async fn find(call: &Call, kind: FeedKind) -> Answer<Known> {
-    let id = named(call, kind)?;
-    let found = known(&call.admin, |it| *it == id).await.pop();
+async fn find(call: &Call, kind: FeedKind) -> Answer<KnownFeed> {
+    let id = feed_id_from_path(call, kind)?;
+    let found = known_feeds(&call.admin, |it| *it == id).await.pop();
     found.ok_or_else(|| failure(&id, ManageError::NotFound))
 }
 
-async fn known(admin: &Admin, is_wanted: impl Fn(&FeedId) -> bool) -> Vec<Known> {
+async fn known_feeds(admin: &Admin, is_wanted: impl Fn(&FeedId) -> bool) -> Vec<KnownFeed> {
     let hosted = feed_state::hosted(admin, &is_wanted).await;
     let catalog = admin.feeds.feeds.catalog();
     let is_elsewhere = |id: &&FeedId| is_wanted(id) && !hosted.iter().any(|it| it.id == **id);
     let elsewhere = catalog.keys().filter(is_elsewhere).cloned();
     let elsewhere = Vec::from_iter(elsewhere.map(|id| (FeedStatus::empty(id), false)));
     let all = hosted.into_iter().map(|it| (it, true)).chain(elsewhere);
-    let known = |(status, is_here): (FeedStatus, bool)| Known {
+    let known = |(status, is_here): (FeedStatus, bool)| KnownFeed {
         definition: catalog.get(&status.id).cloned(),
         status,
         is_here,
@@ -93,24 +93,24 @@ async fn known(admin: &Admin, is_wanted: impl Fn(&FeedId) -> bool) -> Vec<Known>
 
 fn merge_queues(replies: NodeReplies) -> Answer<Queues> {
     let (all, missing) = replies.join(|part: Queues| part.queues)?;
-    let queues = prefer_hosts(all, |it| &it.summary);
+    let queues = deduplicate_preferring_hosts(all, |it| &it.summary);
     Ok(Queues { queues, missing })
 }
 
 fn merge_streams(replies: NodeReplies) -> Answer<Streams> {
     let (all, missing) = replies.join(|part: Streams| part.streams)?;
-    let streams = prefer_hosts(all, |it| &it.summary);
+    let streams = deduplicate_preferring_hosts(all, |it| &it.summary);
     Ok(Streams { streams, missing })
 }
 
 fn merge_one<T: DeserializeOwned>(replies: NodeReplies, summary: fn(&T) -> &Summary) -> Answer<T> {
     let all = replies.replies.iter().filter_map(NodeReply::parse);
-    let best = prefer_hosts(all.collect(), summary).pop();
+    let best = deduplicate_preferring_hosts(all.collect(), summary).pop();
     best.ok_or_else(|| replies.first_success())
 }
 
 /// Keeps one entry per queue or stream, sorted by name. Prefers the entry from the node that stores the messages.
-fn prefer_hosts<T>(all: Vec<T>, summary: fn(&T) -> &Summary) -> Vec<T> {
+fn deduplicate_preferring_hosts<T>(all: Vec<T>, summary: fn(&T) -> &Summary) -> Vec<T> {
     let mut by_name = BTreeMap::new();
     for entry in all {
         let Summary { name, node, .. } = summary(&entry);

@@ -11,7 +11,7 @@ use serde::Serialize;
 use tokio::sync::mpsc::Sender;
 use tokio::time::Instant;
 
-use super::request::{AFTER, failure, named, page_start};
+use super::request::{AFTER, failure, feed_id_from_path, page_start};
 use super::stored;
 use crate::call::Call;
 use crate::http::parameter::{FILTER, LIMIT, Parameter, ParameterType};
@@ -128,7 +128,7 @@ async fn export(mut excerpt: Excerpt, mut remaining: usize, output: Sender<Bytes
 impl Excerpt {
     async fn open(call: &Call) -> Answer<Self> {
         let (id, now_ms) = (
-            named(call, FeedKind::Stream)?,
+            feed_id_from_path(call, FeedKind::Stream)?,
             call.admin.router.system_ms(),
         );
         // The route has checked the parameters.

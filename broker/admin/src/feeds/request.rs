@@ -22,7 +22,7 @@ pub const AFTER: Parameter = Parameter {
 
 /// Returns the ID of the queue or stream named in the URL path, without checking that it exists. An invalid name
 /// results in an error response.
-pub fn named(call: &Call, kind: FeedKind) -> Answer<FeedId> {
+pub fn feed_id_from_path(call: &Call, kind: FeedKind) -> Answer<FeedId> {
     FeedId::new(kind, call.text("name").unwrap_or_default())
         .map_err(|error| reply::not_found(&error.to_string()))
 }

@@ -9,7 +9,7 @@ use crate::feed_state::{inflight, oldest_age_seconds};
 /// Name, description and value of a metric. It is a counter if its name ends with `_total`.
 type Row = (&'static str, &'static str, fn(&FeedStatus) -> u64);
 
-const OF_QUEUES: &[Row] = &[
+const QUEUE_METRICS: &[Row] = &[
     (
         "queue_messages",
         "Messages in a queue, including those that workers have.",
@@ -83,7 +83,7 @@ const OF_QUEUES: &[Row] = &[
     ),
 ];
 
-const OF_STREAMS: &[Row] = &[
+const STREAM_METRICS: &[Row] = &[
     ("stream_messages", "Stored messages of a stream.", |it| {
         it.messages
     }),
@@ -125,7 +125,10 @@ const OF_STREAMS: &[Row] = &[
 /// Returns the Prometheus metrics of these queues and streams.
 pub fn families(hosted: &[FeedStatus]) -> Vec<MetricFamily> {
     let mut families = Vec::new();
-    for (kind, rows) in [(FeedKind::Queue, OF_QUEUES), (FeedKind::Stream, OF_STREAMS)] {
+    for (kind, rows) in [
+        (FeedKind::Queue, QUEUE_METRICS),
+        (FeedKind::Stream, STREAM_METRICS),
+    ] {
         let feeds = Vec::from_iter(hosted.iter().filter(|it| it.id.kind() == kind));
         if !feeds.is_empty() {
             families.extend(rows.iter().map(|row| family(row, &feeds)));

@@ -13,7 +13,7 @@ pub fn families(admin: &Admin) -> Vec<MetricFamily> {
     let disk = DiskForecast::read(admin).map(|disk| {
         let help = "Estimated time until the largest queue is full because of limits.disk or a full disk. +Inf unless \
                     backlogs grow.";
-        let metric = labelled_metric(gauge, estimate(disk.full_in()), &[]);
+        let metric = labelled_metric(gauge, seconds_or_infinity(disk.full_in()), &[]);
         metric_family(gauge, "backlog_full_seconds", help, vec![metric])
     });
     let bridges = bridge_state::all(admin);
@@ -45,13 +45,13 @@ pub fn families(admin: &Admin) -> Vec<MetricFamily> {
             gauge,
             "bridge_queue_full_seconds",
             "Estimated time until the queue of a bridge is full. +Inf unless it grows.",
-            |it| estimate(it.forecast.full_in),
+            |it| seconds_or_infinity(it.forecast.full_in),
         ),
         each(
             gauge,
             "bridge_queue_drained_seconds",
             "Estimated time until the queue of a bridge is empty. +Inf unless it shrinks or is empty.",
-            |it| estimate(it.forecast.drained_in.or((it.bytes == 0).then_some(0))),
+            |it| seconds_or_infinity(it.forecast.drained_in.or((it.bytes == 0).then_some(0))),
         ),
         each(
             MetricType::COUNTER,
@@ -64,6 +64,6 @@ pub fn families(admin: &Admin) -> Vec<MetricFamily> {
     disk.into_iter().chain(of_bridges).collect()
 }
 
-fn estimate(seconds: Option<u64>) -> f64 {
+fn seconds_or_infinity(seconds: Option<u64>) -> f64 {
     seconds.map_or(f64::INFINITY, |it| it as f64)
 }

@@ -12,13 +12,13 @@ use crate::context::Admin;
 
 /// Returns the latencies of the broker, the traffic of its listeners, and the reasons of disconnects.
 pub fn families(admin: &Admin) -> Vec<MetricFamily> {
-    let mut families = times(admin);
+    let mut families = latency_families(admin);
     families.extend(listeners(admin));
     families.push(disconnects(admin));
     families
 }
 
-fn times(admin: &Admin) -> Vec<MetricFamily> {
+fn latency_families(admin: &Admin) -> Vec<MetricFamily> {
     let metrics = admin.router.metrics();
     let histogram = |name, help, metrics| metric_family(MetricType::HISTOGRAM, name, help, metrics);
     let one = |timing| vec![histogram_metric(&metrics.histogram(timing), &[])];

@@ -12,7 +12,7 @@ use crate::call::Call;
 use crate::http::parameter::NODE;
 use crate::http::reply::{self, Answer};
 use crate::peers::replies::NodeReplies;
-use crate::queue_state::finite;
+use crate::queue_state::finite_limit;
 use crate::route::{NoContent, Route};
 
 /// Maximum time that a skip request waits until the blocking message is found. Below the 30 s for which a forwarding
@@ -108,7 +108,7 @@ fn describe(node: &str, state: BridgeState, clock: ClockReading) -> Bridge {
         queued_messages: Some(state.queued as u64),
         queue_limit: Some(state.queue_limit as u64),
         queued_bytes: Some(state.bytes as u64),
-        queue_limit_bytes: Some(finite(state.bytes_limit)),
+        queue_limit_bytes: Some(finite_limit(state.bytes_limit)),
         queue_limited_by: Some(if by_bytes { "bytes" } else { "messages" }.into()),
         queue_full: Some(state.is_queue_full),
         queue_dropped: Some(state.queue_dropped),

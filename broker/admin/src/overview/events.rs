@@ -8,7 +8,7 @@ use dunlin_api::overview::{BrokerEvent, Sample, Summary};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::time::Instant;
 
-use super::merge::{longer, merge};
+use super::merge::{max_delivery_time, merge};
 use super::summary::collect;
 use crate::call::Call;
 use crate::context::Admin;
@@ -30,7 +30,7 @@ pub fn routes() -> Vec<Route> {
 const MAX_AGE: Duration = Duration::from_secs(5);
 
 /// Time within which every node sends its statistics at least once.
-const FIRST_ROUND: Duration = Duration::from_millis(1_200);
+const FIRST_SAMPLES_WAIT: Duration = Duration::from_millis(1_200);
 
 async fn stream_events(call: &Call) -> Answer<Stream<BrokerEvent>> {
     let reader = Reader {
@@ -69,7 +69,12 @@ impl Reader {
         // Sums are only sent after all nodes had time to send their statistics. Otherwise, the number of clients would
         // seem to drop for a moment.
         let waits = others.is_some() && self.admin.cluster.has_live_peers();
-        let complete = Instant::now() + if waits { FIRST_ROUND } else { Duration::ZERO };
+        let complete = Instant::now()
+            + if waits {
+                FIRST_SAMPLES_WAIT
+            } else {
+                Duration::ZERO
+            };
         loop {
             let others = async { others.as_mut()?.recv().await };
             tokio::select! {
@@ -116,8 +121,8 @@ impl Reader {
             sum.r#in += other.r#in;
             sum.out += other.out;
             sum.clients += other.clients;
-            sum.p50_ms = longer(sum.p50_ms, other.p50_ms);
-            sum.p99_ms = longer(sum.p99_ms, other.p99_ms);
+            sum.p50_ms = max_delivery_time(sum.p50_ms, other.p50_ms);
+            sum.p99_ms = max_delivery_time(sum.p99_ms, other.p99_ms);
         }
         BrokerEvent::Figures(sum)
     }

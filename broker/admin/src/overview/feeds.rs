@@ -41,14 +41,14 @@ fn find(admin: &Admin, status: &FeedStatus, definition: Option<&Definition>) -> 
             let session = admin.router.session(&status.id.client_id());
             let verdict =
                 session.and_then(|session| admin.router.verdict(&session, Qos::AtLeastOnce));
-            of_queue(status, settings, verdict)
+            queue_problems(status, settings, verdict)
         }
         Some(Settings::Stream(_)) => Vec::new(),
         None => undeclared(status).into_iter().collect(),
     }
 }
 
-fn of_queue(
+fn queue_problems(
     status: &FeedStatus,
     settings: &QueueSettings,
     verdict: Option<(Verdict, Shortage)>,
@@ -126,7 +126,7 @@ mod tests {
     #[test]
     fn old_messages_are_a_problem_without_workers_or_if_they_block_them() {
         let kinds = |status: &FeedStatus| {
-            let problems = of_queue(status, &QueueSettings::default(), None).into_iter();
+            let problems = queue_problems(status, &QueueSettings::default(), None).into_iter();
             Vec::from_iter(problems.filter_map(|it| it.kind))
         };
         let mut status = FeedStatus::empty(FeedId::new(FeedKind::Queue, "jobs").unwrap());

@@ -18,7 +18,7 @@ use crate::context::{Admin, Flood};
 /// Minimum number of messages per second of a flood.
 const MIN_RATE: f64 = 100.0;
 /// Factor by which a flood exceeds both the rate of any other client on the node and the usual rate of the broker.
-const FACTOR: f64 = 10.0;
+const MIN_RATE_RATIO: f64 = 10.0;
 /// Minimum number of completed intervals in the history that are needed to compute the usual message rate.
 const MIN_STEPS: usize = 3;
 /// Time in milliseconds after which a flood fills the whole history, and counts as usual traffic.
@@ -59,13 +59,15 @@ fn update<'a>(
         }
     }
     // A bridge receives a burst whenever it catches up after an outage.
-    if rate < MIN_RATE.max(second * FACTOR)
+    if rate < MIN_RATE.max(second * MIN_RATE_RATIO)
         || id.starts_with(BRIDGE_CLIENT_ID_PREFIX)
         || floods.iter().any(|flood| *flood.client_id == *id)
     {
         return;
     }
-    if let Some(usual_rate) = usual_rate(records, now_ms).filter(|usual| rate >= usual * FACTOR) {
+    if let Some(usual_rate) =
+        usual_rate(records, now_ms).filter(|usual| rate >= usual * MIN_RATE_RATIO)
+    {
         if floods.len() == MAX_FLOODS {
             floods.remove(0);
         }
@@ -80,7 +82,7 @@ fn update<'a>(
 /// Returns the problem for a flooding client that now publishes at `rate`, or `None` if the flood has subsided.
 fn describe(flood: &Flood, rate: f64) -> Option<Problem> {
     // A flood ends at half the rate at which it begins, so that a rate near the threshold doesn't make the alarm flap.
-    if rate < MIN_RATE.max(flood.usual_rate * FACTOR) / 2.0 {
+    if rate < MIN_RATE.max(flood.usual_rate * MIN_RATE_RATIO) / 2.0 {
         return None;
     }
     let text = format!(

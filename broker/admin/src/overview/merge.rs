@@ -21,8 +21,8 @@ pub fn merge_overviews(answers: NodeReplies) -> Answer<Overview> {
         merge_series(&mut all.r#in, figures.r#in, |one, other| one + other);
         merge_series(&mut all.out, figures.out, |one, other| one + other);
         merge_series(&mut all.clients, figures.clients, |one, other| one + other);
-        merge_series(&mut all.p50_ms, figures.p50_ms, longer);
-        merge_series(&mut all.p99_ms, figures.p99_ms, longer);
+        merge_series(&mut all.p50_ms, figures.p50_ms, max_delivery_time);
+        merge_series(&mut all.p99_ms, figures.p99_ms, max_delivery_time);
         summary
     });
     merge(&mut whole.summary, summaries, answers.missing);
@@ -37,9 +37,9 @@ pub fn merge(whole: &mut Summary, parts: impl Iterator<Item = Summary>, missing:
         whole.queued_messages += part.queued_messages;
         whole.dropped_today += part.dropped_today;
         *whole.memory_bytes.get_or_insert(0) += part.memory_bytes.unwrap_or(0);
-        add_new(&mut whole.nodes, part.nodes, PartialEq::eq);
+        extend_without_duplicates(&mut whole.nodes, part.nodes, PartialEq::eq);
         // Several nodes may report the same problem, which is then listed once.
-        add_new(&mut whole.attention, part.attention, is_same);
+        extend_without_duplicates(&mut whole.attention, part.attention, is_same);
         let lists = [whole.busiest_clients.take(), part.busiest_clients];
         whole.busiest_clients = Some(busiest::merge(lists.into_iter().flatten().flatten()));
     }
@@ -53,11 +53,11 @@ pub fn merge(whole: &mut Summary, parts: impl Iterator<Item = Summary>, missing:
 }
 
 /// Returns the longer delivery time of two nodes, so that fast nodes don't hide a slow one.
-pub fn longer(one: Option<f64>, other: Option<f64>) -> Option<f64> {
+pub fn max_delivery_time(one: Option<f64>, other: Option<f64>) -> Option<f64> {
     if other > one { other } else { one }
 }
 
-fn add_new<T>(all: &mut Vec<T>, more: Vec<T>, is_same: fn(&T, &T) -> bool) {
+fn extend_without_duplicates<T>(all: &mut Vec<T>, more: Vec<T>, is_same: fn(&T, &T) -> bool) {
     for entry in more {
         if !all.iter().any(|known| is_same(known, &entry)) {
             all.push(entry);

@@ -35,7 +35,7 @@ const MIN_PASSWORD_WAIT: Duration = Duration::from_secs(3);
 /// Returns all current problems, starting with those of the disk, the memory and the cluster. `sessions` contains at
 /// least the sessions whose queues are nearly full, and the two that publish the most messages.
 pub async fn current(admin: &Admin, sessions: &[Arc<Session>]) -> Vec<Problem> {
-    let mut problems = resources(admin);
+    let mut problems = resource_problems(admin);
     problems.extend(backlogs::find(admin));
     problems.extend(crate::damage::problems(admin));
     problems.extend(super::tenants::find(admin));
@@ -77,7 +77,7 @@ pub async fn current(admin: &Admin, sessions: &[Arc<Session>]) -> Vec<Problem> {
     problems
 }
 
-fn resources(admin: &Admin) -> Vec<Problem> {
+fn resource_problems(admin: &Admin) -> Vec<Problem> {
     let mut problems = Vec::new();
     if let Some(why) = admin.storage.full_reason() {
         let text = format!(
@@ -271,7 +271,7 @@ fn plugins(admin: &Admin) -> Vec<Problem> {
                     until then, and it derives no messages. See the log for the errors. \
                     A changed file is loaded immediately.";
         let fails = plugin.breaker != "closed";
-        let scope = pause_scope(&plugin.paused_tenants, plugin.is_paused_outside_tenants);
+        let scope = paused_tenants_suffix(&plugin.paused_tenants, plugin.is_paused_outside_tenants);
         let title = format!("Plugin \"{}\" is failing{scope}", plugin.name);
         fails.then(|| Problem::new("plugin_failing", &plugin.name, title, text, &["bridges"]))
     });
@@ -279,7 +279,7 @@ fn plugins(admin: &Admin) -> Vec<Problem> {
 }
 
 /// Returns the end of a title that names the tenants for which a plugin is paused. It is empty if there are none.
-fn pause_scope(tenants: &[String], is_paused_outside_tenants: bool) -> String {
+fn paused_tenants_suffix(tenants: &[String], is_paused_outside_tenants: bool) -> String {
     let mut scope = match tenants {
         [] => return String::new(),
         [tenant] => format!(" for tenant {tenant}"),
@@ -385,11 +385,14 @@ mod tests {
     #[test]
     fn a_failing_plugin_names_its_tenants() {
         let tenants = ["a", "b", "c", "d", "e"].map(String::from);
-        assert_eq!(pause_scope(&[], true), "");
-        assert_eq!(pause_scope(&tenants[..1], false), " for tenant a");
-        assert_eq!(pause_scope(&tenants[..2], false), " for tenants a, b");
+        assert_eq!(paused_tenants_suffix(&[], true), "");
+        assert_eq!(paused_tenants_suffix(&tenants[..1], false), " for tenant a");
         assert_eq!(
-            pause_scope(&tenants, true),
+            paused_tenants_suffix(&tenants[..2], false),
+            " for tenants a, b"
+        );
+        assert_eq!(
+            paused_tenants_suffix(&tenants, true),
             " for tenants a, b, c and 2 more, and outside the tenants"
         );
     }

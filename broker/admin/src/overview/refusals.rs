@@ -40,8 +40,10 @@ pub fn find(records: &[IncidentRecord], now: SystemTime, is_partial: bool) -> Ve
         format!("{bound}{}", format_thousands(streak.count))
     };
     let named = takeovers.iter().take(MAX_NAMED);
-    let mut problems: Vec<_> = named.map(|it| shared_id(it, &times(it))).collect();
-    if let Some(more) = unnamed(&takeovers) {
+    let mut problems: Vec<_> = named
+        .map(|it| shared_client_id_problem(it, &times(it)))
+        .collect();
+    if let Some(more) = format_unlisted_count(&takeovers) {
         problems.push(Problem::new(
             "more_shared_client_ids",
             "",
@@ -52,7 +54,7 @@ pub fn find(records: &[IncidentRecord], now: SystemTime, is_partial: bool) -> Ve
     }
     let named = logins.iter().take(MAX_NAMED);
     problems.extend(named.map(|it| login_failures(it, &times(it))));
-    if let Some(more) = unnamed(&logins) {
+    if let Some(more) = format_unlisted_count(&logins) {
         problems.push(Problem::new(
             "more_login_failures",
             "",
@@ -105,11 +107,11 @@ fn streaks(
     long
 }
 
-fn unnamed(streaks: &[Streak<'_>]) -> Option<String> {
+fn format_unlisted_count(streaks: &[Streak<'_>]) -> Option<String> {
     (streaks.len() > MAX_NAMED).then(|| format_thousands((streaks.len() - MAX_NAMED) as u64))
 }
 
-fn shared_id(streak: &Streak<'_>, times: &str) -> Problem {
+fn shared_client_id_problem(streak: &Streak<'_>, times: &str) -> Problem {
     let id = &streak.subject;
     let addresses = streak.incidents.iter().filter_map(|it| it.address);
     let addresses: BTreeSet<_> = addresses.map(|address| address.to_string()).collect();

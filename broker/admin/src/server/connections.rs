@@ -46,7 +46,7 @@ const LAST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(45);
 const REVOKED_STREAM_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Admin connection that may be closed to make room for a new one, as long as no request on it was authenticated.
-struct Evictable {
+struct EvictableConnection {
     connection: AbortHandle,
     is_authenticated: Rc<Cell<bool>>,
 }
@@ -68,7 +68,7 @@ async fn accept(listener: TcpListener, startup: Rc<Startup>) {
     let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     let streams = Arc::new(Semaphore::new(MAX_STREAMS));
     // Connections without an authenticated request, oldest first.
-    let mut unauthenticated: VecDeque<Evictable> = VecDeque::new();
+    let mut unauthenticated: VecDeque<EvictableConnection> = VecDeque::new();
     loop {
         let (stream, address) = match listener.accept().await {
             Ok(accepted) => accepted,
@@ -110,7 +110,7 @@ async fn accept(listener: TcpListener, startup: Rc<Startup>) {
             }
             drop(permit);
         });
-        unauthenticated.push_back(Evictable {
+        unauthenticated.push_back(EvictableConnection {
             connection: connection.abort_handle(),
             is_authenticated,
         });

@@ -17,7 +17,7 @@ pub const MAX_RECENT_INCIDENTS: usize = 2 * SHARDS * SHARD_ENTRIES;
 pub const MAX_STREAK_GAP: Duration = Duration::from_secs(120);
 /// Longest pause within a streak of incidents other than failed logins. Short enough that a device that wakes up once a
 /// minute and replaces its own connection has no streak.
-const MAX_GAP_WITHOUT_LOGIN: Duration = Duration::from_secs(30);
+const MAX_NON_LOGIN_STREAK_GAP: Duration = Duration::from_secs(30);
 
 /// Number of shards in each half of the history. One half is for recipients of dropped messages, and the other for all
 /// other sources.
@@ -26,7 +26,7 @@ const SHARDS: usize = 16;
 const SHARD_ENTRIES: usize = 256;
 /// Number of history entries that an address or source may have before it counts as noisy, and its entries are evicted
 /// first.
-const FAIR_SHARE: usize = 8;
+const NOISY_THRESHOLD: usize = 8;
 /// Maximum number of entries that a full shard replaces per second, separately for noisy sources and for the others.
 /// Describing an incident is expensive, and may call a plugin.
 const MAX_REPLACEMENTS: u32 = 16;
@@ -167,7 +167,7 @@ impl History {
         let max_gap = if record.incident.is_login_failure {
             MAX_STREAK_GAP
         } else {
-            MAX_GAP_WITHOUT_LOGIN
+            MAX_NON_LOGIN_STREAK_GAP
         };
         if record.count == 0 || elapsed(record.at, now) > max_gap {
             record.number = self.last_number.fetch_add(1, Relaxed) + 1;
@@ -189,7 +189,7 @@ impl Shard {
         if since.is_none_or(|since| elapsed(since, now) >= Duration::from_secs(1)) {
             (self.replacing_since, self.replacements) = (Some(now), [0; 2]);
         }
-        let is_noisy = self.entries_of(source) > FAIR_SHARE;
+        let is_noisy = self.entries_of(source) > NOISY_THRESHOLD;
         let replacements = &mut self.replacements[usize::from(is_noisy)];
         *replacements = replacements.saturating_add(1);
         *replacements <= MAX_REPLACEMENTS
@@ -238,8 +238,8 @@ impl Shard {
             let record = &entry.record;
             (
                 elapsed(record.at, now) > STALE_AFTER,
-                addresses[&record.incident.address].max(FAIR_SHARE),
-                self.entries_of(entry.source).max(FAIR_SHARE),
+                addresses[&record.incident.address].max(NOISY_THRESHOLD),
+                self.entries_of(entry.source).max(NOISY_THRESHOLD),
                 Reverse((record.at, record.number)),
             )
         });

@@ -35,7 +35,7 @@ pub async fn serve_clients(
     let generation = listeners.borrow().generation() + 1;
     let prepared = bridges::prepare(config, &plugins, &files, generation)?;
     // Restored sessions need their read permissions before bridges and other nodes publish to them.
-    wait_for_review(parts).await;
+    wait_until_access_applied(parts).await;
     let starting = parts.bridges.borrow_mut().apply(config, &plugins, prepared);
 
     let mut ready = Box::pin(become_ready(parts, loaded, startup, starting));
@@ -83,7 +83,7 @@ async fn become_ready(
     startup.set_stage(StartupStage::Configuring);
     parts.access.catch_up()?;
     parts.listeners.borrow_mut().review_restored_logins();
-    wait_for_review(parts).await;
+    wait_until_access_applied(parts).await;
     // Bridges, queues and streams must be subscribed before clients can publish, or they would miss messages.
     start_feeds(core)?;
     spawn_local(deletions::keep_finishing(
@@ -96,7 +96,7 @@ async fn become_ready(
 }
 
 /// Waits until the current users and rules apply to all sessions.
-async fn wait_for_review(parts: &Parts) {
+async fn wait_until_access_applied(parts: &Parts) {
     let review = parts.listeners.borrow().review_completion();
     review.wait().await;
 }

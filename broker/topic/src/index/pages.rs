@@ -27,7 +27,7 @@ const MIN_TARGETS_PER_FILTER: usize = 16;
 
 /// Returns a result that lists only the keys from `limit.listed_from` on, if `filters` have more than `limit.targets`
 /// targets in total. Returns `None` otherwise.
-pub(super) fn partial<'a, T: Target>(
+pub(super) fn partial_matches<'a, T: Target>(
     filters: impl Iterator<Item = &'a Targets<T>> + Clone,
     limit: ListLimit<T::Key>,
 ) -> Option<Matches<T>> {

@@ -38,10 +38,10 @@ pub trait Target: Clone + Send + Sync + 'static {
 }
 
 /// Maximum number of targets that are stored as a slice, which is copied on each change. More targets form a [`Group`].
-const FEW_MAX: usize = 16;
-/// Number of targets at which a [`Group`] becomes a slice again. The difference to `FEW_MAX` avoids frequent
+const MAX_SLICE_TARGETS: usize = 16;
+/// Number of targets at which a [`Group`] becomes a slice again. The difference to `MAX_SLICE_TARGETS` avoids frequent
 /// conversions.
-const GROUP_MIN: usize = 8;
+const MIN_GROUP_TARGETS: usize = 8;
 
 /// Targets (subscribers) of one topic filter. There is at least one, and keys are unique.
 ///
@@ -141,7 +141,7 @@ impl<T: Target> Targets<T> {
     /// Creates targets from a vector that is not empty.
     fn from_vec(mut targets: Vec<T>) -> Self {
         debug_assert!(!targets.is_empty(), "a topic filter has no targets");
-        if targets.len() > FEW_MAX {
+        if targets.len() > MAX_SLICE_TARGETS {
             return Self::Many(Arc::new(Group::new(targets)));
         }
         match targets.pop() {
@@ -217,7 +217,7 @@ impl<T: Target> Group<T> {
     /// Converts the group to a slice if it has become small enough.
     fn as_few(&self) -> Option<Targets<T>> {
         let members = self.members.lock();
-        (members.by_key.len() <= GROUP_MIN)
+        (members.by_key.len() <= MIN_GROUP_TARGETS)
             .then(|| Targets::from_vec(members.by_key.values().cloned().collect()))
     }
 

@@ -70,7 +70,11 @@ impl<T: Target> Trie<T> {
         let node = (*child).as_ref()?;
         let shared = shared_levels(label(node), filter);
         let NodeValue { targets, below } = value(node);
-        match (after(label(node), shared), after(filter, shared), below) {
+        match (
+            levels_after(label(node), shared),
+            levels_after(filter, shared),
+            below,
+        ) {
             (None, None, _) => targets.clone(),
             (None, Some(rest), Some(below)) => below.get(hashing, first_level(rest), rest),
             _ => None,
@@ -106,7 +110,7 @@ impl<T: Target> Trie<T> {
         }
         let Some(rest) = rest else { return };
         if let Some(node) = &*self.single_level.get(0, SINGLE_LEVEL) {
-            let rest = after(rest, first_level(rest).len());
+            let rest = levels_after(rest, first_level(rest).len());
             matching(hashing, node, SINGLE_LEVEL, rest, found);
         }
     }
@@ -121,7 +125,7 @@ impl<T: Target> Trie<T> {
         found: &mut impl FnMut(&Targets<T>),
     ) {
         if let Some(node) = &*self.literal.get(hashing.hash_one(key), key) {
-            matching(hashing, node, key, after(rest, key.len()), found);
+            matching(hashing, node, key, levels_after(rest, key.len()), found);
         }
     }
 
@@ -174,7 +178,11 @@ fn change_node<T: Target>(
 ) -> Change<NodeValue<T>> {
     let shared = shared_levels(label(node), filter);
     let NodeValue { targets, below } = value(node);
-    match (after(label(node), shared), after(filter, shared), below) {
+    match (
+        levels_after(label(node), shared),
+        levels_after(filter, shared),
+        below,
+    ) {
         (None, None, _) => match (change(targets.as_ref()), targets) {
             (Some(new), Some(present)) if new.is_same_group(present) => Change::Keep,
             (new, _) => simplified(node, new, below.clone()),
@@ -238,7 +246,7 @@ fn matching<T: Target>(
     mut rest: Option<&[u8]>,
     found: &mut impl FnMut(&Targets<T>),
 ) {
-    let unmatched = after(label(node), key.len());
+    let unmatched = levels_after(label(node), key.len());
     for expected in unmatched.into_iter().flat_map(levels) {
         if expected == MULTI_LEVEL {
             return report_targets(node, found);
@@ -248,7 +256,7 @@ fn matching<T: Target>(
         if expected != SINGLE_LEVEL && expected != level {
             return;
         }
-        rest = after(actual, level.len());
+        rest = levels_after(actual, level.len());
     }
     if rest.is_none() {
         report_targets(node, found);
@@ -303,7 +311,7 @@ fn shared_levels(left: &[u8], right: &[u8]) -> usize {
 
 /// Returns the levels of `text` after its first `length` bytes. `None` means that no levels remain, in contrast to an
 /// empty level.
-fn after(text: &[u8], length: usize) -> Option<&[u8]> {
+fn levels_after(text: &[u8], length: usize) -> Option<&[u8]> {
     text.get(length + 1..)
 }
 

@@ -29,7 +29,7 @@ use crate::route::Route;
 const MAX_PASSES: usize = 8;
 /// Pause between two deletion passes, in which messages that the deletion itself has published reach their queues and
 /// streams.
-const PAUSE: Duration = Duration::from_millis(300);
+const PAUSE_BETWEEN_PASSES: Duration = Duration::from_millis(300);
 
 pub fn route() -> Route {
     let about = "Delete all data of a tenant that is no longer configured";
@@ -112,16 +112,16 @@ async fn check_nodes(admin: &Admin, name: &str) -> Answer<bool> {
 
 /// Deletes sessions, messages and bans, until a pass finds none.
 async fn delete_messages(call: &Call, name: &str) -> Result<TenantDeleted, String> {
-    let mut total = pass(call, name).await?;
+    let mut total = run_deletion_pass(call, name).await?;
     let mut is_clean = is_empty(&total);
     for _ in 1..MAX_PASSES {
         if is_clean {
             break;
         }
-        sleep(PAUSE).await;
+        sleep(PAUSE_BETWEEN_PASSES).await;
         // Don't count the messages that later passes find in queues and streams: the deletion itself has published
         // them.
-        let found = pass(call, name).await?;
+        let found = run_deletion_pass(call, name).await?;
         total.sessions += found.sessions;
         total.retained_messages += found.retained_messages;
         is_clean = is_empty(&found);
@@ -132,7 +132,7 @@ async fn delete_messages(call: &Call, name: &str) -> Result<TenantDeleted, Strin
     Ok(total)
 }
 
-async fn pass(call: &Call, name: &str) -> Result<TenantDeleted, String> {
+async fn run_deletion_pass(call: &Call, name: &str) -> Result<TenantDeleted, String> {
     let admin = &call.admin;
     let request = NodeRequest::delete(&call.caller, format!("/api/v1/tenants/{name}"));
     let (own, (replies, missing)) = tokio::join!(
@@ -144,7 +144,7 @@ async fn pass(call: &Call, name: &str) -> Result<TenantDeleted, String> {
     }
     let mut total = TenantDeleted::default();
     let mut feeds = BTreeMap::<String, u64>::new();
-    for part in replies.iter().map(part_of).chain([own]) {
+    for part in replies.iter().map(parse_node_result).chain([own]) {
         let part = part?;
         total.sessions += part.sessions;
         // Every node has a copy of all manual bans, so don't sum the counts.
@@ -174,7 +174,7 @@ async fn pass(call: &Call, name: &str) -> Result<TenantDeleted, String> {
     Ok(total)
 }
 
-fn part_of(reply: &NodeReply) -> Result<TenantDeleted, String> {
+fn parse_node_result(reply: &NodeReply) -> Result<TenantDeleted, String> {
     reply.parse().ok_or_else(|| {
         let error = reply.error().unwrap_or_else(|| reply.status.to_string());
         format!("node {}: {error}", reply.node)
@@ -219,7 +219,7 @@ async fn delete_access(
     if deleted.users + deleted.rules == 0 && !document.tenants.names.contains(name) {
         return Ok(());
     }
-    change::base(call, scope.obstacle()).await?;
+    change::base_document(call, scope.obstacle()).await?;
     let name = name.into();
     let (_, change) =
         change::commit(call, &Edit::DeleteTenant { name, users, rules }, |_| Ok(())).await?;

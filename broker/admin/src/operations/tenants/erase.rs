@@ -20,7 +20,7 @@ use crate::context::Admin;
 const TIMEOUT: Duration = Duration::from_secs(20);
 /// Interval of the checks whether all sessions have ended.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-const SLOW_DISK: &str = "timeout while writing to data_dir";
+const DISK_TIMEOUT_ERROR: &str = "timeout while writing to data_dir";
 
 /// Deletes the sessions, bans and topic history of a tenant on this node, and its messages in the queues and streams here.
 pub async fn on_this_node(admin: &Admin, name: &str) -> Result<TenantDeleted, String> {
@@ -179,12 +179,12 @@ async fn clear(admin: &Admin, topic: &str) -> Result<(), String> {
         }
         sleep(POLL_INTERVAL).await;
     }
-    Err(SLOW_DISK.into())
+    Err(DISK_TIMEOUT_ERROR.into())
 }
 
 async fn commit(admin: &Admin) -> Result<(), String> {
     let committed = admin.router.commit_now(admin.router.last_recorded());
     timeout(TIMEOUT, committed)
         .await
-        .map_err(|_| SLOW_DISK.into())
+        .map_err(|_| DISK_TIMEOUT_ERROR.into())
 }
