@@ -34,8 +34,8 @@ pub use self::cluster::ClusterCommand;
 pub use self::confirmation::Confirmation;
 pub use self::diagnose::{DropFilter, ExplainQuestion};
 pub use self::feeds::{
-    DeadLetterChoice, Declaration, Deletion, Modification, Named, QueueSettings, QueuesCommand,
-    StreamSettings, StreamsCommand, SubOptions,
+    DeadLetterChoice, Declaration, Deletion, FeedTarget, Modification, QueueSettings,
+    QueuesCommand, StreamSettings, StreamsCommand, SubOptions,
 };
 pub use self::hidden_token::hide_token;
 pub use self::import::ImportOptions;

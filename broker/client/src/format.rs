@@ -10,7 +10,7 @@ pub(crate) use received::ReceivedMessage;
 use received::{FIELDS, TIMES};
 
 /// Letters of the numeric fields in an output format. Numbers are never truncated.
-const NUMBERS: &str = "AEFSlmqr";
+const NUMERIC_FIELDS: &str = "AEFSlmqr";
 
 /// Parsed and validated output format of the option `-F`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -129,7 +129,7 @@ impl Formatting {
     }
 
     fn write(&self, letter: char, text: &[u8], out: &mut impl Write) -> io::Result<()> {
-        let is_number = NUMBERS.contains(letter);
+        let is_number = NUMERIC_FIELDS.contains(letter);
         let max_width = self
             .max_width
             .filter(|_| !is_number)

@@ -14,10 +14,10 @@ const OFFSET_PROPERTY: &str = "offset";
 pub(crate) struct ReplayOptions {
     /// Begin with the stored messages of a stream: a time ago such as 1h, `earliest`, `last` for the last one of each
     /// topic, offset:N, a date, an RFC 3339 time, or microseconds since 1970
-    #[arg(long, value_name = "START", value_parser = start, allow_hyphen_values = true, help_heading = "Replay")]
+    #[arg(long, value_name = "START", value_parser = parse_start, allow_hyphen_values = true, help_heading = "Replay")]
     since: Option<String>,
     /// Read from this stream; without --since, only new messages [default with --since: a stream that covers the topic]
-    #[arg(long, value_name = "NAME", value_parser = level, help_heading = "Replay")]
+    #[arg(long, value_name = "NAME", value_parser = parse_topic_level, help_heading = "Replay")]
     stream: Option<String>,
 }
 
@@ -32,9 +32,9 @@ pub struct StreamSearch<'a> {
 
 /// Subscriptions to streams with their positions, from which a new connection continues. Empty without a stream.
 #[derive(Default)]
-pub(crate) struct Replay(Vec<Reading>);
+pub(crate) struct Replay(Vec<StreamSubscription>);
 
-struct Reading {
+struct StreamSubscription {
     stream: String,
     filter: Option<String>,
     start: Option<String>,
@@ -49,7 +49,7 @@ impl Replay {
         filters: &[String],
         find_stream: impl Fn(&str) -> Result<String, String>,
     ) -> Result<Self, String> {
-        let reading = |stream, filter| Reading {
+        let reading = |stream, filter| StreamSubscription {
             stream,
             filter,
             start: options.since.clone(),
@@ -85,7 +85,12 @@ impl Replay {
 
     /// Returns the subscriptions that deliver the messages from the current positions on, or `None` without a stream.
     pub fn subscriptions(&self) -> Option<Vec<String>> {
-        (!self.0.is_empty()).then(|| self.0.iter().map(Reading::subscription).collect())
+        (!self.0.is_empty()).then(|| {
+            self.0
+                .iter()
+                .map(StreamSubscription::subscription)
+                .collect()
+        })
     }
 
     /// Advances the stream position past a received message.
@@ -103,7 +108,7 @@ impl Replay {
     }
 }
 
-impl Reading {
+impl StreamSubscription {
     fn subscription(&self) -> String {
         let start = self.next.map(|next| format!("offset:{next}"));
         let start = start.as_ref().or(self.start.as_ref());
@@ -129,17 +134,17 @@ impl Reading {
 
 /// Parses the value of `--since`. Converts a time with a `+` in its UTC offset to microseconds since 1970, because a
 /// topic filter can't contain that character.
-fn start(text: &str) -> Result<String, &'static str> {
+fn parse_start(text: &str) -> Result<String, &'static str> {
     match OffsetDateTime::parse(text, &Rfc3339) {
         Ok(time) if text.contains('+') => {
             Ok((time.unix_timestamp_nanos().max(0) / 1000).to_string())
         }
-        _ => level(text),
+        _ => parse_topic_level(text),
     }
 }
 
 /// Checks a text that becomes part of one level of a topic filter.
-fn level(text: &str) -> Result<String, &'static str> {
+fn parse_topic_level(text: &str) -> Result<String, &'static str> {
     if text.is_empty() || text.contains(['/', '+', '#', '@']) {
         return Err("must not be empty or contain /, +, # or @");
     }
@@ -155,7 +160,7 @@ mod tests {
     #[test]
     fn a_time_east_of_greenwich_fits_into_a_topic_filter() {
         assert_eq!(
-            start("2026-01-01T01:00:00+01:00").unwrap(),
+            parse_start("2026-01-01T01:00:00+01:00").unwrap(),
             "1767225600000000"
         );
     }

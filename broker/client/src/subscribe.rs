@@ -131,7 +131,7 @@ impl Subscribe {
         block_on(subscribe(broker, &self, requests, replay))
     }
 
-    fn wants(&self, topic: &str, is_stale: bool) -> bool {
+    fn should_print(&self, topic: &str, is_stale: bool) -> bool {
         let Ok(name) = TopicName::new(topic) else {
             return false;
         };
@@ -337,7 +337,8 @@ impl<'a> Printer<'a> {
                         client.acknowledge(acknowledgement, ReasonCode::Success, output);
                     }
                     let (topic, is_stale) = (incoming.topic.as_str(), incoming.publish.retain);
-                    if self.args.remove_retained && is_stale && self.args.wants(topic, true) {
+                    if self.args.remove_retained && is_stale && self.args.should_print(topic, true)
+                    {
                         // Clearing the message can't fail: QoS 0 has no send quota, and the broker supports retained
                         // messages on this topic.
                         let _ = client.publish(now, clear_retained(topic), output);
@@ -365,7 +366,7 @@ impl<'a> Printer<'a> {
         if self.args.retained_only && !publish.retain {
             return Ok(true);
         }
-        if !self.args.wants(topic, publish.retain) {
+        if !self.args.should_print(topic, publish.retain) {
             return Ok(false);
         }
         let line_end: &[u8] = if self.args.no_line_end { b"" } else { b"\n" };

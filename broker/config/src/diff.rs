@@ -32,7 +32,7 @@ pub struct SettingChange {
 impl Config {
     /// Compares two configurations.
     pub fn diff(old: &Config, new: &Config) -> ConfigDiff {
-        let (live, restart) = keys(old, new)
+        let (live, restart) = changed_keys(old, new)
             .into_iter()
             .partition(|c| !needs_restart(&c.key));
         ConfigDiff { live, restart }
@@ -46,7 +46,7 @@ impl ConfigDiff {
     }
 }
 
-fn keys(old: &Config, new: &Config) -> Vec<SettingChange> {
+fn changed_keys(old: &Config, new: &Config) -> Vec<SettingChange> {
     let rows = reference::rows().into_iter();
     let defaults: BTreeMap<_, _> = rows.map(|row| (row.key, row.default)).collect();
     // Changes are detected in the original values, but displayed with masked secrets.

@@ -1,7 +1,7 @@
 //! Configuration keys whose changes require a restart.
 
 /// Prefixes of the keys that are only read at startup.
-const AT_START: &[&str] = &[
+const RESTART_KEY_PREFIXES: &[&str] = &[
     "workers",
     "store",
     "data_dir",
@@ -47,7 +47,9 @@ const AT_START: &[&str] = &[
 /// Whether changing this key requires a restart. Other keys take effect on reload, some of them
 /// only for new connections.
 pub fn needs_restart(key: &str) -> bool {
-    AT_START.iter().any(|start| key.starts_with(start))
+    RESTART_KEY_PREFIXES
+        .iter()
+        .any(|start| key.starts_with(start))
 }
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ pub enum BansCommand {
         #[command(flatten)]
         target: BanTarget,
         /// Duration of the ban, such as 30m, 12h or 7d [default: until it is deleted]
-        #[arg(long = "for", value_name = "DURATION", value_parser = seconds)]
+        #[arg(long = "for", value_name = "DURATION", value_parser = parse_duration_seconds)]
         seconds: Option<u32>,
         /// Reason for the ban, shown by `dunlin bans list`
         #[arg(long, value_name = "TEXT")]
@@ -44,7 +44,7 @@ pub struct BanTarget {
     pub value: String,
 }
 
-fn seconds(text: &str) -> Result<u32, &'static str> {
+fn parse_duration_seconds(text: &str) -> Result<u32, &'static str> {
     let duration =
         Duration::from_text(text).ok_or("expected a number with a unit, such as 30m, 12h or 7d")?;
     match u32::try_from(duration.as_secs()) {

@@ -14,7 +14,7 @@ pub enum QueuesCommand {
     /// List the queues with their messages, workers and dead letters
     List(ApiOptions),
     /// Show the settings, statistics and workers of a queue
-    Show(Named),
+    Show(FeedTarget),
     /// Declare a queue for the whole cluster, and wait until it accepts messages
     Add {
         #[command(flatten)]
@@ -36,7 +36,7 @@ pub enum QueuesCommand {
     /// List the messages that workers failed to process, oldest first
     DeadLetters {
         #[command(flatten)]
-        queue: Named,
+        queue: FeedTarget,
         /// Maximum number of dead letters to list
         #[arg(long, default_value_t = 100, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
         limit: u32,
@@ -58,7 +58,7 @@ pub enum StreamsCommand {
     /// List the streams with their messages and readers
     List(ApiOptions),
     /// Show the settings, statistics and readers of a stream
-    Show(Named),
+    Show(FeedTarget),
     /// Declare a stream for the whole cluster, and wait until it accepts messages
     Add {
         #[command(flatten)]
@@ -78,7 +78,7 @@ pub enum StreamsCommand {
     /// Print the stored messages of a stream as JSON Lines
     Export {
         #[command(flatten)]
-        stream: Named,
+        stream: FeedTarget,
         /// Only topics that match this filter
         #[arg(short, long, value_name = "FILTER")]
         topic: Option<String>,
@@ -94,7 +94,7 @@ pub enum StreamsCommand {
 
 /// Queue or stream to which a command applies.
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
-pub struct Named {
+pub struct FeedTarget {
     /// Name of the queue or stream
     pub name: String,
     #[command(flatten)]
@@ -105,7 +105,7 @@ pub struct Named {
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 pub struct Declaration {
     #[command(flatten)]
-    pub target: Named,
+    pub target: FeedTarget,
     /// Topic filter of the messages to keep. May be repeated
     #[arg(short, long = "topic", value_name = "FILTER", required = true)]
     pub topics: Vec<String>,
@@ -121,7 +121,7 @@ pub struct Declaration {
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 pub struct Modification {
     #[command(flatten)]
-    pub target: Named,
+    pub target: FeedTarget,
     /// Topic filter that replaces all current ones. May be repeated
     #[arg(short, long = "topic", value_name = "FILTER", conflicts_with_all = ["add_topics", "remove_topics"])]
     pub topics: Vec<String>,
@@ -142,7 +142,7 @@ pub struct Modification {
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 pub struct Deletion {
     #[command(flatten)]
-    pub target: Named,
+    pub target: FeedTarget,
     #[command(flatten)]
     pub confirmation: Confirmation,
 }
@@ -194,7 +194,7 @@ pub struct QueueSettings {
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 pub struct DeadLetterChoice {
     #[command(flatten)]
-    pub queue: Named,
+    pub queue: FeedTarget,
     /// IDs of dead letters, as shown by `dunlin queues dead-letters`
     #[arg(value_name = "ID", required_unless_present = "all")]
     pub ids: Vec<String>,

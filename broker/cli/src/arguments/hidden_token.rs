@@ -9,9 +9,9 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 
 /// Text that replaces the join token on the command line.
-const HIDDEN: &str = "(hidden)";
+const TOKEN_PLACEHOLDER: &str = "(hidden)";
 /// Environment variable that sets the configuration key `cluster.token`.
-const VARIABLE: &str = "DUNLIN__CLUSTER__TOKEN";
+const TOKEN_VARIABLE: &str = "DUNLIN__CLUSTER__TOKEN";
 
 /// Restarts the program without the join token on its command line. Returns only if the command
 /// line contains no token or the restart fails. After a failure, the broker continues with a
@@ -23,7 +23,10 @@ pub fn hide_token() {
         && let Some((name, arguments)) = arguments.split_first()
     {
         let mut command = Command::new(program);
-        command.arg0(name).args(arguments).env(VARIABLE, token);
+        command
+            .arg0(name)
+            .args(arguments)
+            .env(TOKEN_VARIABLE, token);
         let _refused = command.exec();
     }
 }
@@ -31,8 +34,8 @@ pub fn hide_token() {
 /// Returns the join token for a value of `--token`. If the value is only the placeholder
 /// `(hidden)`, the token is in an environment variable.
 pub fn resolve_token(value: String, variables: &[(OsString, OsString)]) -> String {
-    let mut variables = variables.iter().filter(|_| value == HIDDEN);
-    let token = variables.find(|(name, _)| name == VARIABLE);
+    let mut variables = variables.iter().filter(|_| value == TOKEN_PLACEHOLDER);
+    let token = variables.find(|(name, _)| name == TOKEN_VARIABLE);
     let token = token.and_then(|(_, token)| token.to_str().map(str::to_owned));
     token.unwrap_or(value)
 }
@@ -46,10 +49,14 @@ fn take_token(arguments: &mut [OsString]) -> Option<OsString> {
     })?;
     let joined = arguments[at].to_str()?.strip_prefix("--token=");
     let (at, token, hidden) = match joined.map(OsString::from) {
-        Some(token) => (at, token, format!("--token={HIDDEN}")),
-        None => (at + 1, arguments.get(at + 1)?.clone(), HIDDEN.to_owned()),
+        Some(token) => (at, token, format!("--token={TOKEN_PLACEHOLDER}")),
+        None => (
+            at + 1,
+            arguments.get(at + 1)?.clone(),
+            TOKEN_PLACEHOLDER.to_owned(),
+        ),
     };
-    if token == OsStr::new(HIDDEN) {
+    if token == OsStr::new(TOKEN_PLACEHOLDER) {
         return None;
     }
     arguments[at] = hidden.into();
@@ -84,8 +91,8 @@ mod tests {
         for line in ["serve --token-file a --join b", "serve --token"] {
             assert_eq!(hidden(line), (None, line.into()));
         }
-        let variables = [(VARIABLE.into(), "a".into())];
-        assert_eq!(resolve_token(HIDDEN.into(), &variables), "a");
+        let variables = [(TOKEN_VARIABLE.into(), "a".into())];
+        assert_eq!(resolve_token(TOKEN_PLACEHOLDER.into(), &variables), "a");
         assert_eq!(resolve_token("b".into(), &variables), "b");
     }
 }

@@ -82,7 +82,7 @@ pub struct SampleOptions {
     #[arg(short, long)]
     pub retain: bool,
     /// User property; can be repeated
-    #[arg(long, value_name = "NAME=VALUE", value_parser = property)]
+    #[arg(long, value_name = "NAME=VALUE", value_parser = parse_user_property)]
     pub property: Vec<(String, String)>,
     /// Content Type
     #[arg(long, value_name = "TEXT")]
@@ -104,7 +104,7 @@ pub struct SampleOptions {
     pub timestamp: Option<u64>,
 }
 
-fn property(text: &str) -> Result<(String, String), &'static str> {
+fn parse_user_property(text: &str) -> Result<(String, String), &'static str> {
     let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
     Ok((name.into(), value.into()))
 }

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::arguments::ApiOptions;
 use crate::commands::api_connection::ApiConnection;
 use crate::commands::api_endpoint::ApiEndpoint;
-use crate::commands::api_lookup::{Lookup, find_broker};
+use crate::commands::api_lookup::{BrokerLookup, find_broker};
 use crate::commands::credentials::Credentials;
 use crate::commands::response_body::ResponseBody;
 use crate::error::{Error, Result, format_err};
@@ -54,7 +54,7 @@ impl ApiClient {
     /// # Errors
     /// The configuration is invalid or disables the HTTP API.
     pub fn new(options: &ApiOptions) -> Result<ApiClient> {
-        Self::find(options, Lookup::AnyNode)
+        Self::find(options, BrokerLookup::AnyNode)
     }
 
     /// Like [`new`](Self::new), but never falls back to another node on this machine.
@@ -62,7 +62,7 @@ impl ApiClient {
     /// # Errors
     /// The configuration is invalid or disables the HTTP API.
     pub fn for_one_node(options: &ApiOptions) -> Result<ApiClient> {
-        Self::find(options, Lookup::OneNode)
+        Self::find(options, BrokerLookup::OneNode)
     }
 
     /// Like [`new`](Self::new), but ignores an invalid configuration file with a warning, because a running broker
@@ -71,10 +71,10 @@ impl ApiClient {
     /// # Errors
     /// The environment contains invalid settings, or disables the HTTP API.
     pub fn despite_invalid_config(options: &ApiOptions) -> Result<Self> {
-        Self::find(options, Lookup::DespiteInvalidFile)
+        Self::find(options, BrokerLookup::DespiteInvalidFile)
     }
 
-    fn find(options: &ApiOptions, lookup: Lookup) -> Result<Self> {
+    fn find(options: &ApiOptions, lookup: BrokerLookup) -> Result<Self> {
         let (endpoint, credentials) = find_broker(options, lookup)?;
         Ok(ApiClient {
             endpoint,

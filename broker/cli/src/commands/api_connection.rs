@@ -150,17 +150,17 @@ impl Write for ProbedSocket {
 /// Returns `default`, unless no broker answers there and another node on this machine does answer.
 pub fn answering_node(default: SocketAddr) -> SocketAddr {
     let others = local_nodes::others(default);
-    if others.is_empty() || answers(default) {
+    if others.is_empty() || is_broker_responding(default) {
         return default;
     }
-    let other = others.into_iter().find(|it| answers(*it));
+    let other = others.into_iter().find(|it| is_broker_responding(*it));
     other
         .inspect(|other| eprintln!("No answer from {default}, asking the node at {other}."))
         .unwrap_or(default)
 }
 
 /// Returns whether a broker answers at this address within a few seconds.
-fn answers(address: SocketAddr) -> bool {
+fn is_broker_responding(address: SocketAddr) -> bool {
     probe(address, PROBE_TIMEOUT).is_ok()
 }
 

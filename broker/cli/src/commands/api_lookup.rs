@@ -17,7 +17,7 @@ use crate::error::{Context, Result, format_err};
 
 /// Rules for finding a broker without `--admin`.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Lookup {
+pub enum BrokerLookup {
     OneNode,
     AnyNode,
     /// Ignores an invalid configuration file, and may fall back to another node on this machine.
@@ -28,7 +28,10 @@ pub enum Lookup {
 ///
 /// # Errors
 /// The configuration is invalid or disables the HTTP API.
-pub fn find_broker(options: &ApiOptions, lookup: Lookup) -> Result<(ApiEndpoint, Credentials)> {
+pub fn find_broker(
+    options: &ApiOptions,
+    lookup: BrokerLookup,
+) -> Result<(ApiEndpoint, Credentials)> {
     let token = options.admin_token.clone();
     let token = token.or_else(|| std::env::var("DUNLIN__ADMIN__TOKEN").ok());
     // Treats an empty environment variable like a missing one.
@@ -58,7 +61,7 @@ pub fn find_broker(options: &ApiOptions, lookup: Lookup) -> Result<(ApiEndpoint,
         ..ConfigRequest::default()
     };
     let mut loaded = load_admin_settings(&request);
-    if lookup == Lookup::DespiteInvalidFile
+    if lookup == BrokerLookup::DespiteInvalidFile
         && let ConfigSource::Toml(file) = &request.source
         && std::fs::File::open(file).is_ok()
         && let Err(invalid) = &loaded
@@ -80,7 +83,7 @@ pub fn find_broker(options: &ApiOptions, lookup: Lookup) -> Result<(ApiEndpoint,
          --admin",
     )?;
     let mut address = reachable_address(address);
-    if is_default && lookup != Lookup::OneNode {
+    if is_default && lookup != BrokerLookup::OneNode {
         address = answering_node(address);
     }
     let found = || {
@@ -153,7 +156,7 @@ mod tests {
             config: Some(file.path().into()),
             json: false,
         };
-        let (endpoint, _) = find_broker(&options, Lookup::AnyNode).expect("valid address");
+        let (endpoint, _) = find_broker(&options, BrokerLookup::AnyNode).expect("valid address");
         assert_eq!(endpoint.address, "127.0.0.1:7");
     }
 

@@ -37,7 +37,9 @@ pub fn backup(options: &BackupOptions) -> Result<()> {
     let manifest = if is_standard_output {
         let mut output = io::stdout().lock();
         if output.is_terminal() {
-            bail!("cannot write a binary backup to a terminal; redirect the output, or name a file");
+            bail!(
+                "cannot write a binary backup to a terminal; redirect the output, or name a file"
+            );
         }
         let manifest = save(&mut output)?;
         output.flush().map_err(FileError::Write)?;

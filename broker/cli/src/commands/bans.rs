@@ -50,7 +50,11 @@ pub fn bans(command: BansCommand) -> Result<()> {
             let path = format!("bans/{kind}/{}", encode(&value));
             let answer = ApiClient::new(&api)?.request("DELETE", &path, None)?;
             show(&api, &answer, |Told { missing }| {
-                format!("Unbanned {kind} {}.\n{}", cell(value), pending(&missing))
+                format!(
+                    "Unbanned {kind} {}.\n{}",
+                    cell(value),
+                    describe_pending_nodes(&missing)
+                )
             })
         }
     }
@@ -81,11 +85,11 @@ fn describe_added(
     for warning in warnings.iter().flatten() {
         text += &format!("Warning: {}\n", cell(warning));
     }
-    text + &pending(&missing)
+    text + &describe_pending_nodes(&missing)
 }
 
 /// Returns a line that lists the nodes on which a change of the bans is not yet in effect, if there are any.
-fn pending(missing: &[String]) -> String {
+fn describe_pending_nodes(missing: &[String]) -> String {
     match missing {
         [] => String::new(),
         nodes => format!("Not yet in effect on {}.\n", names(nodes)),

@@ -86,8 +86,10 @@ pub fn details(options: &ApiOptions, client_id: &str) -> Result<()> {
         out += &match (name.as_str(), value) {
             // The field `state` contains the same information as `connected`.
             ("connected", _) | (_, Value::Null | Value::Array(_) | Value::Object(_)) => continue,
-            ("since_at", at) => line("since", moment(at.as_u64(), now)),
-            ("queue_dropped_at", at) => line("queue dropped last", moment(at.as_u64(), now)),
+            ("since_at", at) => line("since", format_time_and_age(at.as_u64(), now)),
+            ("queue_dropped_at", at) => {
+                line("queue dropped last", format_time_and_age(at.as_u64(), now))
+            }
             (
                 "queue_age_seconds" | "queue_full_in_seconds" | "queue_drained_in_seconds",
                 seconds,
@@ -110,7 +112,10 @@ pub fn details(options: &ApiOptions, client_id: &str) -> Result<()> {
         out += &format!("\n{}", format_table(["SUBSCRIPTION", "QOS"], &filters));
     }
     for disconnect in details.session.disconnects {
-        let (cause, at) = (cell(disconnect.cause), moment(Some(disconnect.at), now));
+        let (cause, at) = (
+            cell(disconnect.cause),
+            format_time_and_age(Some(disconnect.at), now),
+        );
         out += &format!("\nprevious disconnect: {cause}, {at}");
     }
     print(&(out.trim_end().to_owned() + "\n"))
@@ -141,7 +146,7 @@ fn state_cell(client: &Client) -> String {
 }
 
 /// Formats a time in milliseconds since 1970 as a date, followed by its age at `now`.
-fn moment(at: Option<u64>, now: u64) -> String {
+fn format_time_and_age(at: Option<u64>, now: u64) -> String {
     let Some(at) = at.filter(|at| *at > 0) else {
         return "unknown".into();
     };
@@ -157,9 +162,9 @@ mod tests {
     fn times_are_shown_as_dates() {
         let at = 1_798_098_901_000_u64;
         assert_eq!(
-            moment(Some(at), at + 300_000),
+            format_time_and_age(Some(at), at + 300_000),
             "2026-12-24 07:55:01 UTC (5 min ago)"
         );
-        assert_eq!(moment(Some(0), at), "unknown");
+        assert_eq!(format_time_and_age(Some(0), at), "unknown");
     }
 }

@@ -32,7 +32,7 @@ fn describe_alarms(answer: Alarms) -> String {
         [
             if end.is_some() { "cleared" } else { "active" }.to_owned(),
             format_utc(start),
-            duration(end.unwrap_or(now).saturating_sub(start) / 1000),
+            format_duration(end.unwrap_or(now).saturating_sub(start) / 1000),
             names(&alarm.nodes),
             cell(alarm.title),
         ]
@@ -89,7 +89,7 @@ fn describe_history(answer: History) -> String {
     output + &missing_nodes("current data", &answer.missing)
 }
 
-fn duration(seconds: u64) -> String {
+fn format_duration(seconds: u64) -> String {
     match seconds {
         0..60 => format!("{seconds} s"),
         60..3_600 => format!("{} min", seconds / 60),

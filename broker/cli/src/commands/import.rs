@@ -24,7 +24,7 @@ use crate::commands::owner::become_owner;
 use crate::error::{Context, Error, Result, bail, format_err};
 
 /// Maximum number of user names in one warning.
-const NAMES_MAX: usize = 5;
+const MAX_NAMES_PER_WARNING: usize = 5;
 
 /// Runs `dunlin import-mosquitto`.
 ///
@@ -175,10 +175,10 @@ fn import_users(file: &Path, text: &str) -> Result<String> {
     }
     for (note, names) in &files.notes {
         let others = match names.len() {
-            ..=NAMES_MAX => String::new(),
-            all => format!(" and {}", count(all - NAMES_MAX, "other")),
+            ..=MAX_NAMES_PER_WARNING => String::new(),
+            all => format!(" and {}", count(all - MAX_NAMES_PER_WARNING, "other")),
         };
-        let names = &names[..names.len().min(NAMES_MAX)];
+        let names = &names[..names.len().min(MAX_NAMES_PER_WARNING)];
         warn(&format!("{}{others}: {note}", names.join(", ")));
     }
     let anonymous = if files.has_anonymous_group {

@@ -28,7 +28,7 @@ impl ProgressBar {
             && self.drawn_at.is_none_or(|at| at.elapsed() >= INTERVAL)
         {
             self.drawn_at = Some(Instant::now());
-            eprint!("\r{label} {}", bar(done, total));
+            eprint!("\r{label} {}", format_bar(done, total));
         }
     }
 }
@@ -41,7 +41,7 @@ impl Drop for ProgressBar {
     }
 }
 
-fn bar(done: u64, total: u64) -> String {
+fn format_bar(done: u64, total: u64) -> String {
     let percent = (done.min(total) * 100).checked_div(total).unwrap_or(100);
     let filled = "#".repeat(percent as usize * WIDTH / 100);
     format!("[{filled:<WIDTH$}] {percent:>3} %")
@@ -53,8 +53,8 @@ mod tests {
 
     #[test]
     fn the_bar_has_a_constant_width_and_ends_at_100_percent() {
-        assert_eq!(bar(1, 10), "[###                           ]  10 %");
-        assert_eq!(bar(11, 10), "[##############################] 100 %");
-        assert_eq!(bar(0, 0), bar(1, 1));
+        assert_eq!(format_bar(1, 10), "[###                           ]  10 %");
+        assert_eq!(format_bar(11, 10), "[##############################] 100 %");
+        assert_eq!(format_bar(0, 0), format_bar(1, 1));
     }
 }

@@ -26,7 +26,7 @@ pub fn reference(words: &[String], format: Option<ReferenceFormat>) -> Result<()
     let is_script = words.is_empty() && !io::stdout().is_terminal();
     let mut page = match (format, is_script) {
         (Some(ReferenceFormat::Markdown), _) | (None, true) => markdown(&found),
-        _ => text(&found, terminal_size().0),
+        _ => format_as_text(&found, terminal_size().0),
     };
     let limits = describe_limits(&Config::default(), &machine::detect());
     let is_automatic = |row: &KeyReference| limits.contains(&format!(" {} = ", row.key));
@@ -72,7 +72,7 @@ fn without_indexes(key: &str) -> String {
 }
 
 /// Formats one paragraph per key.
-fn text(rows: &[KeyReference], columns: usize) -> String {
+fn format_as_text(rows: &[KeyReference], columns: usize) -> String {
     let paragraphs = rows.iter().map(|row| {
         let mut lines = vec![row.meaning.clone(), format!("Value: {}", row.values())];
         if !row.default.is_empty() {
@@ -157,8 +157,8 @@ mod tests {
             "    Default: 2",
             "    A change needs a restart.",
         ];
-        assert_eq!(text(&[row], 34), expected.join("\n") + "\n");
-        let all = text(&rows(), 80);
+        assert_eq!(format_as_text(&[row], 34), expected.join("\n") + "\n");
+        let all = format_as_text(&rows(), 80);
         assert_eq!(all.lines().find(|line| line.chars().count() > 80), None);
     }
 }

@@ -60,7 +60,7 @@ impl<R: BufRead> ResponseBody<R> {
         if line.ends_with('\n') {
             Ok(line)
         } else {
-            Err(truncated())
+            Err(truncated_body_error())
         }
     }
 }
@@ -76,7 +76,7 @@ impl<R: BufRead> Read for ResponseBody<R> {
             State::Chunk(unread) => {
                 let read = self.input.by_ref().take(unread).read(buffer)?;
                 if read == 0 && !buffer.is_empty() {
-                    return Err(truncated());
+                    return Err(truncated_body_error());
                 }
                 self.state = State::Chunk(unread - read as u64);
                 Ok(read)
@@ -85,7 +85,7 @@ impl<R: BufRead> Read for ResponseBody<R> {
     }
 }
 
-fn truncated() -> io::Error {
+fn truncated_body_error() -> io::Error {
     io::Error::new(
         ErrorKind::UnexpectedEof,
         "the broker has closed the connection",

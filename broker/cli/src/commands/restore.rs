@@ -43,7 +43,7 @@ pub fn restore(options: RestoreOptions) -> Result<()> {
         let (content, tenants) = unpack(&archive, path, part, None)?;
         return print(&format!(
             "{}The backup is intact. It has {content}.\n{}",
-            origin(&archive),
+            describe_backup_origin(&archive),
             tenant_advice(&tenants)
         ));
     }
@@ -73,7 +73,7 @@ pub fn restore(options: RestoreOptions) -> Result<()> {
     let (content, mut tenants) = unpack(&archive, path, part, Some(&staging.path()))?;
     let mut text = format!(
         "{}Restored {content} to {}.\n",
-        origin(&archive),
+        describe_backup_origin(&archive),
         data.display()
     );
     if let Some(replaced) = staging.commit()? {
@@ -171,7 +171,7 @@ fn unpack(
     Ok((content, tenants))
 }
 
-fn origin(archive: &Archive) -> String {
+fn describe_backup_origin(archive: &Archive) -> String {
     let manifest = &archive.manifest;
     let nodes: Vec<_> = manifest.stores.iter().map(|it| it.node.clone()).collect();
     let (time, software) = (format_utc(manifest.began_at), printable(&manifest.software));

@@ -172,13 +172,13 @@ fn is_in_foreground() -> bool {
 
 /// Cuts a page to the size of a terminal, and appends a footer. The last line of the terminal is left for the cursor.
 fn fit(page: &str, footer: &str, columns: usize, lines: usize) -> String {
-    const MARK: &str = "...";
+    const ELLIPSIS: &str = "...";
     let shown = page.trim_end().lines().take(lines.saturating_sub(2).max(1));
     let mut fitted = String::new();
     for line in shown.chain([footer]) {
         if line.chars().nth(columns).is_some() {
-            fitted.extend(line.chars().take(columns.saturating_sub(MARK.len())));
-            fitted.push_str(MARK);
+            fitted.extend(line.chars().take(columns.saturating_sub(ELLIPSIS.len())));
+            fitted.push_str(ELLIPSIS);
         } else {
             fitted.push_str(line);
         }

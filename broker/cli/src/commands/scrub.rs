@@ -70,7 +70,7 @@ fn wait_for_results(client: &ApiClient, path: &str, started: &Scrubs) -> Result<
             all_responded_at = Instant::now();
         }
         let is_complete = have_responded || all_responded_at.elapsed() > RESPONSE_TIMEOUT;
-        if is_complete && !scrubs.nodes.iter().any(is_busy) {
+        if is_complete && !scrubs.nodes.iter().any(is_result_pending) {
             return Ok(scrubs);
         }
         if printed_at.elapsed() >= PROGRESS_INTERVAL {
@@ -86,7 +86,7 @@ fn wait_for_results(client: &ApiClient, path: &str, started: &Scrubs) -> Result<
 
 /// Returns whether the scrub result of a node is still pending. After a restart, the first scrub of a node replaces the
 /// requested one.
-fn is_busy(node: &NodeScrub) -> bool {
+fn is_result_pending(node: &NodeScrub) -> bool {
     node.requested || (node.last.is_none() && node.running.is_some())
 }
 

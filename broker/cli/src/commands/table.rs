@@ -45,16 +45,16 @@ pub fn format_table<const N: usize>(titles: [&str; N], rows: &[[String; N]]) -> 
 /// Shortens a text to `maximum` characters by removing the middle. Client IDs can have up to 65,535
 /// bytes.
 pub fn shorten(text: String, maximum: usize) -> String {
-    const GAP: &str = "...";
+    const ELLIPSIS: &str = "...";
     let characters = text.chars().count();
     if characters <= maximum {
         return text;
     }
-    let kept = maximum.saturating_sub(GAP.len());
+    let kept = maximum.saturating_sub(ELLIPSIS.len());
     let (start, end) = (kept.div_ceil(2), kept / 2);
     let start = text.chars().take(start);
     let end = text.chars().skip(characters - end);
-    start.chain(GAP.chars()).chain(end).collect()
+    start.chain(ELLIPSIS.chars()).chain(end).collect()
 }
 
 #[cfg(test)]

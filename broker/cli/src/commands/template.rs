@@ -48,9 +48,9 @@ fn test(text: &str, options: &TemplateTest, sample: &Sample<'_>) -> Result<()> {
     if options.split.is_some() {
         scope = scope.with_item();
     }
-    let template = Template::parse_in(text, scope).map_err(invalid("template"))?;
+    let template = Template::parse_in(text, scope).map_err(argument_error("template"))?;
     let escape = options.kind.map_or(template.implied_escape(), escape_for);
-    template.check(escape).map_err(invalid("template"))?;
+    template.check(escape).map_err(argument_error("template"))?;
     let show = |input: &Input<'_>| {
         let mut result = Vec::new();
         let rendered = template.render(input, escape, &mut result);
@@ -62,7 +62,7 @@ fn test(text: &str, options: &TemplateTest, sample: &Sample<'_>) -> Result<()> {
     let Some(split) = &options.split else {
         return show(&input);
     };
-    let split = Template::parse(split).map_err(invalid("--split"))?;
+    let split = Template::parse(split).map_err(argument_error("--split"))?;
     let items = split.items_in(&input).context("--split")?;
     items.iter().enumerate().try_for_each(|(index, item)| {
         let input = input
@@ -83,6 +83,6 @@ fn escape_for(kind: ResultKind) -> Escape {
 }
 
 /// Returns a function that prefixes an error with the name of its argument.
-fn invalid(argument: &str) -> impl Fn(ParseError) -> Error {
+fn argument_error(argument: &str) -> impl Fn(ParseError) -> Error {
     move |error| format_err!("{argument}: {}", error.to_string().trim_end())
 }

@@ -8,7 +8,7 @@ use super::output::{cell, count, show};
 use crate::arguments::TenantsCommand;
 use crate::error::{Result, bail};
 
-const REMAINS: &str = "Backups, and the queues of bridges and of clients outside the tenant, keep their copies. Files in data_dir \
+const REMAINING_DATA_NOTE: &str = "Backups, and the queues of bridges and of clients outside the tenant, keep their copies. Files in data_dir \
                        contain deleted data until they are compacted.\n";
 
 /// Runs `dunlin tenants`.
@@ -59,7 +59,7 @@ fn describe(name: &str, deleted: &TenantDeleted) -> String {
     let mut text = if lines.is_empty() {
         format!("Found no data of the tenant {name}.\n")
     } else {
-        format!("Deleted from the tenant {name}:\n{lines}{REMAINS}")
+        format!("Deleted from the tenant {name}:\n{lines}{REMAINING_DATA_NOTE}")
     };
     for warning in &deleted.warnings {
         text += &format!("Warning: {}\n", cell(warning));

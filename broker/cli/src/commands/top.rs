@@ -40,24 +40,24 @@ pub fn top(options: &ApiOptions) -> Result<()> {
                     nodes = parse(&api.get("nodes")?)?;
                     next_request = Instant::now() + NODES_INTERVAL;
                 }
-                screen.show(&page(&figures, &nodes, &overview))?;
+                screen.show(&format_page(&figures, &nodes, &overview))?;
             }
-            (BrokerEvent::Figures(figures), None) => print(&line(&figures, &overview))?,
+            (BrokerEvent::Figures(figures), None) => print(&format_line(&figures, &overview))?,
             (BrokerEvent::Drop(_), _) => {}
         }
         Ok(())
     })
 }
 
-fn page(figures: &Sample, nodes: &Nodes, overview: &Summary) -> String {
-    let mut page = traffic(figures) + "\n";
-    if let Some(latency) = latency(figures) {
+fn format_page(figures: &Sample, nodes: &Nodes, overview: &Summary) -> String {
+    let mut page = format_traffic(figures) + "\n";
+    if let Some(latency) = format_latency(figures) {
         page += &(latency + "\n");
     }
     let sections = [
         node_table(nodes),
         busiest_table(overview),
-        problems(overview),
+        format_problems(overview),
     ];
     for section in sections.iter().filter(|section| !section.is_empty()) {
         page += &format!("\n{section}");
@@ -65,7 +65,7 @@ fn page(figures: &Sample, nodes: &Nodes, overview: &Summary) -> String {
     page
 }
 
-fn line(figures: &Sample, overview: &Summary) -> String {
+fn format_line(figures: &Sample, overview: &Summary) -> String {
     let busiest = busiest_clients(overview).next().map(|client| {
         let rate = rate_cell(client.received_per_second);
         format!(
@@ -73,17 +73,21 @@ fn line(figures: &Sample, overview: &Summary) -> String {
             client_id(client)
         )
     });
-    let parts = [Some(traffic(figures)), latency(figures), busiest];
+    let parts = [
+        Some(format_traffic(figures)),
+        format_latency(figures),
+        busiest,
+    ];
     parts.into_iter().flatten().collect::<Vec<_>>().join(", ") + "\n"
 }
 
-fn traffic(figures: &Sample) -> String {
+fn format_traffic(figures: &Sample) -> String {
     let (received, sent) = (rate_cell(figures.r#in), rate_cell(figures.out));
     let clients = figures.clients;
     format!("{received} messages/s in, {sent} out, {clients} clients")
 }
 
-fn latency(figures: &Sample) -> Option<String> {
+fn format_latency(figures: &Sample) -> Option<String> {
     let (median, p99) = (figures.p50_ms?, figures.p99_ms?);
     let [median, p99] =
         [median, p99].map(|ms| unmeasured_delay(ms).unwrap_or_else(|| format!("{ms} ms")));
@@ -129,7 +133,7 @@ fn busiest_table(overview: &Summary) -> String {
     format_table(["BUSIEST CLIENT", "IN/S", "BYTES-IN/S", "NODE"], &rows)
 }
 
-fn problems(overview: &Summary) -> String {
+fn format_problems(overview: &Summary) -> String {
     let problems = &overview.attention;
     let wraps = problems.len() <= MAX_WRAPPED_PROBLEMS;
     let lines = problems.iter().map(|problem| {
@@ -162,7 +166,7 @@ mod tests {
     #[test]
     fn the_last_latency_bucket_has_no_upper_bound() {
         let figures = json!({ "p50_ms": 26_000.0, "p99_ms": 26_214.4 });
-        let text = latency(&parse(&figures).expect("figures"));
+        let text = format_latency(&parse(&figures).expect("figures"));
         assert_eq!(
             text.as_deref(),
             Some("26000 ms median latency, over 26 s at the 99th percentile")
@@ -180,14 +184,14 @@ mod tests {
         });
         let figures = parse(&figures).expect("figures");
         let overview = parse(&overview).expect("an overview");
-        let page = page(&figures, &Nodes::default(), &overview);
+        let page = format_page(&figures, &Nodes::default(), &overview);
         assert!(page.lines().all(|line| line.len() <= PAGE_WIDTH), "{page}");
         let camera = page.lines().find(|line| line.starts_with("camera"));
         let camera: Vec<_> = camera.expect("a row").split_whitespace().collect();
         assert_eq!(camera, ["camera", "570", "513180", "one"]);
         assert!(page.ends_with("End.\n"), "{page}");
         assert_eq!(
-            line(&figures, &overview),
+            format_line(&figures, &overview),
             "600 messages/s in, 20 out, 35 clients, 0.25 ms median latency, 1.5 ms at the 99th percentile, \
              busiest client camera with 570 messages/s\n"
         );

@@ -17,6 +17,7 @@ use crate::error::Result;
 
 /// Maximum number of topics that the live view remembers.
 const MAX_LIVE_TOPICS: usize = 10_000;
+/// Maximum number of topics that the live view shows, if the terminal has enough lines.
 const MAX_LIVE_ROWS: usize = 200;
 /// Maximum length of topics in the live view, which leaves room for values on a terminal with 80 columns.
 const LIVE_TOPIC_WIDTH: usize = 50;
@@ -53,7 +54,8 @@ pub fn topics(options: &ApiOptions, filter: Option<&str>, list: &TopicListOption
     let limit = list.limit.map_or(DEFAULT_LIMIT, |limit| limit as usize);
     let answer = api.pages(route, &parameters, "topics", limit)?;
     show(options, &answer, |answer: Topics| {
-        format_list(&answer) + &notes(answer.history_enabled, answer.history_full, &answer.missing)
+        format_list(&answer)
+            + &incompleteness_notes(answer.history_enabled, answer.history_full, &answer.missing)
     })
 }
 
@@ -71,7 +73,7 @@ pub fn topic(options: &ApiOptions, name: &str) -> Result<()> {
 }
 
 fn format_values(answer: TopicValues) -> String {
-    let [messages, bytes] = [answer.messages_per_second, answer.bytes_per_second].map(rate);
+    let [messages, bytes] = [answer.messages_per_second, answer.bytes_per_second].map(format_rate);
     let mut out = format!("Estimated rate: {messages} messages/s, {bytes} bytes/s\n");
     if let Some(value) = &answer.retained {
         out += &format!("Retained: {}\n", value_cell(&value.content, value.bytes));
@@ -100,7 +102,7 @@ fn format_values(answer: TopicValues) -> String {
     } else {
         format_table(["TIME (UTC)", "CLIENT", "QOS", "VALUE"], &rows)
     };
-    out + &notes(answer.history_enabled, false, &answer.missing)
+    out + &incompleteness_notes(answer.history_enabled, false, &answer.missing)
 }
 
 /// Formats the metrics of a topic's latest Sparkplug message.
@@ -163,8 +165,8 @@ fn format_list(answer: &Topics) -> String {
         let value = topic.value.as_ref();
         [
             name,
-            rate(topic.messages_per_second),
-            rate(topic.bytes_per_second),
+            format_rate(topic.messages_per_second),
+            format_rate(topic.bytes_per_second),
             if topic.retained { "yes" } else { "no" }.to_owned(),
             value.map_or("-".into(), |it| value_cell(&it.content, it.bytes)),
         ]
@@ -183,7 +185,7 @@ fn format_list(answer: &Topics) -> String {
 }
 
 /// Returns lines that explain why a response may be incomplete.
-fn notes(has_history: bool, is_history_full: bool, missing: &[String]) -> String {
+fn incompleteness_notes(has_history: bool, is_history_full: bool, missing: &[String]) -> String {
     let mut notes = String::new();
     if !has_history {
         notes += "Rates and recent values are disabled (admin.topic_history_bytes).\n";
@@ -193,7 +195,7 @@ fn notes(has_history: bool, is_history_full: bool, missing: &[String]) -> String
     notes + &missing_nodes("rates and recent values", missing)
 }
 
-fn rate(per_second: f64) -> String {
+fn format_rate(per_second: f64) -> String {
     match per_second {
         rate if rate > 0.0 && rate < 10.0 => format!("{rate:.1}"),
         rate => format!("{rate:.0}"),

@@ -124,7 +124,7 @@ impl ReceivedMessage<'_> {
             map.serialize_entry("mid", &self.packet_id())?;
         }
         if !self.publish.properties.is_empty() {
-            map.serialize_entry("properties", &AsJson(self.publish.properties))?;
+            map.serialize_entry("properties", &JsonProperties(self.publish.properties))?;
         }
         if !is_json {
             map.serialize_entry("payload", &String::from_utf8_lossy(self.publish.payload))?;
@@ -156,9 +156,9 @@ fn without_space(json: &[u8]) -> impl Iterator<Item = u8> {
     })
 }
 
-struct AsJson<'a>(Properties<'a>);
+struct JsonProperties<'a>(Properties<'a>);
 
-impl Serialize for AsJson<'_> {
+impl Serialize for JsonProperties<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let correlation = self.0.correlation_data().map(String::from_utf8_lossy);
         let format = self.0.payload_format_indicator().map(u8::from);
@@ -183,16 +183,16 @@ impl Serialize for AsJson<'_> {
         }
         let pairs: Vec<_> = self.0.user_properties().collect();
         if !pairs.is_empty() {
-            map.serialize_entry("user-properties", &Pairs(&pairs))?;
+            map.serialize_entry("user-properties", &JsonUserProperties(&pairs))?;
         }
         map.end()
     }
 }
 
 /// User properties as a JSON object. A name that occurs several times is repeated with each of its values.
-struct Pairs<'a>(&'a [(&'a str, &'a str)]);
+struct JsonUserProperties<'a>(&'a [(&'a str, &'a str)]);
 
-impl Serialize for Pairs<'_> {
+impl Serialize for JsonUserProperties<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_map(self.0.iter().copied())
     }

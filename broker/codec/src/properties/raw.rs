@@ -169,13 +169,15 @@ impl<'a> RawProperty<'a> {
     }
 
     const fn fits(self) -> bool {
-        const MAX: usize = u16::MAX as usize;
+        const MAX_FIELD_BYTES: usize = u16::MAX as usize;
         match self.value {
             Value::Byte(value) => value <= 1,
             Value::U16(_) | Value::U32(_) => true,
             Value::VarInt(value) => value >= 1 && value as usize <= MAX_REMAINING_LENGTH,
-            Value::Text(bytes) | Value::Binary(bytes) => bytes.len() <= MAX,
-            Value::Pair(name, value) => name.len() <= MAX && value.len() <= MAX,
+            Value::Text(bytes) | Value::Binary(bytes) => bytes.len() <= MAX_FIELD_BYTES,
+            Value::Pair(name, value) => {
+                name.len() <= MAX_FIELD_BYTES && value.len() <= MAX_FIELD_BYTES
+            }
         }
     }
 }

@@ -133,11 +133,11 @@ pub(crate) fn check_text(bytes: &[u8]) -> Result<&str, DecodeError> {
 /// Returns whether `bytes` contains a zero byte. Checks eight bytes at a time, which is faster than a generic search in
 /// short strings such as topics.
 fn has_nul(bytes: &[u8]) -> bool {
-    const LOW: u64 = 0x0101_0101_0101_0101;
-    const HIGH: u64 = 0x8080_8080_8080_8080;
+    const LOW_BITS: u64 = 0x0101_0101_0101_0101;
+    const HIGH_BITS: u64 = 0x8080_8080_8080_8080;
     let word_has_nul = |word: &[u8; 8]| {
         let word = u64::from_le_bytes(*word);
-        word.wrapping_sub(LOW) & !word & HIGH != 0
+        word.wrapping_sub(LOW_BITS) & !word & HIGH_BITS != 0
     };
     match bytes.last_chunk::<8>() {
         Some(last) => word_has_nul(last) || bytes.as_chunks::<8>().0.iter().any(word_has_nul),

@@ -16,7 +16,7 @@ pub use directive::{Directive, Treatment};
 pub use super::translation::Scope;
 
 /// Directives by the part of the configuration that they belong to.
-const PARTS: [&[Directive]; 6] = [
+const DIRECTIVE_GROUPS: [&[Directive]; 6] = [
     broker::DIRECTIVES,
     logging::DIRECTIVES,
     persistence::DIRECTIVES,
@@ -28,7 +28,7 @@ const PARTS: [&[Directive]; 6] = [
 /// Returns all directives of Mosquitto: those from the manual page mosquitto.conf(5) of version 2.0,
 /// undocumented ones, and those added in version 2.1.
 pub fn all() -> impl Iterator<Item = &'static Directive> {
-    PARTS.into_iter().flatten()
+    DIRECTIVE_GROUPS.into_iter().flatten()
 }
 
 /// Returns the directive with the given name.

@@ -34,7 +34,7 @@ impl StoredState {
     /// Finds the database and the bridge sessions in the lines of a mosquitto.conf. Ignores invalid lines, so that it
     /// also works for files with unsupported directives.
     pub fn of(lines: &[Line]) -> StoredState {
-        let switch = last(lines, &["persistence", "retained_persistence"]);
+        let switch = last_line_named(lines, &["persistence", "retained_persistence"]);
         let is_persistent = switch.is_some_and(|line| parse_bool(line.first_word()) == Ok(true));
         let location = argument(lines, &["persistence_location"]).unwrap_or_default();
         let file = argument(lines, &["persistence_file"]).unwrap_or(FILE);
@@ -81,12 +81,12 @@ impl BridgeSession {
     }
 }
 
-fn last<'a>(lines: &'a [Line], names: &[&str]) -> Option<&'a Line> {
+fn last_line_named<'a>(lines: &'a [Line], names: &[&str]) -> Option<&'a Line> {
     lines.iter().rfind(|line| names.contains(&&*line.name))
 }
 
 fn argument<'a>(lines: &'a [Line], names: &[&str]) -> Option<&'a str> {
-    last(lines, names).map(|line| line.argument.as_str())
+    last_line_named(lines, names).map(|line| line.argument.as_str())
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use crate::schema::setting::Setting;
 use crate::schema::tree::Value;
 
 /// Names with which template placeholders begin, in Dunlin or in other products such as EMQX.
-const NAMES: [&str; 14] = [
+const PLACEHOLDER_NAMES: [&str; 14] = [
     "topic",
     "payload",
     "sparkplug",
@@ -62,7 +62,7 @@ pub fn find(text: &str) -> Option<String> {
         let (before, after) = (&text[..at], &text[at + 1..]);
         let (inside, rest) = after.split_once('}')?;
         let name = inside.trim().split(['.', '[', '|', ' ']).next()?;
-        let name = NAMES.iter().find(|known| **known == name)?;
+        let name = PLACEHOLDER_NAMES.iter().find(|known| **known == name)?;
         // Pairs of braces are literal, so `{{{topic}}` is a brace and a placeholder.
         let braces_before = before.len() - before.trim_end_matches('{').len();
         if braces_before % 2 == 1 && rest.starts_with('}') {

@@ -13,7 +13,7 @@ use super::text_file::describe_read_error;
 use super::tree::Origin;
 
 /// Permissions to list a directory, access its entries and create files.
-const MAY_USE: Access = Access::EXEC_OK
+const DIRECTORY_ACCESS: Access = Access::EXEC_OK
     .union(Access::READ_OK)
     .union(Access::WRITE_OK);
 
@@ -126,20 +126,22 @@ impl<'a> Checker<'a> {
         // directory.
         let nearest = path.ancestors().find(is_there).unwrap_or(Path::new("."));
         let shown = nearest.display();
-        Some(match accessat(CWD, nearest, MAY_USE, AtFlags::EACCESS) {
-            _ if !nearest.is_dir() => {
-                format!("{shown} is not a directory; remove it or use another path")
-            }
-            Ok(()) => return None,
-            Err(Errno::ROFS) => {
-                format!("{shown} is mounted read-only; remount it or use another path")
-            }
-            Err(error) => format!(
-                "{shown} is not writable: {}; change its owner to the user of dunlin, or use \
+        Some(
+            match accessat(CWD, nearest, DIRECTORY_ACCESS, AtFlags::EACCESS) {
+                _ if !nearest.is_dir() => {
+                    format!("{shown} is not a directory; remove it or use another path")
+                }
+                Ok(()) => return None,
+                Err(Errno::ROFS) => {
+                    format!("{shown} is mounted read-only; remount it or use another path")
+                }
+                Err(error) => format!(
+                    "{shown} is not writable: {}; change its owner to the user of dunlin, or use \
                  another path",
-                std::io::Error::from(error)
-            ),
-        })
+                    std::io::Error::from(error)
+                ),
+            },
+        )
     }
 
     fn diagnostic(&self, key: &str, text: &str) -> Diagnostic {

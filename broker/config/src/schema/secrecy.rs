@@ -6,7 +6,7 @@
 use serde_json::Value as Json;
 
 /// Keywords that [`Secrecy`] follows to find the schema of a nested value.
-const FOLLOWED: [&str; 3] = ["properties", "additionalProperties", "items"];
+const FOLLOWED_KEYWORDS: [&str; 3] = ["properties", "additionalProperties", "items"];
 /// Maximum number of nested `$ref`s to follow in a JSON Schema. Values behind deeper references count as secret.
 const MAX_REFERENCES: usize = 3;
 
@@ -51,7 +51,8 @@ impl<'s> Secrecy<'s> {
         let mut keywords = schema.as_object().into_iter().flatten();
         let has_unknown_secret = schema["items"].is_array()
             || keywords.any(|(keyword, value)| {
-                !FOLLOWED.contains(&keyword.as_str()) && self.marks_secret(keyword, value, 0)
+                !FOLLOWED_KEYWORDS.contains(&keyword.as_str())
+                    && self.marks_secret(keyword, value, 0)
             });
         let is_public = !has_unknown_secret && (self.is_public || schema["writeOnly"] == false);
         Secrecy {

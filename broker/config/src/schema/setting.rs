@@ -94,7 +94,7 @@ impl Reader {
             return default;
         };
         let bounds = bounds.or_else(T::own_bounds);
-        self.at(key, |reader| {
+        self.with_path_step(key, |reader| {
             let around = mem::replace(
                 &mut reader.bounds,
                 bounds.as_ref().map(describe_bounds::<T>),
@@ -102,7 +102,7 @@ impl Reader {
             let is_secret = mem::replace(&mut reader.is_secret, T::IS_SECRET);
             let value = reader
                 .node(node)
-                .and_then(|value| reader.bounded(node, value, bounds));
+                .and_then(|value| reader.read_within_bounds(node, value, bounds));
             (reader.bounds, reader.is_secret) = (around, is_secret);
             value
         })
@@ -112,7 +112,7 @@ impl Reader {
     /// Parses an entry of a list.
     pub fn entry<T: Setting>(&mut self, index: usize, node: &Node) -> Option<T> {
         let around = mem::replace(&mut self.is_secret, T::IS_SECRET);
-        let value = self.at(&format!("[{index}]"), |reader| reader.node(node));
+        let value = self.with_path_step(&format!("[{index}]"), |reader| reader.node(node));
         self.is_secret = around;
         value
     }
@@ -126,7 +126,7 @@ impl Reader {
         };
         for (key, value) in entries {
             if !keys.contains(&key.as_str()) {
-                self.at(key, |reader| reader.unknown(value, key, keys));
+                self.with_path_step(key, |reader| reader.report_unknown_key(value, key, keys));
             }
         }
         Some(())
@@ -151,7 +151,7 @@ impl Reader {
         T::read(node, self)
     }
 
-    fn bounded<T: Setting>(
+    fn read_within_bounds<T: Setting>(
         &mut self,
         node: &Node,
         value: T,
@@ -166,7 +166,7 @@ impl Reader {
         }
     }
 
-    fn unknown(&mut self, node: &Node, key: &str, keys: &[&'static str]) {
+    fn report_unknown_key(&mut self, node: &Node, key: &str, keys: &[&'static str]) {
         let advice = match (closest_match(key, keys), &node.origin) {
             (Some(near), Origin::Variable(name)) => {
                 let stem = &name[..name.len() - key.len().min(name.len())];
@@ -183,7 +183,7 @@ impl Reader {
         self.errors.push(Diagnostic { origin, key, text });
     }
 
-    fn at<R>(&mut self, step: &str, read: impl FnOnce(&mut Reader) -> R) -> R {
+    fn with_path_step<R>(&mut self, step: &str, read: impl FnOnce(&mut Reader) -> R) -> R {
         let length = self.path.len();
         if length > 0 && !step.starts_with('[') {
             self.path.push('.');

@@ -241,7 +241,7 @@ impl Node {
         };
         let value = match rest.first() {
             Some(PathStep::Index(0)) => Value::List(Vec::new()),
-            Some(PathStep::Index(_)) if self.lacks(step) => return Err(InsertError::Gap(0)),
+            Some(PathStep::Index(_)) if self.lacks_key(step) => return Err(InsertError::Gap(0)),
             _ => Value::Table(Vec::new()),
         };
         let origin = node.origin.clone();
@@ -259,7 +259,7 @@ impl Node {
         );
     }
 
-    fn lacks(&self, step: &PathStep) -> bool {
+    fn lacks_key(&self, step: &PathStep) -> bool {
         matches!(step, PathStep::Key(key) if self.get(key).is_none())
     }
 

@@ -197,32 +197,35 @@ pub struct EffectiveLimits {
 
 /// Minimum number of sessions, and of retained messages, that `"auto"` allows. On machines with too
 /// little memory for them, [`dunlin_router::MemoryPressure`] limits memory use.
-const COUNT_MIN: u32 = 100_000;
+const AUTO_COUNT_MIN: u32 = 100_000;
 /// Minimum bytes of retained messages that `"auto"` allows.
 const RETAINED_BYTES_MIN: u64 = 64 << 20;
 
 /// Number of open files reserved for purposes other than client connections: listeners, the store,
 /// bridges, and sockets of clients that are connecting or disconnecting. At most half of all open
 /// files are reserved.
-const OTHER_FILES: u64 = 2048;
+const RESERVED_OPEN_FILES: u64 = 2048;
 
 impl LimitsConfig {
     /// Calculates the values of `"auto"` limits for a machine.
     pub fn resolve(&self, machine: &MachineResources) -> EffectiveLimits {
         let budget = self.memory.bytes(machine.memory_bytes).map(whole_mebibytes);
         let memory = budget.unwrap_or(machine.memory_bytes);
-        let one_for_each = |bytes| count(memory / bytes);
-        let stored = one_for_each(2048).max(COUNT_MIN);
+        let one_for_each = |bytes| clamp_count(memory / bytes);
+        let stored = one_for_each(2048).max(AUTO_COUNT_MIN);
         let retained_bytes = whole_mebibytes(memory / 4).max(RETAINED_BYTES_MIN);
         let files = machine.max_open_files;
-        let files = files.saturating_sub(OTHER_FILES).max(files / 2);
+        let files = files.saturating_sub(RESERVED_OPEN_FILES).max(files / 2);
         EffectiveLimits {
             memory_bytes: budget,
-            connections: or(self.connections, one_for_each(4096).min(count(files))),
-            handshakes_per_second: or(self.handshakes_per_second, count(machine.cores * 1000)),
-            sessions: or(self.sessions, stored),
-            retained_messages: or(self.retained_messages, stored),
-            retained_bytes: or(self.retained_bytes, ByteSize(retained_bytes)),
+            connections: resolve_auto(self.connections, one_for_each(4096).min(clamp_count(files))),
+            handshakes_per_second: resolve_auto(
+                self.handshakes_per_second,
+                clamp_count(machine.cores * 1000),
+            ),
+            sessions: resolve_auto(self.sessions, stored),
+            retained_messages: resolve_auto(self.retained_messages, stored),
+            retained_bytes: resolve_auto(self.retained_bytes, ByteSize(retained_bytes)),
         }
     }
 }
@@ -232,11 +235,11 @@ fn whole_mebibytes(bytes: u64) -> u64 {
     bytes >> 20 << 20
 }
 
-fn or<T>(limit: Option<Auto<T>>, auto: T) -> Option<T> {
+fn resolve_auto<T>(limit: Option<Auto<T>>, auto: T) -> Option<T> {
     limit.map(|limit| limit.0.unwrap_or(auto))
 }
 
-fn count(number: u64) -> u32 {
+fn clamp_count(number: u64) -> u32 {
     u32::try_from(number).unwrap_or(u32::MAX).max(1)
 }
 

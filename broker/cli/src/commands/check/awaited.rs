@@ -7,16 +7,16 @@ use std::{env, fs, io};
 use crate::error::{Context, Result};
 
 /// Environment variable that lists directories whose files may be created after `dunlin check`, separated by colons.
-const VARIABLE: &str = "DUNLIN_CHECK_AWAITED_DIRS";
+const AWAITED_DIRS_VARIABLE: &str = "DUNLIN_CHECK_AWAITED_DIRS";
 
 /// Returns the first directory in `DUNLIN_CHECK_AWAITED_DIRS` that has no files yet.
 ///
 /// # Errors
 /// A listed directory is missing or cannot be read.
 pub fn first_empty_directory() -> Result<Option<PathBuf>> {
-    let list = env::var_os(VARIABLE).unwrap_or_default();
+    let list = env::var_os(AWAITED_DIRS_VARIABLE).unwrap_or_default();
     for directory in env::split_paths(&list).filter(|path| !path.as_os_str().is_empty()) {
-        let describe = || format!("{VARIABLE}: {}", directory.display());
+        let describe = || format!("{AWAITED_DIRS_VARIABLE}: {}", directory.display());
         if is_empty(&directory).with_context(describe)? {
             return Ok(Some(directory));
         }

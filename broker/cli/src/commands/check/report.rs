@@ -36,7 +36,7 @@ pub fn report(loaded: &LoadedConfig, findings: &Findings, machine: &MachineResou
     }
     out.push_str("The configuration is valid. Listeners:\n");
     for (listener, anonymous) in loaded.config.listeners.iter().zip(&findings.anonymous) {
-        let line = describe(&loaded.config, listener, *anonymous, findings);
+        let line = describe_listener(&loaded.config, listener, *anonymous, findings);
         writeln!(out, "  {line}").ok();
     }
     if let Some(address) = loaded.config.admin.address {
@@ -113,7 +113,7 @@ fn describe_admin(config: &Config, address: SocketAddr, has_logins: bool) -> Str
     format!("{address}: dashboard, metrics and API{https}; {access}")
 }
 
-fn describe(
+fn describe_listener(
     config: &Config,
     listener: &ListenerConfig,
     anonymous: AllowAnonymous,

@@ -26,7 +26,7 @@ pub fn rebalance(api: &ApiClient) -> Result<String> {
     if let Some(node) = nodes.iter().find(|node| node.relayed > Some(0)) {
         // A client is counted on the node with its session, so sessions must first move to their clients' nodes. Any
         // `shed` request starts these moves, even one for 0 clients.
-        shed(api, node, 0)?;
+        redirect_clients(api, node, 0)?;
         nodes = wait_for_moves(api)?;
     }
     let clients: Vec<_> = nodes.iter().map(|node| node.clients.unwrap_or(0)).collect();
@@ -40,7 +40,7 @@ pub fn rebalance(api: &ApiClient) -> Result<String> {
         .filter(|(_, clients)| *clients > keep)
     {
         let name = &node.name;
-        output += &match shed(api, node, clients - keep)? {
+        output += &match redirect_clients(api, node, clients - keep)? {
             0 => format!("{name} redirects no clients, because their sessions cannot move now\n"),
             count => format!("{name} redirects {count} clients to other nodes\n"),
         };
@@ -68,7 +68,7 @@ fn ready_nodes(api: &ApiClient) -> Result<Vec<Node>> {
     Ok(nodes)
 }
 
-fn shed(api: &ApiClient, node: &Node, count: usize) -> Result<usize> {
+fn redirect_clients(api: &ApiClient, node: &Node, count: usize) -> Result<usize> {
     let Shed { clients } =
         parse(&api.post(&format!("nodes/{}/shed/{count}", encode(&node.name)))?)?;
     Ok(clients)

@@ -9,13 +9,13 @@ use dunlin_text::timestamps::unix_millis;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::arguments::{Deletion, Named};
+use crate::arguments::{Deletion, FeedTarget};
 use crate::commands::api_client::ApiClient;
 use crate::commands::output::{age, cell, count, parse, show};
 use crate::error::Result;
 
 /// Returns the path of a queue or stream in the API.
-pub fn path(kind: &str, target: &Named) -> String {
+pub fn path(kind: &str, target: &FeedTarget) -> String {
     format!("{kind}s/{}", encode(&target.name))
 }
 
@@ -47,7 +47,7 @@ pub fn delete(kind: &str, deletion: &Deletion) -> Result<()> {
 }
 
 /// Returns a sentence with the number of messages in a queue or stream.
-pub fn contents(kind: &str, target: &Named) -> Result<String> {
+pub fn contents(kind: &str, target: &FeedTarget) -> Result<String> {
     // The API response for a stream also parses as a `Queue`, with no dead letters.
     let found: Queue = parse(&ApiClient::new(&target.api)?.get(&path(kind, target))?)?;
     let messages = count(found.summary.messages as usize, "message");

@@ -6,7 +6,7 @@ use serde::Serialize;
 use serde_json::{Map, Value, json};
 
 use super::common::path;
-use crate::arguments::{Confirmation, Declaration, Modification, Named};
+use crate::arguments::{Confirmation, Declaration, FeedTarget, Modification};
 use crate::commands::api_client::{ApiClient, error_of, with_query};
 use crate::commands::output::{cell, count, names, parse, show};
 use crate::error::{Result, bail};
@@ -41,7 +41,7 @@ pub fn add(
             "{} {} {outcome}. {usage}\n{}",
             capitalize(kind),
             target.name,
-            details(kind, declared)
+            describe_declaration(kind, declared)
         )
     })
 }
@@ -80,7 +80,7 @@ pub fn set(kind: &str, modification: &Modification, definition: &impl Serialize)
             "{} {} {outcome}.\n{}",
             capitalize(kind),
             target.name,
-            details(kind, declared)
+            describe_declaration(kind, declared)
         )
     })
 }
@@ -95,7 +95,7 @@ struct Request<'a> {
 impl Request<'_> {
     /// Sends the request and returns the response. Asks for confirmation if the broker reports that the change can
     /// delete messages.
-    fn send(&self, kind: &str, target: &Named, confirmation: Confirmation) -> Result<Value> {
+    fn send(&self, kind: &str, target: &FeedTarget, confirmation: Confirmation) -> Result<Value> {
         let api = ApiClient::new(&target.api)?;
         let url = |confirm: Option<&str>| {
             with_query(
@@ -116,7 +116,10 @@ impl Request<'_> {
         }
         let question: Unconfirmed = parse(&answer)?;
         let effect = cell(capitalize(&question.error));
-        confirmation.ask(&format!("{effect}:\n{}Continue?", list(&question.changes)))?;
+        confirmation.ask(&format!(
+            "{effect}:\n{}Continue?",
+            format_changes(&question.changes)
+        ))?;
         api.request(self.method, &url(Some(&question.confirm)), Some(&self.body))
     }
 }
@@ -125,9 +128,9 @@ fn is_unchanged(declared: &Declared) -> bool {
     declared.changes.as_ref().is_some_and(Vec::is_empty)
 }
 
-fn details(kind: &str, declared: Declared) -> String {
+fn describe_declaration(kind: &str, declared: Declared) -> String {
     let changes = declared.changes.unwrap_or_default();
-    let mut out = list(&changes);
+    let mut out = format_changes(&changes);
     let may_lose_topics =
         |change: &ChangedSetting| change.name == "topics" && !change.new.contains(&change.old);
     if kind == "queue" && changes.iter().any(may_lose_topics) {
@@ -139,7 +142,7 @@ fn details(kind: &str, declared: Declared) -> String {
     out
 }
 
-fn list(changes: &[ChangedSetting]) -> String {
+fn format_changes(changes: &[ChangedSetting]) -> String {
     let mut out = String::new();
     for ChangedSetting { name, old, new } in changes {
         out += &format!("  {}: {} -> {}\n", cell(name), cell(old), cell(new));

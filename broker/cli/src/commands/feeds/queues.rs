@@ -64,10 +64,10 @@ const DEAD_LETTER_COLUMNS: [Column<DeadLetter>; 7] = [
 /// The broker cannot be reached or returned an error.
 pub fn queues(command: &QueuesCommand) -> Result<()> {
     match command {
-        QueuesCommand::List(api) => show(api, &ApiClient::new(api)?.get("queues")?, table),
+        QueuesCommand::List(api) => show(api, &ApiClient::new(api)?.get("queues")?, queue_table),
         QueuesCommand::Show(queue) => {
             let answer = ApiClient::new(&queue.api)?.get(&path(KIND, queue))?;
-            show(&queue.api, &answer, details)
+            show(&queue.api, &answer, describe_queue)
         }
         QueuesCommand::Add {
             declaration,
@@ -103,9 +103,9 @@ pub fn queues(command: &QueuesCommand) -> Result<()> {
             show(&queue.api, &answer, dead_letter_table)
         }
         QueuesCommand::Retry(choice) => {
-            let answer = apply("retry", choice)?;
+            let answer = post_dead_letter_action("retry", choice)?;
             let found = show_count(choice, &answer, "sent again", |it: Retried| it.retried)?;
-            require_all(choice, found)
+            require_all_ids_found(choice, found)
         }
         QueuesCommand::Discard {
             choice,
@@ -117,9 +117,9 @@ pub fn queues(command: &QueuesCommand) -> Result<()> {
                 count(choice.ids.len(), "dead letter")
             };
             confirmation.ask(&format!("Delete {letters} of queue {}?", choice.queue.name))?;
-            let answer = apply("delete", choice)?;
+            let answer = post_dead_letter_action("delete", choice)?;
             let found = show_count(choice, &answer, "deleted", |it: Deleted| it.deleted)?;
-            require_all(choice, found)
+            require_all_ids_found(choice, found)
         }
     }
 }
@@ -139,7 +139,7 @@ fn definition(topics: &[String], settings: QueueSettings) -> QueueDefinition {
     }
 }
 
-fn apply(action: &str, choice: &DeadLetterChoice) -> Result<Value> {
+fn post_dead_letter_action(action: &str, choice: &DeadLetterChoice) -> Result<Value> {
     let path = format!("{}/dead-letters/{action}", path(KIND, &choice.queue));
     let (ids, all) = (choice.ids.clone(), choice.all);
     let body = json!(DeadLetterSelection { ids, all });
@@ -158,7 +158,7 @@ fn show_count<T: DeserializeOwned>(
     show(&choice.queue.api, answer, |_: T| text).map(|()| found)
 }
 
-fn require_all(choice: &DeadLetterChoice, found: usize) -> Result<()> {
+fn require_all_ids_found(choice: &DeadLetterChoice, found: usize) -> Result<()> {
     let wanted = BTreeSet::from_iter(&choice.ids).len();
     match wanted.saturating_sub(found) {
         0 => Ok(()),
@@ -170,7 +170,7 @@ fn require_all(choice: &DeadLetterChoice, found: usize) -> Result<()> {
     }
 }
 
-fn table(Queues { queues, missing }: Queues) -> String {
+fn queue_table(Queues { queues, missing }: Queues) -> String {
     let out = if queues.is_empty() {
         "No queues. Declare one with: dunlin queues add NAME --topic FILTER\n".to_owned()
     } else {
@@ -179,7 +179,7 @@ fn table(Queues { queues, missing }: Queues) -> String {
     out + &missing_nodes("response", &missing)
 }
 
-fn details(mut queue: Queue) -> String {
+fn describe_queue(mut queue: Queue) -> String {
     queue.summary.state = state_cell(&queue);
     let figures = [
         ("acknowledged", queue.acknowledged),

@@ -6,7 +6,7 @@ use dunlin_api::feeds::{Reader, Stream, StreamDefinition, Streams};
 
 use super::common::{self, oldest_cell, path, size_cell};
 use super::declare;
-use crate::arguments::{Named, StreamSettings, StreamsCommand};
+use crate::arguments::{FeedTarget, StreamSettings, StreamsCommand};
 use crate::commands::api_client::{ApiClient, with_query};
 use crate::commands::output::{cell, missing_nodes, name_cell, names, print, show, topic_cell};
 use crate::commands::table::{Column, format_items};
@@ -39,10 +39,10 @@ const READER_COLUMNS: [Column<Reader>; 3] = [
 /// The broker cannot be reached or returned an error.
 pub fn streams(command: &StreamsCommand) -> Result<()> {
     match command {
-        StreamsCommand::List(api) => show(api, &ApiClient::new(api)?.get("streams")?, table),
+        StreamsCommand::List(api) => show(api, &ApiClient::new(api)?.get("streams")?, stream_table),
         StreamsCommand::Show(stream) => {
             let answer = ApiClient::new(&stream.api)?.get(&path(KIND, stream))?;
-            show(&stream.api, &answer, details)
+            show(&stream.api, &answer, describe_stream)
         }
         StreamsCommand::Add {
             declaration,
@@ -78,7 +78,7 @@ pub fn streams(command: &StreamsCommand) -> Result<()> {
     }
 }
 
-fn export(stream: &Named, parameters: &[(&str, Option<&str>)]) -> Result<()> {
+fn export(stream: &FeedTarget, parameters: &[(&str, Option<&str>)]) -> Result<()> {
     let path = with_query(&format!("{}/messages", path(KIND, stream)), parameters);
     let mut lines = ApiClient::new(&stream.api)?.stream("GET", &path)?;
     let incomplete = |why: String| format_err!("the export is incomplete: {why}");
@@ -107,7 +107,7 @@ fn definition(topics: &[String], settings: &StreamSettings) -> StreamDefinition 
     }
 }
 
-fn table(Streams { streams, missing }: Streams) -> String {
+fn stream_table(Streams { streams, missing }: Streams) -> String {
     let out = if streams.is_empty() {
         "No streams. Declare one with: dunlin streams add NAME --topic FILTER\n".to_owned()
     } else {
@@ -116,7 +116,7 @@ fn table(Streams { streams, missing }: Streams) -> String {
     out + &missing_nodes("response", &missing)
 }
 
-fn details(stream: Stream) -> String {
+fn describe_stream(stream: Stream) -> String {
     let figures = [
         ("skipped", cell(stream.skipped)),
         ("first offset", cell(stream.first_offset)),

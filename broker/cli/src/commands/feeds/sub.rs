@@ -11,7 +11,8 @@ use crate::commands::api_client::{ApiClient, with_query};
 use crate::commands::output::parse;
 use crate::error::{Context, Result, bail, format_err};
 
-const ALTERNATIVES: &str = "name the stream with --stream, or the broker's HTTP API with --admin";
+const LOOKUP_FAILURE_ADVICE: &str =
+    "name the stream with --stream, or the broker's HTTP API with --admin";
 
 /// Runs `dunlin sub`.
 ///
@@ -41,7 +42,9 @@ fn find_stream(options: &ApiOptions, search: StreamSearch<'_>) -> Result<String>
         parse::<Streams>(&api.get(&with_query("streams", &[("topic", Some(filter))]))?)
     };
     let found = lookup().map_err(|why| {
-        format_err!("cannot look up the stream for --since: {why}\nTo continue, {ALTERNATIVES}.")
+        format_err!(
+            "cannot look up the stream for --since: {why}\nTo continue, {LOOKUP_FAILURE_ADVICE}."
+        )
     })?;
     let summaries = found.streams.into_iter().map(|stream| stream.summary);
     let best = summaries.min_by_key(|it| it.oldest_at.unwrap_or(u64::MAX));

@@ -111,9 +111,9 @@ pub fn import(
             data_dir.display()
         );
     }
-    let sessions = sessions(&database, &bridges, &disk);
+    let sessions = import_sessions(&database, &bridges, &disk);
     imported.sessions = sessions.len();
-    messages(&database, &bridges, &disk, &sessions, &mut imported)?;
+    import_messages(&database, &bridges, &disk, &sessions, &mut imported)?;
     commit(&disk)?;
     Ok(imported)
 }
@@ -130,7 +130,7 @@ fn commit(disk: &DiskStore) -> Result<()> {
 
 /// Writes the imported sessions and their subscriptions to the store. Returns the session IDs by
 /// client ID.
-fn sessions<'a>(
+fn import_sessions<'a>(
     database: &Database<'a>,
     bridges: &BridgeNames<'_>,
     disk: &DiskStore,
@@ -193,7 +193,7 @@ fn sessions<'a>(
 }
 
 /// Writes the imported queued and retained messages to the store, and counts them.
-fn messages(
+fn import_messages(
     database: &Database<'_>,
     bridges: &BridgeNames<'_>,
     disk: &DiskStore,
@@ -208,7 +208,7 @@ fn messages(
     let bridge_sessions: Vec<_> = bridges.keys().filter_map(|id| sessions.get(id)).collect();
     let mut scratch = Vec::new();
     for (index, (number, stored)) in database.messages.iter().enumerate() {
-        let Some(message) = message(stored, &mut scratch) else {
+        let Some(message) = convert_message(stored, &mut scratch) else {
             let warning = format!("an invalid message with the topic {:?}", stored.topic);
             imported.warnings.push(warning);
             continue;
@@ -221,7 +221,7 @@ fn messages(
                 // Mosquitto has accepted the QoS 2 message but not delivered it, so it is queued
                 // for all subscribers.
                 (DeliveryState::AwaitingPubrel, publisher) => {
-                    let mut receivers = subscribers(database, sessions, stored);
+                    let mut receivers = subscriber_deliveries(database, sessions, stored);
                     receivers.retain(|to| !is_bridge || Some(&to.session) != publisher);
                     queued.extend(receivers);
                 }
@@ -266,7 +266,7 @@ fn messages(
 }
 
 /// Converts a message of a `mosquitto.db`. Returns `None` if its topic, QoS or properties are invalid.
-fn message(stored: &database::Message<'_>, scratch: &mut Vec<u8>) -> Option<Message> {
+fn convert_message(stored: &database::Message<'_>, scratch: &mut Vec<u8>) -> Option<Message> {
     TopicName::new(stored.topic).ok()?;
     let place = PropertyContext::Packet(PacketType::Publish);
     let mut forwarded = Vec::new();
@@ -301,7 +301,7 @@ fn queue_entry(session: SessionId, qos: u8, retain: bool) -> QueuedDelivery {
 }
 
 /// Returns a queue entry for each session that receives the message at QoS 1 or 2.
-fn subscribers(
+fn subscriber_deliveries(
     database: &Database<'_>,
     sessions: &BTreeMap<&str, SessionId>,
     stored: &database::Message<'_>,

@@ -18,7 +18,7 @@ use crate::error::{Context, Result, format_err};
 /// Folders of a data directory that contain the logs of a cluster node, besides the log of its own store.
 const CLUSTER_FOLDERS: [&str; 3] = ["cluster", "copies", "stand-ins"];
 
-struct Check<'a> {
+struct OfflineScrub<'a> {
     data_dir: &'a Path,
     pass: ScrubPass,
     damaged: BTreeSet<String>,
@@ -33,16 +33,16 @@ pub(super) fn check(data_dir: &Path) -> Result<NodeScrub> {
     pass.started_at = unix_millis(SystemTime::now());
     // Repairable files count as damaged, because the scrub of a stopped broker changes nothing.
     let damaged = pass.repaired.drain(..).collect();
-    let mut check = Check {
+    let mut check = OfflineScrub {
         data_dir,
         pass,
         damaged,
     };
-    check.log(Path::new("")).context(data_dir.display())?;
-    check.backlogs(&locked).context(data_dir.display())?;
+    check.check_log(Path::new("")).context(data_dir.display())?;
+    check.check_backlogs(&locked).context(data_dir.display())?;
     for folder in CLUSTER_FOLDERS {
         check
-            .logs_below(Path::new(folder))
+            .check_logs_below(Path::new(folder))
             .context(data_dir.join(folder).display())?;
     }
     Ok(NodeScrub {
@@ -53,8 +53,8 @@ pub(super) fn check(data_dir: &Path) -> Result<NodeScrub> {
     })
 }
 
-impl Check<'_> {
-    fn logs_below(&mut self, folder: &Path) -> io::Result<()> {
+impl OfflineScrub<'_> {
+    fn check_logs_below(&mut self, folder: &Path) -> io::Result<()> {
         let entries = match fs::read_dir(self.data_dir.join(folder)) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
             entries => entries?,
@@ -62,13 +62,13 @@ impl Check<'_> {
         for entry in entries {
             let entry = entry?;
             if entry.file_type()?.is_dir() {
-                self.logs_below(&folder.join(entry.file_name()))?;
+                self.check_logs_below(&folder.join(entry.file_name()))?;
             }
         }
-        self.log(folder)
+        self.check_log(folder)
     }
 
-    fn log(&mut self, folder: &Path) -> io::Result<()> {
+    fn check_log(&mut self, folder: &Path) -> io::Result<()> {
         let path = self.data_dir.join(folder);
         let directory = Directory::open_unlocked(&path).map_err(io::Error::other)?;
         if segment_numbers(&directory)?.is_empty() && !path.join(dunlin_log::END_MARK).exists() {
@@ -88,7 +88,7 @@ impl Check<'_> {
 
     /// Finds damaged or missing files of queued messages. Only the store's records list which of these files must
     /// exist.
-    fn backlogs(&mut self, directory: &Directory) -> io::Result<()> {
+    fn check_backlogs(&mut self, directory: &Directory) -> io::Result<()> {
         match inspect(directory, &mut |_| ()) {
             Ok(contents) => self
                 .damaged

@@ -13,7 +13,7 @@ use crate::commands::owner::become_owner;
 use crate::commands::progress::ProgressBar;
 use crate::error::{Error, Result, bail, format_err};
 
-const MEMBER_ADVICE: &str = "This is a node of a cluster, so its store is unchanged. Start the node: it repairs its files from their \
+const CLUSTER_NODE_ADVICE: &str = "This is a node of a cluster, so its store is unchanged. Start the node: it repairs its files from their \
                              replicas without a loss, and names this command if that is impossible. If the other nodes are lost, add --force";
 
 /// Repairs the store, the managed users and the bans in a directory.
@@ -66,9 +66,9 @@ fn repair_store(directory: &Directory, is_dry_run: bool, is_forced: bool) -> Res
     let role = CopyRole::of(directory.path());
     if role == CopyRole::Member && !is_forced {
         if is_dry_run {
-            return print(&format!("{MEMBER_ADVICE}.\n"));
+            return print(&format!("{CLUSTER_NODE_ADVICE}.\n"));
         }
-        return Err(Error::new(MEMBER_ADVICE));
+        return Err(Error::new(CLUSTER_NODE_ADVICE));
     }
     repair.check_space().map_err(failed)?;
     if is_dry_run {

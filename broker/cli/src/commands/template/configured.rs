@@ -16,7 +16,7 @@ use crate::error::{Context, Error, Result, bail, format_err};
 /// Prints the request of a webhook.
 pub fn webhook(config: Option<&Path>, name: &str, sample: &Sample<'_>) -> Result<()> {
     let systems = load(config)?;
-    let webhook = find(&systems.webhooks, "webhook", name, |it| &it.name)?;
+    let webhook = find_by_name(&systems.webhooks, "webhook", name, |it| &it.name)?;
     warn_about_route(&webhook.topics, webhook.map.as_deref(), sample);
     let message = sample.in_transit(webhook.qos)?;
     print_line(webhook.preview(&message).map_err(Error::new)?)
@@ -25,11 +25,11 @@ pub fn webhook(config: Option<&Path>, name: &str, sample: &Sample<'_>) -> Result
 /// Prints the result of each setting of a connector that contains placeholders.
 pub fn connector(config: Option<&Path>, name: &str, sample: &Sample<'_>) -> Result<()> {
     let systems = load(config)?;
-    let connector = find(&systems.connectors, "connector", name, |it| &it.name)?;
+    let connector = find_by_name(&systems.connectors, "connector", name, |it| &it.name)?;
     warn_about_route(&connector.topics, connector.map.as_deref(), sample);
     let settings = connector.config.resolve("config")?;
     let mut templates = Vec::new();
-    collect("config".into(), &settings, &mut templates);
+    collect_templates("config".into(), &settings, &mut templates);
     if templates.is_empty() {
         bail!("the connector {name} has no templates to test");
     }
@@ -56,7 +56,12 @@ fn load(path: Option<&Path>) -> Result<RemoteSystems> {
     Ok(loaded.config.remote_systems)
 }
 
-fn find<'a, T>(all: &'a [T], kind: &str, name: &str, name_of: fn(&T) -> &String) -> Result<&'a T> {
+fn find_by_name<'a, T>(
+    all: &'a [T],
+    kind: &str,
+    name: &str,
+    name_of: fn(&T) -> &String,
+) -> Result<&'a T> {
     all.iter()
         .find(|system| name_of(system) == name)
         .with_context(|| {
@@ -82,7 +87,7 @@ fn warn_about_route(topics: &[String], map: Option<&str>, sample: &Sample<'_>) {
 }
 
 /// Adds the texts with placeholders in a setting, with their keys.
-fn collect(key: String, setting: &Value, templates: &mut Vec<(String, Template)>) {
+fn collect_templates(key: String, setting: &Value, templates: &mut Vec<(String, Template)>) {
     match setting {
         Value::String(text) => match Template::parse(text) {
             Ok(template) if template.is_constant() => {}
@@ -93,12 +98,12 @@ fn collect(key: String, setting: &Value, templates: &mut Vec<(String, Template)>
         },
         Value::Array(elements) => {
             for (index, element) in elements.iter().enumerate() {
-                collect(format!("{key}[{index}]"), element, templates);
+                collect_templates(format!("{key}[{index}]"), element, templates);
             }
         }
         Value::Object(members) => {
             for (name, member) in members {
-                collect(format!("{key}.{name}"), member, templates);
+                collect_templates(format!("{key}.{name}"), member, templates);
             }
         }
         _ => {}

@@ -193,7 +193,7 @@ fn hash(secret: &mut Secret) -> Result<(), HashError> {
 }
 
 /// Returns the body of an import request, and a table of the passwords that were generated for rows without a hash. In
-/// the dry run, generated passwords also replace the passwords that are not hashed yet.
+/// the validation request, generated passwords also replace the passwords that are not hashed yet.
 fn request_body(rows: &[Row]) -> Result<(Value, Option<String>)> {
     let (mut users, mut passwords) = (Vec::new(), Vec::new());
     for row in rows {

@@ -142,7 +142,10 @@ impl Sheet {
             } else if record.cells.len() == 1 && self.header.record.cells.len() > 1 {
                 // With `--generate`, a footer or a row with another separator would become a user.
                 "the row has only one cell; add the separators of the header, or delete the row"
-            } else if column.heading.is_some() && !cell.is_quoted && is_converted(&cell.text) {
+            } else if column.heading.is_some()
+                && !cell.is_quoted
+                && is_mangled_by_spreadsheet(&cell.text)
+            {
                 "a spreadsheet has made a number or formula of this cell; format the column as text and enter it \
                  again, or put the cell in quotes if it is right"
             } else if column.heading.is_some() && cell.is_null() {
@@ -160,7 +163,8 @@ impl Sheet {
     fn name(&mut self, record: &Record) -> Option<(String, Option<String>)> {
         let (line, column) = (record.line, self.header.name);
         let text = |cell: &Cell| unescape_formula(cell.text.trim()).to_owned();
-        let Some(mut name) = filled(record, Some(column)).map(|(_, cell)| text(cell)) else {
+        let Some(mut name) = non_empty_cell(record, Some(column)).map(|(_, cell)| text(cell))
+        else {
             self.errors.add(
                 line,
                 column,
@@ -168,7 +172,7 @@ impl Sheet {
             );
             return None;
         };
-        let tenant = filled(record, self.header.tenant).map(|(_, cell)| text(cell));
+        let tenant = non_empty_cell(record, self.header.tenant).map(|(_, cell)| text(cell));
         if let (Some(column), Some(tenant)) = (self.header.tenant, &tenant) {
             if let Err(problem) = check_tenant(&name, tenant) {
                 self.errors.add(line, column, problem.to_string());
@@ -186,8 +190,10 @@ impl Sheet {
 
     fn secret(&mut self, record: &Record) -> Secret {
         let header = &self.header;
-        let (column, secret) = match (filled(record, header.password), filled(record, header.hash))
-        {
+        let (column, secret) = match (
+            non_empty_cell(record, header.password),
+            non_empty_cell(record, header.hash),
+        ) {
             (None, None) => return Secret::Missing,
             (Some((column, cell)), None) | (None, Some((column, cell)))
                 if self.is_salted(record, cell) =>
@@ -219,7 +225,7 @@ impl Sheet {
     /// Returns whether the column `salt` shows that a cell is a hash without its parameters.
     fn is_salted(&self, record: &Record, secret: &Cell) -> bool {
         let text = secret.text.trim();
-        match filled(record, self.header.salt) {
+        match non_empty_cell(record, self.header.salt) {
             // EMQX also fills the column for bcrypt, whose hashes contain their salt.
             Some((_, salt)) if !salt.is_null() => check_hash(text).is_err(),
             _ => self.header.salt.is_some() && is_digest(text),
@@ -273,12 +279,12 @@ fn check_tenant(user: &str, name: &str) -> Result<()> {
 }
 
 /// Returns whether a text is a formula's error, a formula such as `="007"`, or a rounded number such as `3.57E+14`.
-fn is_converted(text: &str) -> bool {
+fn is_mangled_by_spreadsheet(text: &str) -> bool {
     let is_number = text.contains("E+") && text.replace(',', ".").parse::<f64>().is_ok();
     is_number || text.starts_with("=\"") || FORMULA_ERRORS.contains(&text)
 }
 
-fn filled(record: &Record, column: Option<Column>) -> Option<(Column, &Cell)> {
+fn non_empty_cell(record: &Record, column: Option<Column>) -> Option<(Column, &Cell)> {
     column.zip(record.cells.get(column?.index).filter(|it| is_filled(it)))
 }
 

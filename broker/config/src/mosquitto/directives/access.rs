@@ -72,9 +72,9 @@ pub const DIRECTIVES: &[Directive] = table! {
     Security {
         "psk_file" => Refused(PSK_UNSUPPORTED),
         "plugin" => Handler(load),
-        "plugin_opt_acl_file" => Handler(file),
+        "plugin_opt_acl_file" => Handler(plugin_file_option),
         "plugin_opt_config_file" => Refused(DYNAMIC_SECURITY_UNSUPPORTED),
-        "plugin_opt_password_file" => Handler(file),
+        "plugin_opt_password_file" => Handler(plugin_file_option),
         "plugin_opt_*" => Handler(refuse_option),
     }
     Global {
@@ -88,7 +88,7 @@ pub const DIRECTIVES: &[Directive] = table! {
         "plugin_load" => Handler(load_named),
     }
     Listener {
-        "plugin_use" => Handler(choose),
+        "plugin_use" => Handler(plugin_use),
     }
 };
 
@@ -154,7 +154,7 @@ fn load_built_in(
 }
 
 /// Handles Mosquitto's directives `plugin_opt_password_file file` and `plugin_opt_acl_file file`.
-fn file(translation: &mut Translation, line: &Line) -> Result<(), String> {
+fn plugin_file_option(translation: &mut Translation, line: &Line) -> Result<(), String> {
     let plugin = translation.plugins.last_mut().ok_or(PLUGINS_UNSUPPORTED)?;
     let file = line.node(Value::Text(line.argument.clone()));
     if plugin.name.is_some() {
@@ -167,7 +167,7 @@ fn file(translation: &mut Translation, line: &Line) -> Result<(), String> {
 }
 
 /// Handles Mosquitto's directive `plugin_use name`.
-fn choose(translation: &mut Translation, line: &Line) -> Result<(), String> {
+fn plugin_use(translation: &mut Translation, line: &Line) -> Result<(), String> {
     let wanted = |plugin: &&BuiltInPlugin| plugin.name.as_deref() == Some(line.first_word());
     let plugin = translation
         .plugins

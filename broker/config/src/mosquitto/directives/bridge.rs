@@ -17,20 +17,20 @@ const BRIDGE_VERSIONS: &[Word] = &[
     ("mqttv311", Ok("3.1.1")),
     ("mqttv50", Ok("5")),
 ];
-const STARTS: &[Word] = &[
+const START_TYPES: &[Word] = &[
     ("automatic", Ok("automatic")),
     ("lazy", Ok("lazy")),
     ("once", Ok("once")),
 ];
-const LOCAL: &str = "bridges need no login on the local broker, and the ACL file does not apply to \
+const LOCAL_LOGIN_IGNORED: &str = "bridges need no login on the local broker, and the ACL file does not apply to \
                      them";
-const BRIDGE_PSK: &str = "TLS with pre-shared keys is not supported; use bridge_cafile, and \
+const BRIDGE_PSK_UNSUPPORTED: &str = "TLS with pre-shared keys is not supported; use bridge_cafile, and \
                           bridge_certfile with bridge_keyfile to authenticate";
 const OCSP: &str = "OCSP stapling is not supported; remove it and use an authority that issues \
                     short-lived certificates";
-const SUBSCRIPTION: &str = "bridges stay connected and log a warning if a subscription is refused; \
+const FATAL_SUB_ERRORS_UNSUPPORTED: &str = "bridges stay connected and log a warning if a subscription is refused; \
                             remove it";
-const KEEPALIVE: &str = "keepalive_interval detects broken connections";
+const TCP_KEEPALIVE_IGNORED: &str = "keepalive_interval detects broken connections";
 
 /// Directives for bridges.
 pub const DIRECTIVES: &[Directive] = table! {
@@ -51,9 +51,9 @@ pub const DIRECTIVES: &[Directive] = table! {
     Bridge {
         "keepalive_interval" => Handler(keepalive),
         "idle_timeout" => Handler(idle_timeout),
-        "local_clientid" => Ignored(LOCAL),
-        "local_password" => Ignored(LOCAL),
-        "local_username" => Ignored(LOCAL),
+        "local_clientid" => Ignored(LOCAL_LOGIN_IGNORED),
+        "local_password" => Ignored(LOCAL_LOGIN_IGNORED),
+        "local_username" => Ignored(LOCAL_LOGIN_IGNORED),
         "notifications" => Key("notifications", Bool),
         "notifications_local_only" => Key("notifications_local_only", Bool),
         "notification_topic" => Key("notification_topic", Text),
@@ -62,7 +62,7 @@ pub const DIRECTIVES: &[Directive] = table! {
         "remote_username" => Key("remote_username", Text),
         "restart_timeout" => Handler(restart_timeout),
         "round_robin" => Key("round_robin", Bool),
-        "start_type" => Key("start", Choice(STARTS)),
+        "start_type" => Key("start", Choice(START_TYPES)),
         "threshold" => Handler(threshold),
         "topic" => Handler(topic),
         "try_private" => Key("try_private", Bool),
@@ -70,10 +70,10 @@ pub const DIRECTIVES: &[Directive] = table! {
         "bridge_cafile" => Handler(authority),
         "bridge_capath" => Handler(authority),
         "bridge_certfile" => Key("tls.certificate", Path),
-        "bridge_identity" => Refused(BRIDGE_PSK),
+        "bridge_identity" => Refused(BRIDGE_PSK_UNSUPPORTED),
         "bridge_insecure" default "false" => Key("tls.insecure", Bool),
         "bridge_keyfile" => Key("tls.key", Path),
-        "bridge_psk" => Refused(BRIDGE_PSK),
+        "bridge_psk" => Refused(BRIDGE_PSK_UNSUPPORTED),
         "bridge_require_ocsp" default "false" => Refused(OCSP),
         "bridge_tls_version" default "tlsv1.2" => Key("tls.min_version", Choice(TLS_VERSIONS)),
         "clientid" => Key("remote_clientid", Text),
@@ -83,12 +83,12 @@ pub const DIRECTIVES: &[Directive] = table! {
         "bridge_reload_type" default "lazy" => Ignored(
             "bridges restart after their settings change, without losing messages",
         ),
-        "bridge_tcp_keepalive" => Ignored(KEEPALIVE),
-        "bridge_tcp_user_timeout" => Ignored(KEEPALIVE),
+        "bridge_tcp_keepalive" => Ignored(TCP_KEEPALIVE_IGNORED),
+        "bridge_tcp_user_timeout" => Ignored(TCP_KEEPALIVE_IGNORED),
         "bridge_tls_use_os_certs" => Handler(system_authorities),
         "bridge_ciphers" => Ignored(CIPHERS_IGNORED),
         "bridge_ciphers_tls1.3" => Ignored(CIPHERS_IGNORED),
-        "bridge_fatal_sub_errors" default "false" => Refused(SUBSCRIPTION),
+        "bridge_fatal_sub_errors" default "false" => Refused(FATAL_SUB_ERRORS_UNSUPPORTED),
         "bridge_receive_maximum" => Key("receive_maximum", Integer),
         "bridge_session_expiry_interval" => Ignored(
             "the remote broker keeps the session, unless cleansession is true",
@@ -194,7 +194,7 @@ fn split_pattern(argument: &str) -> Result<(&str, &str), String> {
 
 /// Handles Mosquitto's directive `restart_timeout [base cap [stable]] | [constant]`, in seconds.
 fn restart_timeout(translation: &mut Translation, line: &Line) -> Result<(), String> {
-    let base = at_least(translation, line, 1)?;
+    let base = parse_with_minimum(translation, line, 1)?;
     let cap = line.words().nth(1).map_or(Ok(base), parse_integer)?;
     if cap < base {
         return Err("needs one delay, or the shortest and the longest, in seconds".into());
@@ -209,25 +209,29 @@ fn restart_timeout(translation: &mut Translation, line: &Line) -> Result<(), Str
 
 /// Handles Mosquitto's directive `keepalive_interval seconds`.
 fn keepalive(translation: &mut Translation, line: &Line) -> Result<(), String> {
-    let time = at_least(translation, line, 5)?;
+    let time = parse_with_minimum(translation, line, 5)?;
     translation.set_bridge("keepalive", seconds(time), line)
 }
 
 /// Handles Mosquitto's directive `idle_timeout seconds`.
 fn idle_timeout(translation: &mut Translation, line: &Line) -> Result<(), String> {
-    let time = at_least(translation, line, 1)?;
+    let time = parse_with_minimum(translation, line, 1)?;
     translation.set_bridge("idle_timeout", seconds(time), line)
 }
 
 /// Handles Mosquitto's directive `threshold count`.
 fn threshold(translation: &mut Translation, line: &Line) -> Result<(), String> {
-    let messages = at_least(translation, line, 1)?;
+    let messages = parse_with_minimum(translation, line, 1)?;
     translation.set_bridge("lazy_messages", Value::Integer(messages), line)
 }
 
 /// Parses the argument as a number. Values below `least` are raised to it with a warning, like in
 /// Mosquitto.
-fn at_least(translation: &mut Translation, line: &Line, least: i64) -> Result<i64, String> {
+fn parse_with_minimum(
+    translation: &mut Translation,
+    line: &Line,
+    least: i64,
+) -> Result<i64, String> {
     let number = parse_integer(line.first_word())?;
     if number < least {
         translation.warn(line, format!("{number} is too low, using {least}"));

@@ -17,8 +17,8 @@ const PACKET_MAX: i64 = 268_435_460;
 /// Longest keep alive that clients can request in MQTT, in seconds. As a limit, it means unlimited.
 const KEEPALIVE_MAX: i64 = 65_535;
 
-const HTTP_LIBRARY: &str = "Dunlin does not use libwebsockets";
-const RETAINED: &str = "retained messages do not expire automatically; publish them with a message \
+const LIBWEBSOCKETS_IGNORED: &str = "Dunlin does not use libwebsockets";
+const RETAIN_EXPIRY_UNSUPPORTED: &str = "retained messages do not expire automatically; publish them with a message \
                         expiry interval (MQTT 5), or set DUNLIN__LIMITS__RETAINED_MESSAGES";
 
 /// Directives for limits, sessions and the broker process.
@@ -49,8 +49,8 @@ pub const DIRECTIVES: &[Directive] = table! {
         "user" default "mosquitto" => Ignored(
             "dunlin does not switch users; start it as the user it should run as",
         ),
-        "websockets_log_level" default "0" => Ignored(HTTP_LIBRARY),
-        "websockets_headers_size" default "0" => Ignored(HTTP_LIBRARY),
+        "websockets_log_level" default "0" => Ignored(LIBWEBSOCKETS_IGNORED),
+        "websockets_headers_size" default "0" => Ignored(LIBWEBSOCKETS_IGNORED),
         "retry_interval" => Ignored("it has had no effect since Mosquitto 1.5"),
         "enable_control_api" default "false" => Ignored(
             "$CONTROL is not supported; use the HTTP API at admin.address",
@@ -58,7 +58,7 @@ pub const DIRECTIVES: &[Directive] = table! {
         "global_max_clients" default "-1" => Key("limits.sessions", Limit),
         "global_max_connections" => Handler(connections),
         "packet_buffer_size" default "4096" => Ignored("buffers grow as needed"),
-        "retain_expiry_interval" => Refused(RETAINED),
+        "retain_expiry_interval" => Refused(RETAIN_EXPIRY_UNSUPPORTED),
     }
 };
 

@@ -47,7 +47,7 @@ const PROXY_TLS: &[Word] = &[
     ("0", Ok("any")),
 ];
 const DOMAINS: &[Word] = &[("ipv4", Ok("ipv4")), ("ipv6", Ok("ipv6"))];
-const ENGINE: &str = "OpenSSL engines are not supported; use keyfile";
+const ENGINE_UNSUPPORTED: &str = "OpenSSL engines are not supported; use keyfile";
 
 /// Directives for listeners.
 pub const DIRECTIVES: &[Directive] = table! {
@@ -76,9 +76,9 @@ pub const DIRECTIVES: &[Directive] = table! {
         "dhparamfile" => Ignored("key exchange always uses elliptic curves"),
         "keyfile" => Key("tls.key", Path),
         "require_certificate" default "false" => Key("tls.require_client_certificate", Bool),
-        "tls_engine" => Refused(ENGINE),
-        "tls_engine_kpass_sha1" => Refused(ENGINE),
-        "tls_keyform" default "pem" => Refused(ENGINE),
+        "tls_engine" => Refused(ENGINE_UNSUPPORTED),
+        "tls_engine_kpass_sha1" => Refused(ENGINE_UNSUPPORTED),
+        "tls_keyform" default "pem" => Refused(ENGINE_UNSUPPORTED),
         "tls_version" default "tlsv1.2" => Key("tls.min_version", Choice(TLS_VERSIONS)),
         "use_identity_as_username" default "false" => Key("access.use_identity_as_username", Bool),
         "use_subject_as_username" default "false" => Key("access.use_subject_as_username", Bool),

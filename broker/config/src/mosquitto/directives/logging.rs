@@ -51,7 +51,7 @@ fn destination(translation: &mut Translation, line: &Line) -> Result<(), String>
             return Ok(());
         }
         _ => {
-            return Err(unknown(
+            return Err(unknown_argument_error(
                 word,
                 "stdout, stderr, file, syslog, topic, dlt or none",
             ));
@@ -83,7 +83,7 @@ fn level(translation: &mut Translation, line: &Line) -> Result<(), String> {
         other => {
             let types = "debug, error, warning, notice, information, subscribe, unsubscribe, \
                          websockets, none or all";
-            return Err(unknown(other, types));
+            return Err(unknown_argument_error(other, types));
         }
     };
     let verbosity = |level: &str| LEVELS.iter().position(|known| *known == level);
@@ -94,6 +94,6 @@ fn level(translation: &mut Translation, line: &Line) -> Result<(), String> {
     Ok(())
 }
 
-fn unknown(argument: &str, known: &str) -> String {
+fn unknown_argument_error(argument: &str, known: &str) -> String {
     format!("needs {known}, not {argument:?}")
 }

@@ -18,13 +18,13 @@ pub const FILE: &str = "mosquitto.db";
 /// Dunlin's default for `data_dir`.
 const DATA_DIR: &str = "dunlin-data";
 
-const AUTOSAVE: &str = "each change is written within 100 ms";
+const AUTOSAVE_IGNORED: &str = "each change is written within 100 ms";
 
 /// Directives for persistence.
 pub const DIRECTIVES: &[Directive] = table! {
     Global {
-        "autosave_interval" default "1800" => Ignored(AUTOSAVE),
-        "autosave_on_changes" default "false" => Ignored(AUTOSAVE),
+        "autosave_interval" default "1800" => Ignored(AUTOSAVE_IGNORED),
+        "autosave_on_changes" default "false" => Ignored(AUTOSAVE_IGNORED),
         "persistence" => Handler(store),
         "persistence_file" => Handler(file),
         "persistence_location" => Key("data_dir", ArgumentKind::Path),
@@ -65,7 +65,7 @@ pub fn finish(translation: &mut Translation, lines: &[Line]) {
     let file = translation.persistence_file.take();
     let name = file.as_ref().map_or(FILE, |line| &line.argument);
     let own = directory(&location, name);
-    let earlier = earlier_directory(&own);
+    let earlier = legacy_data_directory(&own);
     let is_earlier = !own.exists() && earlier.exists();
     let data_dir = if is_earlier { &earlier } else { &own };
     let text = data_dir.to_string_lossy().into();
@@ -109,18 +109,18 @@ fn directory(location: &Path, file: &str) -> PathBuf {
 
 /// Returns the data directory that early builds of Dunlin 0.1 used in the parent directory of
 /// `own`, regardless of `persistence_file`.
-fn earlier_directory(own: &Path) -> PathBuf {
+fn legacy_data_directory(own: &Path) -> PathBuf {
     own.with_file_name(DATA_DIR)
 }
 
-/// Returns the [data directory of early Dunlin 0.1 builds](earlier_directory) if it contains a
+/// Returns the [data directory of early Dunlin 0.1 builds](legacy_data_directory) if it contains a
 /// store but the broker now uses another directory, `data_dir`. `origin` is the place where that was
 /// configured.
 pub fn unused_store(data_dir: &Path, origin: Option<&Origin>) -> Option<PathBuf> {
     if !matches!(origin?, Origin::Default | Origin::Directive { .. }) {
         return None;
     }
-    let earlier = earlier_directory(data_dir);
+    let earlier = legacy_data_directory(data_dir);
     let is_segment = |path: PathBuf| path.extension().is_some_and(|end| end == "log");
     let mut files = fs::read_dir(&earlier).ok()?.flatten();
     let is_store = files.any(|file| is_segment(file.path()));

@@ -62,7 +62,7 @@ impl Rights {
         let mut conditional = Vec::new();
         for left in &self.0 {
             for right in &other.0 {
-                if let Some(filter) = common(&left.filter, &right.filter) {
+                if let Some(filter) = intersect_filters(&left.filter, &right.filter) {
                     both.add(filter, &(&left.except | &right.except));
                 } else if may_overlap(&left.filter, &right.filter) {
                     conditional.push((&left.filter, &right.filter));
@@ -103,7 +103,7 @@ impl Rights {
             if right.except.contains(filter) || !may_overlap(&right.filter, filter) {
                 return None;
             }
-            let part = common(&right.filter, filter);
+            let part = intersect_filters(&right.filter, filter);
             let part = part.unwrap_or_else(|| format!("parts of {}", right.filter));
             let denied = right.except.iter().any(|denied| covers(denied, &part));
             (!denied).then_some(part)
@@ -160,11 +160,11 @@ pub fn covers(wide: &str, narrow: &str) -> bool {
 /// Returns whether a topic matches both filters for some client ID.
 fn may_overlap(left: &str, right: &str) -> bool {
     let [left, right] = [left, right].map(|filter| filter.replace(CLIENT_ID, "+"));
-    common(&left, &right).is_some()
+    intersect_filters(&left, &right).is_some()
 }
 
 /// Returns a filter for the topics that match both filters.
-fn common(left: &str, right: &str) -> Option<String> {
+fn intersect_filters(left: &str, right: &str) -> Option<String> {
     if !TopicFilter::new(left)
         .ok()?
         .overlaps(TopicFilter::new(right).ok()?)
@@ -211,8 +211,16 @@ mod tests {
             ("#", "$SYS/#", None),
             ("a/b", "a/c", None),
         ] {
-            assert_eq!(common(left, right).as_deref(), both, "{left} {right}");
-            assert_eq!(common(right, left).as_deref(), both, "{right} {left}");
+            assert_eq!(
+                intersect_filters(left, right).as_deref(),
+                both,
+                "{left} {right}"
+            );
+            assert_eq!(
+                intersect_filters(right, left).as_deref(),
+                both,
+                "{right} {left}"
+            );
         }
     }
 

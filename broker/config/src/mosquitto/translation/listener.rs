@@ -26,7 +26,7 @@ pub struct ListenerDraft {
 pub const SOCKET_DOMAIN: &str = "domain";
 
 /// Keys that do not cause the default listener to be opened if the file defines other listeners.
-const NOT_OPENING: &[&str] = &[
+const KEYS_NOT_OPENING_DEFAULT_LISTENER: &[&str] = &[
     "access.acl_file",
     "access.allow_anonymous",
     "access.auto_id_prefix",
@@ -60,7 +60,7 @@ impl ListenerDraft {
     /// Whether the default listener has settings that make Mosquitto open it even if the file defines other listeners.
     pub fn is_configured(&self) -> bool {
         let mut settings = self.node.clone();
-        for key in NOT_OPENING {
+        for key in KEYS_NOT_OPENING_DEFAULT_LISTENER {
             settings.remove(&PathStep::parse_path(key));
         }
         self.is_opened || !settings.is_empty_table() || !self.authorities.is_empty()

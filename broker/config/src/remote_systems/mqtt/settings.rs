@@ -25,7 +25,7 @@ pub fn bridge_settings(
         round_robin: wanted.round_robin,
         bind_address: wanted.bind_address,
         connect_timeout: wanted.connect_timeout,
-        start: start(wanted),
+        start: start_mode(wanted),
         restart: RestartDelay {
             base: wanted.restart_pause,
             cap: Some(wanted.restart_pause_max),
@@ -65,7 +65,7 @@ pub fn bridge_settings(
     })
 }
 
-fn start(wanted: &BridgeConfig) -> StartMode {
+fn start_mode(wanted: &BridgeConfig) -> StartMode {
     match wanted.start {
         BridgeStart::Automatic => StartMode::Automatic,
         BridgeStart::Once => StartMode::Once,

@@ -39,8 +39,8 @@ impl Layout {
     pub fn open(root: Option<&Path>) -> Result<Layout> {
         let root = root.unwrap_or(Path::new("/"));
         let root = absolute(root).context(root.display())?;
-        let directory = below(&root, CONFIG_DIRECTORY);
-        let account = service_account(&below(&root, "/etc/passwd"));
+        let directory = path_below_root(&root, CONFIG_DIRECTORY);
+        let account = service_account(&path_below_root(&root, "/etc/passwd"));
         let Some((user, group)) = account.filter(|_| directory.is_dir()) else {
             bail!(
                 "the user dunlin or {} does not exist; install Dunlin's Debian package first",
@@ -73,7 +73,7 @@ impl Layout {
 
     /// Returns the location of an absolute path below the root directory.
     pub fn path(&self, path: &str) -> PathBuf {
-        below(&self.root, path)
+        path_below_root(&self.root, path)
     }
 
     /// Returns the configuration file of the service.
@@ -169,7 +169,7 @@ pub fn unused_path(directory: &Path, name: &str) -> PathBuf {
     unused.expect("a directory has fewer than 2^32 entries")
 }
 
-fn below(root: &Path, path: &str) -> PathBuf {
+fn path_below_root(root: &Path, path: &str) -> PathBuf {
     root.join(path.trim_start_matches('/'))
 }
 

@@ -62,7 +62,7 @@ impl Plan {
         let warnings = loaded
             .warnings
             .iter()
-            .filter(|warning| !is_replaced(warning));
+            .filter(|warning| !is_about_replaced_directive(warning));
         let mut warnings: Vec<_> = warnings.map(Diagnostic::to_string).collect();
         let mut config = loaded.config;
         check_referenced_files(&config)?;
@@ -72,7 +72,8 @@ impl Plan {
         move_unix_sockets(&mut config, layout, &mut warnings);
         let copies = Copies::collect(&mut config, layout)?;
         let uses_socket_unit = uses_socket_unit(&config);
-        let toml = comments(source, &warnings, uses_socket_unit) + &to_toml_with_addresses(&config);
+        let toml =
+            header_comments(source, &warnings, uses_socket_unit) + &to_toml_with_addresses(&config);
         load::from_toml(&toml)?;
         Ok(Plan {
             source: source.to_owned(),
@@ -87,7 +88,7 @@ impl Plan {
     }
 }
 
-fn is_replaced(warning: &Diagnostic) -> bool {
+fn is_about_replaced_directive(warning: &Diagnostic) -> bool {
     let mut directives = REPLACED_DIRECTIVES.iter();
     directives.any(|name| warning.origin.is_directive(name))
 }
@@ -128,7 +129,7 @@ fn uses_socket_unit(config: &Config) -> bool {
 }
 
 /// Returns the comments at the top of the configuration file.
-fn comments(source: &Path, warnings: &[String], uses_socket_unit: bool) -> String {
+fn header_comments(source: &Path, warnings: &[String], uses_socket_unit: bool) -> String {
     let mut lines = vec![
         format!("Migrated from {}.", source.display()),
         "Run `dunlin config reference` for all keys. The broker applies changes automatically, and logs errors.".into(),

@@ -75,7 +75,9 @@ impl Record {
         let record: Record =
             serde_json::from_slice(bytes).context("is not a valid record of a migration")?;
         if record.version != VERSION {
-            bail!("the migration record was written by a later version of Dunlin; use that version");
+            bail!(
+                "the migration record was written by a later version of Dunlin; use that version"
+            );
         }
         Ok(record)
     }

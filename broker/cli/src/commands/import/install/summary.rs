@@ -14,8 +14,8 @@ use crate::commands::output::count;
 /// Error if the record shows that an earlier migration did not finish.
 pub const INTERRUPTED: &str = "an earlier migration was interrupted; run `sudo dunlin import-mosquitto --undo`, then try again";
 
-const UNDO: &str = "sudo dunlin import-mosquitto --undo";
-const DISK_WRITES: &str = "Dunlin saves each change instead of using autosave_interval. To spare an SD card, use QoS 0, or set \
+const UNDO_COMMAND: &str = "sudo dunlin import-mosquitto --undo";
+const DISK_WRITES_ADVICE: &str = "Dunlin saves each change instead of using autosave_interval. To spare an SD card, use QoS 0, or set \
                            durability = \"os\" if a power failure may lose the last 30 seconds";
 /// Maximum number of printed warnings about settings. The configuration file lists all of them.
 const SETTING_WARNINGS_MAX: usize = 3;
@@ -25,7 +25,7 @@ const DATA_WARNINGS_MAX: usize = 10;
 /// Returns the output for a migration that is already complete.
 pub fn already_migrated(record: &Record) -> String {
     format!(
-        "{} is already migrated. Nothing was changed.\nTo return to Mosquitto or migrate again, first run: {UNDO}\n",
+        "{} is already migrated. Nothing was changed.\nTo return to Mosquitto or migrate again, first run: {UNDO_COMMAND}\n",
         record.source.display()
     )
 }
@@ -38,7 +38,7 @@ pub fn migrated(
     imported: Option<&Imported>,
 ) -> String {
     let has_systemd = !record.units.is_empty();
-    let mut rows = vec![("Configuration", configuration(plan, layout))];
+    let mut rows = vec![("Configuration", describe_configuration(plan, layout))];
     if let Some(imported) = imported.filter(|imported| imported.has_database) {
         rows.push((
             "Data",
@@ -46,12 +46,12 @@ pub fn migrated(
         ));
     }
     if plan.config.store == StoreKind::Disk {
-        rows.push(("Disk writes", DISK_WRITES.into()));
+        rows.push(("Disk writes", DISK_WRITES_ADVICE.into()));
     }
-    rows.extend(certificates(plan).map(|text| ("Certificates", text)));
+    rows.extend(describe_certificates(plan).map(|text| ("Certificates", text)));
     let data_backup = record.data.as_ref().and_then(|data| data.backup.as_deref());
     let backups = record.configuration_backup().into_iter().chain(data_backup);
-    if let Some(backups) = list(backups) {
+    if let Some(backups) = join_paths(backups) {
         rows.push(("Backup", format!("Dunlin's earlier files are in {backups}")));
     }
     if !plan.omitted.is_empty() {
@@ -81,25 +81,25 @@ pub fn migrated(
         rows.push(("Left to do", remaining_steps(layout, imported.is_some())));
         "Dunlin is configured but not running, because this machine does not use systemd.".into()
     };
-    rows.push(("Undo", UNDO.into()));
+    rows.push(("Undo", UNDO_COMMAND.into()));
     let rows = rows.iter();
     let rows = rows.map(|(title, text)| format!("  {title:<14} {}\n", printable(text)));
     format!("{headline}\n{}", rows.collect::<String>())
 }
 
-fn configuration(plan: &Plan, layout: &Layout) -> String {
+fn describe_configuration(plan: &Plan, layout: &Layout) -> String {
     let mut text = format!(
         "{}, from {}",
         layout.config().display(),
         plan.source.display()
     );
-    if let Some(copies) = list(plan.copies.entries().iter().map(|path| &**path)) {
+    if let Some(copies) = join_paths(plan.copies.entries().iter().map(|path| &**path)) {
         text += &format!("; copied files: {copies}");
     }
     text
 }
 
-fn certificates(plan: &Plan) -> Option<String> {
+fn describe_certificates(plan: &Plan) -> Option<String> {
     let script = plan.copies.script()?;
     let script = script.display();
     Some(match plan.copies.hook {
@@ -142,7 +142,7 @@ fn remaining_steps(layout: &Layout, has_data: bool) -> String {
     }
 }
 
-fn list<'a>(paths: impl Iterator<Item = &'a Path>) -> Option<String> {
+fn join_paths<'a>(paths: impl Iterator<Item = &'a Path>) -> Option<String> {
     let paths: Vec<_> = paths.map(Path::to_string_lossy).collect();
     (!paths.is_empty()).then(|| paths.join(", "))
 }

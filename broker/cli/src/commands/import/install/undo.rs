@@ -12,11 +12,11 @@ use super::units::{MOSQUITTO, SERVICE, SOCKET, Systemd};
 use crate::error::{Context, Result, bail, format_err};
 
 /// Name of directories with the configuration and data of an undone migration.
-const UNDONE: &str = "migration-undone";
-const RETRY: &str = "Fix this, then run: sudo dunlin import-mosquitto --undo";
+const UNDONE_DIRECTORY: &str = "migration-undone";
+const RETRY_ADVICE: &str = "Fix this, then run: sudo dunlin import-mosquitto --undo";
 
 /// Directories to which an undo moves the migrated configuration and data. Each exists only if files were moved to it.
-struct SetAside {
+struct UndoneDirectories {
     configuration: PathBuf,
     data: PathBuf,
 }
@@ -43,7 +43,7 @@ pub fn undo(root: Option<&Path>) -> Result<String> {
     }
     ignore_interruptions()?;
     let (aside, warnings) =
-        restore(&layout, &record).map_err(|error| format_err!("{error}\n{RETRY}"))?;
+        restore(&layout, &record).map_err(|error| format_err!("{error}\n{RETRY_ADVICE}"))?;
     let mut lines = vec![format!(
         "The migration is undone. {}",
         mosquitto_state(&record)
@@ -78,7 +78,7 @@ pub fn undo(root: Option<&Path>) -> Result<String> {
 pub fn roll_back(layout: &Layout, record: &Record) -> String {
     let (aside, warnings) = match restore(layout, record) {
         Ok(restored) => restored,
-        Err(error) => return format!("The rollback failed, too: {error}\n{RETRY}"),
+        Err(error) => return format!("The rollback failed, too: {error}\n{RETRY_ADVICE}"),
     };
     // Errors while deleting the migrated files are ignored, because they are only copies of Mosquitto's files.
     if !record.units.is_empty() {
@@ -100,7 +100,7 @@ pub fn roll_back(layout: &Layout, record: &Record) -> String {
 }
 
 /// Restores the recorded state. Also returns a warning for each of Dunlin's units that could not be restored.
-fn restore(layout: &Layout, record: &Record) -> Result<(SetAside, Vec<String>)> {
+fn restore(layout: &Layout, record: &Record) -> Result<(UndoneDirectories, Vec<String>)> {
     let Some(systemd) = Systemd::find(layout) else {
         if record.stage == Stage::Complete {
             layout.check_data_dir_is_unused()?;
@@ -135,10 +135,10 @@ fn restore(layout: &Layout, record: &Record) -> Result<(SetAside, Vec<String>)> 
     Ok((aside, warnings))
 }
 
-fn restore_files(layout: &Layout, record: &Record) -> Result<SetAside> {
-    let aside = SetAside {
-        configuration: unused_path(&layout.config_directory(), UNDONE),
-        data: unused_path(&layout.state_directory(), UNDONE),
+fn restore_files(layout: &Layout, record: &Record) -> Result<UndoneDirectories> {
+    let aside = UndoneDirectories {
+        configuration: unused_path(&layout.config_directory(), UNDONE_DIRECTORY),
+        data: unused_path(&layout.state_directory(), UNDONE_DIRECTORY),
     };
     if let Some(data) = &record.data {
         data.restore(&aside.data)?;

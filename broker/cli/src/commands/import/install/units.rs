@@ -55,7 +55,7 @@ impl Systemd {
             self.run("stop", unit)?;
         }
         // A failed unit would be listed as such, and its start limit could prevent the next start.
-        if has(&self.run("show", unit)?, "ActiveState", &["failed"]) {
+        if property_is_one_of(&self.run("show", unit)?, "ActiveState", &["failed"]) {
             self.run("reset-failed", unit)?;
         }
         Ok(())
@@ -80,7 +80,7 @@ impl Systemd {
     fn start(&self, unit: &str) -> Result<()> {
         let started = self.run("start", unit).and_then(|_| self.run("show", unit));
         match started {
-            Ok(output) if has(&output, "ActiveState", &["active"]) => Ok(()),
+            Ok(output) if property_is_one_of(&output, "ActiveState", &["active"]) => Ok(()),
             Ok(_) => Err(format_err!(
                 "{unit} ended after its start; see `journalctl -u {unit}`"
             )),
@@ -105,9 +105,9 @@ impl Systemd {
 
 fn parse_state(output: &str) -> UnitState {
     UnitState {
-        is_loaded: has(output, "LoadState", &["loaded"]),
-        is_enabled: has(output, "UnitFileState", &["enabled"]),
-        is_active: has(
+        is_loaded: property_is_one_of(output, "LoadState", &["loaded"]),
+        is_enabled: property_is_one_of(output, "UnitFileState", &["enabled"]),
+        is_active: property_is_one_of(
             output,
             "ActiveState",
             &["active", "activating", "reloading"],
@@ -116,7 +116,7 @@ fn parse_state(output: &str) -> UnitState {
 }
 
 /// Whether a property in the output of `systemctl show` has one of the values.
-fn has(output: &str, property: &str, values: &[&str]) -> bool {
+fn property_is_one_of(output: &str, property: &str, values: &[&str]) -> bool {
     let mut pairs = output.lines().filter_map(|line| line.split_once('='));
     pairs.any(|(name, value)| name == property && values.contains(&value))
 }

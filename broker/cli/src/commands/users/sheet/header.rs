@@ -65,12 +65,13 @@ impl Header {
             records.map(move |record| (separator, record))
         });
         let known = [LOGIN, NAME, PASSWORD, HASH, TENANT].concat();
-        let best = rows.min_by_key(|(_, row)| (Reverse(positions(row, &known).len()), row.line));
+        let best =
+            rows.min_by_key(|(_, row)| (Reverse(matching_columns(row, &known).len()), row.line));
         let (separator, record) =
             best.context("is empty; start it with the line `name,password`")?;
         record.check_width().map_err(Error::new)?;
         let line = record.line;
-        let column = |heading, spellings| match positions(&record, spellings)[..] {
+        let column = |heading, spellings| match matching_columns(&record, spellings)[..] {
             [] => Ok(None),
             [index] => Ok(Some(Column {
                 index,
@@ -82,7 +83,7 @@ impl Header {
                 second + 1
             )),
         };
-        let has_login = !positions(&record, LOGIN).is_empty();
+        let has_login = !matching_columns(&record, LOGIN).is_empty();
         let name = column("name", if has_login { LOGIN } else { NAME })?;
         let name = name.with_context(|| {
             format!("line {line}: no column has the heading `name`; rename one, or add a header such as `name,password`")
@@ -129,7 +130,7 @@ pub fn declared_separator(text: &str) -> Option<u8> {
     separator.filter(|it| it.is_ascii_punctuation() || *it == b'\t')
 }
 
-fn positions(row: &Record, spellings: &[&str]) -> Vec<usize> {
+fn matching_columns(row: &Record, spellings: &[&str]) -> Vec<usize> {
     let matches = |index: &usize| {
         let mut heading = row.cells[*index].text.to_lowercase();
         heading.retain(char::is_alphanumeric);
