@@ -78,14 +78,14 @@ pub struct MergeSummary {
 
 /// A message of a source that the new store needs.
 #[derive(Default)]
-struct Needed {
+struct NeededMessage {
     is_retained: bool,
     /// ID in the new store, once the message is written.
     id: Option<MessageId>,
 }
 
 /// The needed messages of one source, by their ID there.
-type NeededMessages = HashMap<MessageId, Needed>;
+type NeededMessages = HashMap<MessageId, NeededMessage>;
 
 impl Merge<'_> {
     /// Writes the merged store to an empty directory, or only checks that this is possible if `target` is `None`.
@@ -103,11 +103,11 @@ impl Merge<'_> {
         let mut sessions = Sessions::select(&scans, self.locations);
         let mut summary = MergeSummary {
             tenants_in_queues: tenants::in_queues(self.sources, &scans, &sessions)?,
-            has_tenant_feeds: tenants::have_feeds(&sessions),
+            has_tenant_feeds: tenants::have_tenant_feeds(&sessions),
             ..MergeSummary::default()
         };
         let mut needed = self.needed_messages(&scans, &sessions, &mut summary);
-        let mut arrivals = Arrivals::expect(&scans, &sessions);
+        let mut arrivals = Arrivals::new(&scans, &sessions);
         let mut output = Output::open(target)?;
         let clock = scans.iter().find_map(|scan| scan.state.clock());
         let mut new_pages = Vec::new();
@@ -235,7 +235,7 @@ impl Merge<'_> {
             summary.tenants.extend(owner.map(str::to_owned));
             if self.part.contains(session.id, &session.record.client_id) {
                 let queued = session.record.entries().filter_map(|it| it.message);
-                needed[session.source].extend(queued.map(|id| (id, Needed::default())));
+                needed[session.source].extend(queued.map(|id| (id, NeededMessage::default())));
             }
         }
         for (source, id) in sessions.shared_elsewhere() {
@@ -244,7 +244,7 @@ impl Merge<'_> {
         let mut newest = HashMap::<&str, (usize, MessageId, &Message)>::new();
         for (source, scan) in scans.iter().enumerate() {
             let in_transit = scan.in_transit.iter();
-            needed[source].extend(in_transit.map(|it| (it.message, Needed::default())));
+            needed[source].extend(in_transit.map(|it| (it.message, NeededMessage::default())));
             for (topic, &id) in &scan.state.retained {
                 if let Some(message) = scan.state.message(id)
                     && (newest.get(&**topic)).is_none_or(|(.., it)| it.stamp() < message.stamp())

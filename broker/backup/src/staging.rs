@@ -22,14 +22,14 @@ use crate::part::PART_FILE;
 /// File in which a broker keeps a copy of the sessions in its log.
 pub const SESSIONS_FILE: &str = "sessions.copy";
 
-const NEW: &str = "restore.new";
-const READY: &str = "restore.ready";
-const MOVING: &str = "restore.moving";
-const OLD: &str = "restore.old";
+const NEW_DIRECTORY: &str = "restore.new";
+const READY_DIRECTORY: &str = "restore.ready";
+const MOVING_DIRECTORY: &str = "restore.moving";
+const OLD_DIRECTORY: &str = "restore.old";
 /// File that [`Directory`] locks.
 const LOCK: &str = "lock";
 /// Entries of a data directory that belong to its previous cluster, and are replaced even if there are no new ones.
-const OF_CLUSTER: [&str; 4] = ["cluster", "copies", "stand-ins", PART_FILE];
+const CLUSTER_ENTRIES: [&str; 4] = ["cluster", "copies", "stand-ins", PART_FILE];
 
 /// A locked data directory, with a subdirectory for its new content. Dropping it leaves the old content in place.
 pub struct Staging(Directory);
@@ -42,13 +42,13 @@ impl Staging {
     pub fn begin(data: &Path) -> Result<Self, StagingError> {
         let staging = Staging(Directory::open(data)?);
         let prepare = || {
-            complete(data)?;
+            finish_commit(data)?;
             if staging.path().exists() {
                 fs::remove_dir_all(staging.path())?;
             }
             create_private_directory(&staging.path())
         };
-        prepare().map_err(failed(data))?;
+        prepare().map_err(write_error(data))?;
         Ok(staging)
     }
 
@@ -57,13 +57,17 @@ impl Staging {
     /// # Errors
     /// The directory cannot be read.
     pub fn is_unused(data: &Path) -> io::Result<bool> {
-        let is_ignored = |name: &OsString| [LOCK, NEW, "lost+found"].iter().any(|it| name == it);
+        let is_ignored = |name: &OsString| {
+            [LOCK, NEW_DIRECTORY, "lost+found"]
+                .iter()
+                .any(|it| name == it)
+        };
         Ok(!data.exists() || names(data)?.iter().all(is_ignored))
     }
 
     /// Returns the directory for the new files, which must be synced before [`Staging::commit`].
     pub fn path(&self) -> PathBuf {
-        self.0.path().join(NEW)
+        self.0.path().join(NEW_DIRECTORY)
     }
 
     /// Moves the new files into the data directory. Returns the directory with the replaced files, if there were any.
@@ -72,8 +76,9 @@ impl Staging {
     /// The disk has failed. The next start finds either the old or the new content.
     pub fn commit(self) -> Result<Option<PathBuf>, StagingError> {
         let data = self.0.path();
-        let committed = rename(data, NEW, READY).and_then(|()| complete(data));
-        committed.map_err(failed(data))
+        let committed =
+            rename(data, NEW_DIRECTORY, READY_DIRECTORY).and_then(|()| finish_commit(data));
+        committed.map_err(write_error(data))
     }
 }
 
@@ -89,27 +94,34 @@ impl Drop for Staging {
 /// # Errors
 /// The commit is still running, or the directory cannot be written.
 pub fn complete_staging(data: &Path) -> Result<(), StagingError> {
-    if [READY, MOVING].iter().any(|name| data.join(name).exists()) {
+    if [READY_DIRECTORY, MOVING_DIRECTORY]
+        .iter()
+        .any(|name| data.join(name).exists())
+    {
         Staging::begin(data)?;
     }
     Ok(())
 }
 
-fn complete(data: &Path) -> io::Result<Option<PathBuf>> {
-    let (ready, moving, old) = (data.join(READY), data.join(MOVING), data.join(OLD));
+fn finish_commit(data: &Path) -> io::Result<Option<PathBuf>> {
+    let (ready, moving, old) = (
+        data.join(READY_DIRECTORY),
+        data.join(MOVING_DIRECTORY),
+        data.join(OLD_DIRECTORY),
+    );
     if ready.exists() {
         let new = names(&ready)?;
         let is_log = |name: &OsStr| name.to_str().is_some_and(is_segment);
         let has_log = new.iter().any(|name| is_log(name));
         for name in names(data)? {
             let is_of_log = is_log(&name) || name == SESSIONS_FILE;
-            let is_of_cluster = OF_CLUSTER.iter().any(|it| name == *it);
+            let is_of_cluster = CLUSTER_ENTRIES.iter().any(|it| name == *it);
             if is_of_cluster || has_log && is_of_log || new.contains(&name) && name != LOCK {
                 create_private_directory(&old)?;
                 fs::rename(data.join(&name), old.join(&name))?;
             }
         }
-        rename(data, READY, MOVING)?;
+        rename(data, READY_DIRECTORY, MOVING_DIRECTORY)?;
     }
     if !moving.exists() {
         return Ok(None);
@@ -140,6 +152,6 @@ fn names(directory: &Path) -> io::Result<Vec<OsString>> {
     entries.map(|entry| Ok(entry?.file_name())).collect()
 }
 
-fn failed(data: &Path) -> impl Fn(io::Error) -> StagingError {
+fn write_error(data: &Path) -> impl Fn(io::Error) -> StagingError {
     |error| StagingError::Write(data.to_owned(), error)
 }

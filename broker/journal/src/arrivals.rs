@@ -29,14 +29,14 @@ pub struct Arrivals {
     /// Time of the last reading of the clock.
     pub(crate) read_at: WallTime,
     /// Messages that have arrived after `read_at`.
-    pub(crate) recent: Vec<Accepted>,
+    pub(crate) recent: Vec<AcceptanceRange>,
     /// Spans of the messages that have arrived before `read_at`, sorted by `shift_ms`.
     pub(crate) spans: Vec<Span>,
 }
 
 /// Range of acceptance times, including both ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Accepted {
+pub(crate) struct AcceptanceRange {
     pub first_ms: u64,
     pub last_ms: u64,
 }
@@ -44,7 +44,7 @@ pub(crate) struct Accepted {
 /// Messages whose acceptance times differ from their arrivals by the same amount.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Span {
-    pub accepted: Accepted,
+    pub accepted: AcceptanceRange,
     /// Milliseconds to add to an acceptance time.
     pub shift_ms: i64,
     /// Time by which all of these messages had arrived.
@@ -62,7 +62,7 @@ impl Arrivals {
     /// Begins to note arrivals. The acceptance times of existing messages count as times of the system clock in `now`.
     pub fn new(now: ClockReading) -> Self {
         let existing = Span {
-            accepted: Accepted {
+            accepted: AcceptanceRange {
                 first_ms: 0,
                 last_ms: now.system_ms,
             },
@@ -106,7 +106,7 @@ impl Arrivals {
 
     /// Notes the arrival of a message with this acceptance time.
     pub(crate) fn note_message(&mut self, accepted_ms: u64) {
-        let new = Accepted {
+        let new = AcceptanceRange {
             first_ms: accepted_ms,
             last_ms: accepted_ms,
         };
@@ -173,7 +173,7 @@ impl Arrivals {
     }
 
     /// Returns the latest time at which a message with this acceptance time has arrived.
-    fn time_of(&self, accepted_ms: u64) -> WallTime {
+    fn latest_arrival(&self, accepted_ms: u64) -> WallTime {
         debug_assert!(self.recent.is_empty(), "recent messages have no time yet");
         let spans = self
             .spans
@@ -192,16 +192,16 @@ impl AgeLimit {
 
     /// Returns whether the messages with this acceptance time are too old.
     pub fn excludes_time(&self, accepted_ms: u64) -> bool {
-        self.arrivals.time_of(accepted_ms) < self.keep_from
+        self.arrivals.latest_arrival(accepted_ms) < self.keep_from
     }
 }
 
-impl Accepted {
+impl AcceptanceRange {
     fn distance_ms(self, time_ms: u64) -> u64 {
         time_ms.abs_diff(time_ms.clamp(self.first_ms, self.last_ms))
     }
 
-    fn join(&mut self, other: Accepted) {
+    fn join(&mut self, other: AcceptanceRange) {
         self.first_ms = self.first_ms.min(other.first_ms);
         self.last_ms = self.last_ms.max(other.last_ms);
     }
@@ -250,7 +250,7 @@ mod tests {
             arrivals.note_clock(reading(now + 10_000, now + 10_000));
         }
         assert_eq!(arrivals.spans.len(), 1);
-        assert_eq!(arrivals.time_of(START + 7), WallTime(START + 7));
+        assert_eq!(arrivals.latest_arrival(START + 7), WallTime(START + 7));
     }
 
     #[test]
@@ -277,10 +277,16 @@ mod tests {
         arrivals.note_clock(reading(START + 9, START + DAY + 9));
         arrivals.add_downtime(WallTime(START), Duration::from_millis(DAY));
         arrivals.move_to(WallTime(START + 109), 100);
-        assert_eq!(arrivals.time_of(START), WallTime(START - DAY + 100));
-        assert_eq!(arrivals.time_of(START + DAY + 5), WallTime(START + 105));
+        assert_eq!(arrivals.latest_arrival(START), WallTime(START - DAY + 100));
+        assert_eq!(
+            arrivals.latest_arrival(START + DAY + 5),
+            WallTime(START + 105)
+        );
         // The original gets some messages after its arrivals were copied.
-        assert_eq!(arrivals.time_of(START + DAY + 6), WallTime(START + 109));
+        assert_eq!(
+            arrivals.latest_arrival(START + DAY + 6),
+            WallTime(START + 109)
+        );
     }
 
     proptest! {
@@ -303,7 +309,7 @@ mod tests {
             }
             prop_assert!(arrivals.spans.len() <= MAX_SPANS);
             for (time, earliest) in earliest {
-                prop_assert!((earliest..=now).contains(&arrivals.time_of(time).0));
+                prop_assert!((earliest..=now).contains(&arrivals.latest_arrival(time).0));
             }
         }
     }

@@ -42,7 +42,7 @@ impl Gaps {
 
     /// Returns the offset of the message with a number.
     pub fn offset_of(&self, number: u64) -> u64 {
-        let gap = self.last_of(self.count_up_to(number));
+        let gap = self.last_gap_among(self.count_gaps_before(number));
         gap.offset.saturating_add(number - gap.number)
     }
 
@@ -56,7 +56,7 @@ impl Gaps {
     /// Returns the number of the first message that has this offset or a higher one.
     pub fn number_at(&self, offset: u64) -> u64 {
         let count = self.0.partition_point(|gap| gap.offset <= offset);
-        let gap = self.last_of(count);
+        let gap = self.last_gap_among(count);
         let number = gap.number.saturating_add(offset - gap.offset);
         let next = self.0.get(count);
         next.map_or(number, |next| number.min(next.number))
@@ -69,7 +69,7 @@ impl Gaps {
         let offset = unused_offset(self.offset_of(number), now_ms);
         self.0.retain(|gap| gap.number < number);
         self.0.push(Gap { number, offset });
-        let passed = self.count_up_to(stored.start);
+        let passed = self.count_gaps_before(stored.start);
         self.0.drain(..passed.saturating_sub(MAX_PASSED_GAPS));
     }
 
@@ -77,7 +77,7 @@ impl Gaps {
     pub fn remove_message(&mut self, number: u64) {
         let offset = self.offset_of(number + 1);
         let start = self.0.partition_point(|gap| gap.number < number);
-        let end = self.count_up_to(number + 1);
+        let end = self.count_gaps_before(number + 1);
         for gap in &mut self.0[end..] {
             gap.number -= 1;
         }
@@ -85,12 +85,12 @@ impl Gaps {
     }
 
     /// Returns how many gaps precede the message with a number.
-    fn count_up_to(&self, number: u64) -> usize {
+    fn count_gaps_before(&self, number: u64) -> usize {
         self.0.partition_point(|gap| gap.number <= number)
     }
 
     /// Returns the last of the first `count` gaps, or else the beginning of the stream.
-    fn last_of(&self, count: usize) -> Gap {
+    fn last_gap_among(&self, count: usize) -> Gap {
         self.0[..count].last().copied().unwrap_or_default()
     }
 }

@@ -97,7 +97,7 @@ impl SessionRecord {
         }
     }
 
-    pub(crate) fn measure(&self) -> u64 {
+    pub(crate) fn compute_size(&self) -> u64 {
         let subscriptions = self.subscriptions.iter();
         SESSION_BYTES
             + self.client_id.len() as u64
@@ -280,7 +280,7 @@ impl SessionRecord {
             };
             match entry {
                 Some(entry) if entry.message.is_some_and(is_wanted) => {
-                    removed.extend(self.forget(entry));
+                    removed.extend(self.note_entry_removed(entry));
                 }
                 Some(entry) => {
                     kept.push(entry);
@@ -323,7 +323,7 @@ impl SessionRecord {
         const MAX_CHECKED_ENTRIES: usize = 64;
         let backlog = self.backlog.as_ref();
         let in_backlog = backlog.map_or(0, |backlog| backlog.pages.len() + backlog.tail.len());
-        self.queue.len() + in_backlog > MAX_CHECKED_ENTRIES || self.bytes == self.measure()
+        self.queue.len() + in_backlog > MAX_CHECKED_ENTRIES || self.bytes == self.compute_size()
     }
 
     pub(crate) fn set_identity(&mut self, identity: Box<str>) {
@@ -364,11 +364,11 @@ impl SessionRecord {
         if at < self.sent as usize {
             self.sent -= 1;
         }
-        self.forget(entry)
+        self.note_entry_removed(entry)
     }
 
     /// Updates the session for an entry that has left the queue, and returns the ID of its message.
-    fn forget(&mut self, entry: QueueEntry) -> Option<MessageId> {
+    fn note_entry_removed(&mut self, entry: QueueEntry) -> Option<MessageId> {
         self.count_offsets(0, 1);
         if let (Some(progress), Some(message)) = (&self.progress, entry.message)
             && progress.failures.contains_key(&message)

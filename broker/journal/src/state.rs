@@ -154,7 +154,7 @@ impl StoreState {
         change(&mut record.queue);
         let after = ids(record);
         self.live_bytes -= record.bytes;
-        record.bytes = record.measure();
+        record.bytes = record.compute_size();
         record.sent = 0;
         self.live_bytes += record.bytes;
         let feeds = &mut self.feeds;
@@ -273,7 +273,7 @@ impl StoreState {
         let (references, in_tails) = self.push_entries(id, Some(message), queued);
         self.store_message(message, segment, references);
         if in_tails > 0 {
-            self.enter_tails(id, in_tails);
+            self.count_tail_entries(id, in_tails);
         }
         match retained {
             RetainedChange::Untouched => {}
@@ -291,7 +291,7 @@ impl StoreState {
             self.add_references(message, references);
         }
         if in_tails > 0 {
-            self.enter_tails(message, in_tails);
+            self.count_tail_entries(message, in_tails);
         }
     }
 
@@ -372,7 +372,7 @@ impl StoreState {
         record.segment = segment;
         record.sent = 0;
         self.segments.entry(segment).or_default().sessions.push(id);
-        record.bytes = record.measure();
+        record.bytes = record.compute_size();
         self.live_bytes += record.bytes;
         self.sessions.insert(id, record);
     }

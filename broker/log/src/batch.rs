@@ -4,7 +4,7 @@ use crate::format::{
     FRAME_BODY_BYTES, Frame, HEADER_BYTES, LENGTH_BYTES, SegmentKind, push_length, push_record,
     record_bytes,
 };
-use crate::frames::HEADER;
+use crate::frames::HEADER_LEN;
 
 /// Records that are written and synced together. A large batch has several frames, which readers treat as separate batches.
 pub(crate) struct Batch {
@@ -54,7 +54,7 @@ impl Batch {
     /// Creates an empty batch. Reuses `bytes`, the buffer of an earlier batch.
     pub fn open(position: u64, segment: u64, mut bytes: Vec<u8>) -> Self {
         bytes.clear();
-        bytes.resize(HEADER, 0);
+        bytes.resize(HEADER_LEN, 0);
         Batch {
             position,
             segment,
@@ -93,7 +93,7 @@ impl Batch {
     pub fn push(&mut self, records: Records<'_>, bytes: u64) {
         if self.needs_next_frame(bytes) {
             self.full_frames.push(std::mem::take(&mut self.last_frame));
-            self.bytes.extend_from_slice(&[0; HEADER]);
+            self.bytes.extend_from_slice(&[0; HEADER_LEN]);
             self.position += 1;
         }
         let count = match records {
@@ -124,8 +124,8 @@ impl Batch {
         let sizes = self.full_frames.iter().chain([&self.last_frame]);
         let mut start = 0;
         for (position, size) in positions.zip(sizes) {
-            let end = start + HEADER + size.body_bytes as usize;
-            let (header, body) = self.bytes[start..end].split_at_mut(HEADER);
+            let end = start + HEADER_LEN + size.body_bytes as usize;
+            let (header, body) = self.bytes[start..end].split_at_mut(HEADER_LEN);
             let frame = Frame::new(body, size.records, position, synced, oldest);
             header.copy_from_slice(&frame.encode(tag));
             start = end;

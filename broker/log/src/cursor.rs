@@ -3,7 +3,9 @@
 use crate::disk::Disk;
 use crate::end::{EndState, LogEnd};
 use crate::error::OpenError;
-use crate::recovery::{self, ReplayFn, ReplayedPart, numbers, oldest_segment, open, replay_batch};
+use crate::recovery::{
+    self, ReplayFn, ReplayedPart, list_segments, oldest_segment, open, replay_batch,
+};
 use crate::segment::{Segment, SegmentEnd, damaged};
 
 /// Position in a log that another process appends to, such as a replica. [`Log::open_after`](crate::Log::open_after)
@@ -23,7 +25,7 @@ impl LogCursor {
     /// The disk failed, the log is damaged, or segments were dropped before they were read. Start again with a new
     /// cursor, and discard the replayed records.
     pub fn advance(&mut self, disk: &dyn Disk, replay: ReplayFn<'_>) -> Result<(), OpenError> {
-        let existing = numbers(disk)?;
+        let existing = list_segments(disk)?;
         let first = match self.replayed()? {
             Some(part) => part.segment,
             None => match oldest_segment(disk)? {

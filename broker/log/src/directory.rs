@@ -142,7 +142,7 @@ impl Disk for Directory {
     }
 
     fn sync_names(&self, _: SyncPoint) -> io::Result<()> {
-        assert_may_wait();
+        assert_not_on_worker();
         timed(&self.path().into(), || self.names.sync_all())
     }
 
@@ -172,7 +172,7 @@ struct OpenFile {
 
 impl OpenFile {
     /// Runs an operation that may need disk space, and measures its duration.
-    fn change(&self, operation: impl FnMut() -> io::Result<()>) -> io::Result<()> {
+    fn run_write(&self, operation: impl FnMut() -> io::Result<()>) -> io::Result<()> {
         timed(&self.path, || with_reserve(&self.path, operation))
     }
 }
@@ -187,7 +187,7 @@ impl DiskFile for OpenFile {
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.change(|| self.file.write_all_at(bytes, offset))
+        self.run_write(|| self.file.write_all_at(bytes, offset))
     }
 
     fn write_deferred(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
@@ -201,7 +201,7 @@ impl DiskFile for OpenFile {
 
     fn set_len(&self, bytes: u64) -> io::Result<()> {
         self.tail.lock().reset(&self.file);
-        self.change(|| self.file.set_len(bytes))
+        self.run_write(|| self.file.set_len(bytes))
     }
 
     fn reserve(&self, bytes: u64) -> io::Result<()> {
@@ -210,7 +210,7 @@ impl DiskFile for OpenFile {
         if start >= bytes {
             return Ok(());
         }
-        self.change(|| {
+        self.run_write(|| {
             loop {
                 // Allocating space also extends the file. Most writes then don't change its length, which makes syncing
                 // them cheaper.
@@ -231,7 +231,7 @@ impl DiskFile for OpenFile {
     }
 
     fn sync(&self, _: SyncPoint) -> io::Result<()> {
-        assert_may_wait();
+        assert_not_on_worker();
         timed(&self.path, || self.file.sync_data())?;
         self.tail.lock().reset(&self.file);
         Ok(())
@@ -265,7 +265,7 @@ impl DiskFile for OpenFile {
 
 /// Panics in debug builds if the current thread is one of the broker's workers, which `dunlin` names `worker-0` and so
 /// on. A worker that waits for the disk delays all of its clients.
-fn assert_may_wait() {
+fn assert_not_on_worker() {
     debug_assert!(
         !std::thread::current()
             .name()

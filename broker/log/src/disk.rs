@@ -219,7 +219,7 @@ pub(crate) fn rewrite(file: &dyn DiskFile, from: u64, to: u64) -> io::Result<()>
 }
 
 /// Ignores the error of a write that the log can do without on a full disk.
-pub(crate) fn unless_full(written: io::Result<()>) -> io::Result<()> {
+pub(crate) fn ignore_disk_full(written: io::Result<()>) -> io::Result<()> {
     match written {
         Err(error) if is_out_of_space(&error) => Ok(()),
         written => written,
@@ -227,7 +227,7 @@ pub(crate) fn unless_full(written: io::Result<()>) -> io::Result<()> {
 }
 
 /// Turns the error for a missing or unreadable file into the default value. For files that the log can do without.
-pub(crate) fn unless_lost<T: Default>(result: io::Result<T>) -> io::Result<T> {
+pub(crate) fn default_if_lost<T: Default>(result: io::Result<T>) -> io::Result<T> {
     match result {
         Err(error) if error.kind() == io::ErrorKind::NotFound || is_unreadable(&error) => {
             Ok(T::default())

@@ -11,7 +11,7 @@
 use std::io;
 use std::sync::Arc;
 
-use crate::disk::{Disk, DiskFile, SyncPoint, open_or_create, read_readable, unless_full};
+use crate::disk::{Disk, DiskFile, SyncPoint, ignore_disk_full, open_or_create, read_readable};
 use crate::format::{u32_at, u64_at};
 use crate::replicator::LogOffset;
 
@@ -87,13 +87,13 @@ impl EndMarkWriter {
             }
             _ => write_synced(&*self.disk, end, is_durable).map(|open| self.open = Some(open)),
         };
-        unless_full(written)
+        ignore_disk_full(written)
     }
 
     /// Makes the last update durable.
     pub fn sync(&self) -> io::Result<()> {
         match &self.open {
-            Some((file, _)) => unless_full(file.sync(SyncPoint::EndMark)),
+            Some((file, _)) => ignore_disk_full(file.sync(SyncPoint::EndMark)),
             None => Ok(()),
         }
     }
@@ -101,7 +101,7 @@ impl EndMarkWriter {
 
 /// Sets the end mark of a log to `end` and syncs it. `end` may be before the current mark.
 pub(crate) fn set(disk: &dyn Disk, end: LogOffset) -> io::Result<()> {
-    unless_full(write_synced(disk, end, true).map(drop))
+    ignore_disk_full(write_synced(disk, end, true).map(drop))
 }
 
 fn write_synced(

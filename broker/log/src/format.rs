@@ -38,8 +38,8 @@ pub(crate) const FRAME_BODY_BYTES: u64 = 4096;
 
 const MAGIC: [u8; 8] = *b"dunlnlog";
 /// Bit of the version for [`SegmentHeader::has_one_writer`].
-const ONE_WRITER: u32 = 256;
-const ONE_WRITER_VERSION: u32 = SegmentKind::Records as u32 | ONE_WRITER;
+const ONE_WRITER_BIT: u32 = 256;
+const ONE_WRITER_VERSION: u32 = SegmentKind::Records as u32 | ONE_WRITER_BIT;
 pub(crate) const LENGTH_BYTES: usize = 4;
 
 /// Range of valid segment numbers and batch positions.
@@ -104,7 +104,12 @@ impl SegmentHeader {
     pub fn encode(&self) -> [u8; HEADER_BYTES as usize] {
         let mut bytes = [0; HEADER_BYTES as usize];
         bytes[0..8].copy_from_slice(&MAGIC);
-        let version = self.kind as u32 | if self.has_one_writer { ONE_WRITER } else { 0 };
+        let version = self.kind as u32
+            | if self.has_one_writer {
+                ONE_WRITER_BIT
+            } else {
+                0
+            };
         bytes[8..12].copy_from_slice(&version.to_le_bytes());
         put_u64s(
             &mut bytes[16..],

@@ -2,7 +2,7 @@
 
 use crate::format::{Frame, HEADER_BYTES, VALID_NUMBERS, split_records};
 
-pub(crate) const HEADER: usize = HEADER_BYTES as usize;
+pub(crate) const HEADER_LEN: usize = HEADER_BYTES as usize;
 
 /// A batch or marker with valid checksums.
 pub(crate) struct ValidFrame<'a> {
@@ -15,7 +15,7 @@ pub(crate) struct ValidFrame<'a> {
 impl<'a> ValidFrame<'a> {
     /// Returns the frame at `offset` if it is valid and has this tag. If `tag` is `None`, any tag is accepted.
     pub fn at(bytes: &'a [u8], offset: usize, tag: Option<u64>) -> Option<Self> {
-        let (header, rest) = bytes[offset..].split_first_chunk::<HEADER>()?;
+        let (header, rest) = bytes[offset..].split_first_chunk::<HEADER_LEN>()?;
         let tag = tag.unwrap_or(u64::from_le_bytes(*header.first_chunk()?));
         let frame = Frame::decode(header, tag)?;
         let body = rest.get(..frame.length as usize)?;
@@ -35,7 +35,7 @@ impl<'a> ValidFrame<'a> {
     }
 
     pub fn end(&self) -> usize {
-        self.offset + HEADER + self.body.len()
+        self.offset + HEADER_LEN + self.body.len()
     }
 }
 
@@ -43,7 +43,7 @@ impl<'a> ValidFrame<'a> {
 pub(crate) fn find_frames(bytes: &[u8], tag: Option<u64>) -> Vec<ValidFrame<'_>> {
     let written = written_bytes(bytes);
     let mut frames = Vec::new();
-    let mut offset = HEADER;
+    let mut offset = HEADER_LEN;
     while offset < written {
         let frame = ValidFrame::at(bytes, offset, tag);
         offset = frame.as_ref().map_or(offset + 1, ValidFrame::end);

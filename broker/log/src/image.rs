@@ -5,7 +5,7 @@ use std::io;
 use std::ops::Range;
 
 use crate::disk::{
-    BLOCK_BYTES, Disk, SECTOR_BYTES, SyncPoint, open_or_create, read_readable, unless_lost,
+    BLOCK_BYTES, Disk, SECTOR_BYTES, SyncPoint, default_if_lost, open_or_create, read_readable,
 };
 use crate::format::{
     Frame, HEADER_BYTES, SegmentHeader, SegmentKind, VALID_NUMBERS, file_name, segment_of,
@@ -96,7 +96,7 @@ impl SegmentImage {
         if image.unreadable.is_empty() {
             return Ok(image);
         }
-        let Some(fetched) = unless_lost(disk.open(&withheld::name(number)).map(Some))? else {
+        let Some(fetched) = default_if_lost(disk.open(&withheld::name(number)).map(Some))? else {
             return Ok(image);
         };
         for &sector in &image.unreadable {

@@ -15,7 +15,8 @@ use std::collections::BTreeMap;
 use std::io;
 
 use crate::disk::{
-    Disk, SyncPoint, is_unreadable, open_or_create, read_readable, unless_full, unless_lost,
+    Disk, SyncPoint, default_if_lost, ignore_disk_full, is_unreadable, open_or_create,
+    read_readable,
 };
 use crate::format::{HEADER_BYTES, SegmentHeader};
 use crate::image::{SegmentImage, header_of};
@@ -32,12 +33,14 @@ impl KeptHeaders {
     /// # Errors
     /// The disk failed.
     pub fn read(disk: &dyn Disk) -> io::Result<Self> {
-        let bytes = unless_lost(content(disk))?;
+        let bytes = default_if_lost(content(disk))?;
         let (entries, _) = bytes.as_chunks::<{ HEADER_BYTES as usize }>();
         let headers = entries.iter().flat_map(SegmentHeader::decode);
         let kept: BTreeMap<_, _> = headers.map(|header| (header.segment, header)).collect();
         match kept.last_key_value() {
-            Some((&oldest, &anchor)) if unless_lost(header_of(disk, oldest))? == Some(anchor) => {
+            Some((&oldest, &anchor))
+                if default_if_lost(header_of(disk, oldest))? == Some(anchor) =>
+            {
                 Ok(Self(kept))
             }
             _ => Ok(Self::default()),
@@ -62,7 +65,7 @@ impl KeptHeaders {
         // damaged.
         let mut numbers: Vec<_> = older.flat_map(|&number| [number, number + 1]).collect();
         if numbers.is_empty() {
-            return unless_lost(disk.remove(FILE));
+            return default_if_lost(disk.remove(FILE));
         }
         numbers.push(oldest);
         numbers.dedup();
@@ -70,7 +73,7 @@ impl KeptHeaders {
         for number in numbers {
             let header = match kept.0.get(&number) {
                 Some(header) => Some(*header),
-                None => unless_lost(header_of(disk, number))?,
+                None => default_if_lost(header_of(disk, number))?,
             };
             bytes.extend(header.iter().flat_map(SegmentHeader::encode));
         }
@@ -81,7 +84,7 @@ impl KeptHeaders {
             }
             written => written,
         };
-        unless_lost(unless_full(written))
+        default_if_lost(ignore_disk_full(written))
     }
 }
 

@@ -169,7 +169,7 @@ impl Log {
         assert!(bytes <= MAX_BATCH_BYTES, "records of {bytes} bytes");
         let mut queue = self.queue.lock();
         let pushed = queue.push(records, urgency);
-        self.announce(queue, pushed)
+        self.finish_append(queue, pushed)
     }
 
     /// Appends an [`Attachment`](crate::Attachment) and returns its segment number. It is durable before all records that
@@ -182,7 +182,7 @@ impl Log {
         assert!(bytes as u64 <= MAX_BATCH_BYTES, "{bytes} bytes attached");
         let mut queue = self.queue.lock();
         let pushed = queue.push_attachment(content);
-        self.announce(queue, pushed).segment
+        self.finish_append(queue, pushed).segment
     }
 
     /// Starts a new segment with an empty record, so that the current segment can be dropped. Returns its number.
@@ -195,7 +195,7 @@ impl Log {
     /// use more of an outdated copy. Release 0.3.0 can't read them.
     pub fn allow_one_writer_segments(&self) {
         if self.has_copies {
-            self.queue.lock().keep_one_writer();
+            self.queue.lock().enable_one_writer_segments();
         }
     }
 
@@ -208,7 +208,7 @@ impl Log {
     }
 
     /// Makes the result of an append visible to other threads.
-    fn announce(
+    fn finish_append(
         &self,
         queue: MutexGuard<'_, Queue>,
         (appended, wakes): (Appended, bool),

@@ -71,7 +71,7 @@ impl Comparison {
             }
             let is_shared = images
                 .iter()
-                .all(|image| has_remains_of(image, offset, &frame));
+                .all(|image| has_trace_of_frame(image, offset, &frame));
             self.frames.push((offset, frame));
             offset += frame.total_bytes();
             position = frame.position;
@@ -118,7 +118,7 @@ impl Comparison {
 
 /// Returns whether a possibly damaged image had this frame at `offset`. A matching header checksum or a matching body is
 /// enough.
-fn has_remains_of(image: &SegmentImage, offset: u64, frame: &Frame) -> bool {
+fn has_trace_of_frame(image: &SegmentImage, offset: u64, frame: &Frame) -> bool {
     frame.has_checksum_in(image.part(offset, HEADER_BYTES))
         || frame.has_body(image.body(offset, frame))
 }

@@ -146,7 +146,7 @@ impl Queue {
     }
 
     /// Marks all further segments as having one writer. The first call ends the current segment, which was begun earlier.
-    pub fn keep_one_writer(&mut self) {
+    pub fn enable_one_writer_segments(&mut self) {
         if !std::mem::replace(&mut self.has_one_writer, true) {
             self.end_segment();
         }

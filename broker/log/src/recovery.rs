@@ -15,7 +15,7 @@ use crate::disk::{Disk, DiskFile};
 use crate::error::OpenError;
 use crate::format::{SegmentHeader, SegmentKind, file_name, split_records};
 use crate::image::{header_of, segment_numbers};
-use crate::segment::{Segment, SegmentEnd, damaged, reading};
+use crate::segment::{Segment, SegmentEnd, damaged, read_error};
 use crate::segments::SegmentFile;
 
 /// Progress of reading a log from disk, for display.
@@ -108,7 +108,7 @@ pub(crate) fn read(
     replay: ReplayFn<'_>,
     progress: &mut dyn FnMut(RecoveryProgress),
 ) -> Result<Recovered, OpenError> {
-    let mut numbers = numbers(disk)?;
+    let mut numbers = list_segments(disk)?;
     let mut found = RecoveryReport::default();
     let mut segments = BTreeMap::new();
     let tail = find_tail(disk, &mut numbers, &mut found)?;
@@ -134,7 +134,7 @@ pub(crate) fn read(
             return Err(OpenError::Missing { file });
         }
         for &number in &numbers {
-            let (file, failed) = (open(disk, number)?, |error| reading(number, error));
+            let (file, failed) = (open(disk, number)?, |error| read_error(number, error));
             let kind = match (
                 kind_of(number, &*file).map_err(failed)?,
                 number < tail.oldest,
@@ -164,12 +164,16 @@ pub(crate) fn read(
 
 /// Returns the number of the log's oldest segment, or `None` if the log has not been created yet.
 pub(crate) fn oldest_segment(disk: &dyn Disk) -> Result<Option<u64>, OpenError> {
-    let tail = find_tail(disk, &mut numbers(disk)?, &mut RecoveryReport::default())?;
+    let tail = find_tail(
+        disk,
+        &mut list_segments(disk)?,
+        &mut RecoveryReport::default(),
+    )?;
     Ok(tail.map(|tail| tail.oldest))
 }
 
 /// Returns the numbers of all segment files, sorted.
-pub(crate) fn numbers(disk: &dyn Disk) -> Result<Vec<u64>, OpenError> {
+pub(crate) fn list_segments(disk: &dyn Disk) -> Result<Vec<u64>, OpenError> {
     segment_numbers(disk).map_err(|error| OpenError::Disk {
         operation: "listing the directory".into(),
         error,
@@ -263,7 +267,7 @@ fn replay_all(
         if kind == SegmentKind::Attachment {
             // Only the header is read. A `Segment` would read ahead, and fail at a bad sector in the attachment's
             // content.
-            let header = header_of(disk, number).map_err(|error| reading(number, error))?;
+            let header = header_of(disk, number).map_err(|error| read_error(number, error))?;
             let header =
                 header.ok_or_else(|| damaged(number, 0, "the segment header is invalid"))?;
             check_continuation(&header, position)?;

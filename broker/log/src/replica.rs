@@ -19,11 +19,11 @@ use crate::window::checksum;
 pub struct LogReplica {
     disk: Arc<dyn Disk>,
     /// The segment to which data was written last.
-    current: Option<Current>,
+    current: Option<CurrentSegment>,
     end_mark: EndMarkWriter,
 }
 
-struct Current {
+struct CurrentSegment {
     segment: u64,
     file: Box<dyn DiskFile>,
     written: u64,
@@ -31,7 +31,7 @@ struct Current {
     synced: u64,
 }
 
-impl Current {
+impl CurrentSegment {
     /// Syncs the segment. If that fails, truncates the file to the length that was synced before, because the kernel
     /// may never write the rest to the disk.
     fn sync(&mut self, point: SyncPoint) -> io::Result<()> {
@@ -126,7 +126,7 @@ impl LogReplica {
     pub fn write(&mut self, segment: u64, offset: u64, bytes: &[u8]) -> io::Result<()> {
         if self.current.as_ref().map(|current| current.segment) != Some(segment) {
             self.sync()?;
-            self.current = Some(Current {
+            self.current = Some(CurrentSegment {
                 segment,
                 file: open_or_create(&*self.disk, &file_name(segment))?,
                 written: offset,
@@ -174,7 +174,7 @@ impl LogReplica {
     /// Resets the end mark before the replica is cut at `cut` to remove valid batches that the log's owner doesn't have.
     /// If the replica is cut because it is damaged, the mark stays, and shows that data is missing until the owner has
     /// sent that data again.
-    fn release_end(&self, cut: LogOffset) -> io::Result<()> {
+    fn reset_end_mark(&self, cut: LogOffset) -> io::Result<()> {
         if EndMark::read(&*self.disk)?.is_some_and(|mark| cut < mark.end) {
             let end = LogEnd::examine(&*self.disk)?;
             if end.state == EndState::Complete && end.valid.segment == cut.segment {
@@ -190,7 +190,7 @@ impl LogReplica {
     /// The disk failed.
     pub fn truncate(&mut self, segment: u64, bytes: u64) -> io::Result<u64> {
         self.current = None;
-        self.release_end(LogOffset {
+        self.reset_end_mark(LogOffset {
             segment,
             offset: bytes,
         })?;

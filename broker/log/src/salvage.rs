@@ -6,7 +6,7 @@ mod successor;
 use std::collections::{BTreeMap, BTreeSet};
 use std::{fmt, io};
 
-use self::remains::Remains;
+use self::remains::ValidParts;
 pub use self::successor::{Precedence, Successor};
 use crate::disk::Disk;
 use crate::end::{EndState, LogEnd};
@@ -93,7 +93,7 @@ impl<'a> LogSalvage<'a> {
 
     fn scan_file(&mut self, number: u64, is_last: bool) -> io::Result<()> {
         let image = SegmentImage::read_for_salvage(self.disk, number)?;
-        let remains = Remains::of(number, image.bytes())?;
+        let remains = ValidParts::of(number, image.bytes())?;
         let may_be_torn = is_last && self.end.state == EndState::Complete;
         let is_unfinished = remains.header.is_none() && image.bytes().len() as u64 <= HEADER_BYTES;
         let invalid = remains.invalid_bytes(may_be_torn);
@@ -204,7 +204,7 @@ impl<'a> LogSalvage<'a> {
     /// Returns whether the batches of the newest segment reach the end mark, regardless of its header.
     fn reaches_mark(&self) -> io::Result<bool> {
         let image = SegmentImage::read_for_salvage(self.disk, self.newest)?;
-        let end = Remains::of(self.newest, image.bytes())?.end() as u64;
+        let end = ValidParts::of(self.newest, image.bytes())?.end() as u64;
         Ok(self.end.marked.is_some_and(|marked| marked.offset <= end))
     }
 
@@ -217,7 +217,7 @@ impl<'a> LogSalvage<'a> {
         visit: &mut dyn FnMut(Salvaged<'_>) -> io::Result<()>,
     ) -> io::Result<Option<u64>> {
         let image = SegmentImage::read_for_salvage(self.disk, number)?;
-        let remains = Remains::of(number, image.bytes())?;
+        let remains = ValidParts::of(number, image.bytes())?;
         if file.damage.is_some() && remains.may_be_attachment() {
             visit(Salvaged::Gap)?;
             return Ok(None);

@@ -99,11 +99,11 @@ pub fn is_segment_intact(disk: &dyn Disk, segment: u64) -> io::Result<bool> {
         .unwrap_or_default();
     let next = header_of(disk, segment + 1)?;
     let expected = match next {
-        Some(next) => Expected::Finished(Some(next.first - 1)),
-        None if segment == marked.segment => Expected::Bytes(marked.offset),
-        None if segment < marked.segment => Expected::Finished(None),
-        None if segment_numbers(disk)?.last() > Some(&segment) => Expected::Finished(None),
-        None => Expected::Bytes(0),
+        Some(next) => ExpectedEnd::Finished(Some(next.first - 1)),
+        None if segment == marked.segment => ExpectedEnd::Bytes(marked.offset),
+        None if segment < marked.segment => ExpectedEnd::Finished(None),
+        None if segment_numbers(disk)?.last() > Some(&segment) => ExpectedEnd::Finished(None),
+        None => ExpectedEnd::Bytes(0),
     };
     let Some(file) = open_if_present(disk, segment)? else {
         return Ok(false);
@@ -146,27 +146,27 @@ pub fn evict_committed(
 }
 
 #[derive(Clone, Copy)]
-enum Expected {
+enum ExpectedEnd {
     /// The log continues in a later segment. Has the position of the last batch, if it is known.
     Finished(Option<u64>),
     /// At least this length is valid. An incomplete write may follow.
     Bytes(u64),
 }
 
-fn verify(number: u64, file: &dyn DiskFile, expected: Expected) -> Result<bool, OpenError> {
+fn verify(number: u64, file: &dyn DiskFile, expected: ExpectedEnd) -> Result<bool, OpenError> {
     let Some(mut segment) = Segment::open(number, file)? else {
-        return Ok(matches!(expected, Expected::Bytes(0)));
+        return Ok(matches!(expected, ExpectedEnd::Bytes(0)));
     };
     let end = segment.walk(&mut |_, _, _| Ok(()))?;
     Ok(match expected {
-        Expected::Finished(_) if end.invalid.is_some() => false,
-        Expected::Finished(Some(last)) => end.position == last,
-        Expected::Finished(None) => end.position >= segment.header.first,
-        Expected::Bytes(bytes) if end.offset < bytes => false,
-        Expected::Bytes(_) if end.invalid.is_none() || !segment.was_synced(end.offset)? => true,
+        ExpectedEnd::Finished(_) if end.invalid.is_some() => false,
+        ExpectedEnd::Finished(Some(last)) => end.position == last,
+        ExpectedEnd::Finished(None) => end.position >= segment.header.first,
+        ExpectedEnd::Bytes(bytes) if end.offset < bytes => false,
+        ExpectedEnd::Bytes(_) if end.invalid.is_none() || !segment.was_synced(end.offset)? => true,
         // A later batch shows that the invalid batch was synced. That is damage, unless both batches were written after
         // the first read, so the invalid batch is read again.
-        Expected::Bytes(_) => match Segment::open(number, file)? {
+        ExpectedEnd::Bytes(_) => match Segment::open(number, file)? {
             Some(mut again) => again.walk_from(end, &mut |_, _, _| Ok(()))?.offset > end.offset,
             None => false,
         },

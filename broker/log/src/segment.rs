@@ -36,12 +36,12 @@ pub(crate) struct SegmentEnd {
 
 /// Callback for each batch or marker in a segment. Its arguments are the offset, the encoded records and the number of
 /// records. It isn't called for attachments.
-pub(crate) type Visit<'a> = &'a mut dyn FnMut(u64, &[u8], u32) -> Result<(), OpenError>;
+pub(crate) type VisitFn<'a> = &'a mut dyn FnMut(u64, &[u8], u32) -> Result<(), OpenError>;
 
 impl<'a> Segment<'a> {
     /// Opens a segment and reads its header. Returns `None` if a crash interrupted the creation of the segment.
     pub fn open(number: u64, file: &'a dyn DiskFile) -> Result<Option<Self>, OpenError> {
-        let failed = |error| reading(number, error);
+        let failed = |error| read_error(number, error);
         let mut window = ReadWindow::new(file).map_err(failed)?;
         let header = match window
             .read_exact(0, HEADER_BYTES)
@@ -77,7 +77,7 @@ impl<'a> Segment<'a> {
     }
 
     /// Calls `visit` for all batches up to the first invalid one. Returns where the valid part ends.
-    pub fn walk(&mut self, visit: Visit<'_>) -> Result<SegmentEnd, OpenError> {
+    pub fn walk(&mut self, visit: VisitFn<'_>) -> Result<SegmentEnd, OpenError> {
         self.walk_from(self.start(), visit)
     }
 
@@ -96,7 +96,7 @@ impl<'a> Segment<'a> {
     pub fn walk_from(
         &mut self,
         mut end: SegmentEnd,
-        visit: Visit<'_>,
+        visit: VisitFn<'_>,
     ) -> Result<SegmentEnd, OpenError> {
         let number = self.header.segment;
         end.invalid = None;
@@ -132,7 +132,7 @@ impl<'a> Segment<'a> {
     /// Returns the header of the batch at `offset`, or why the batch is invalid.
     fn frame(&mut self, offset: u64) -> Result<Result<Frame, &'static str>, OpenError> {
         let (number, tag) = (self.header.segment, self.header.tag);
-        let failed = |error| reading(number, error);
+        let failed = |error| read_error(number, error);
         let header = self
             .window
             .read_exact(offset, HEADER_BYTES)
@@ -172,7 +172,7 @@ impl<'a> Segment<'a> {
             let bytes = self
                 .window
                 .read(at, 1)
-                .map_err(|error| reading(number, error))?;
+                .map_err(|error| read_error(number, error))?;
             if bytes.is_empty() || written_bytes(bytes) > 0 {
                 return Ok(bytes.is_empty());
             }
@@ -188,7 +188,7 @@ impl<'a> Segment<'a> {
             .read_exact(offset + HEADER_BYTES, u64::from(frame.length));
         let ended = || io::ErrorKind::UnexpectedEof.into();
         body.and_then(|body| body.ok_or_else(ended))
-            .map_err(|error| reading(number, error))
+            .map_err(|error| read_error(number, error))
     }
 
     /// Whether the data at `offset` was synced before a later frame was written. If it was, invalid data there is
@@ -200,7 +200,7 @@ impl<'a> Segment<'a> {
             let bytes = self
                 .window
                 .read(at, HEADER_BYTES)
-                .map_err(|error| reading(number, error))?;
+                .map_err(|error| read_error(number, error))?;
             if bytes.len() < HEADER_BYTES as usize {
                 return Ok(false);
             }
@@ -215,7 +215,7 @@ impl<'a> Segment<'a> {
     }
 }
 
-pub(crate) fn reading(segment: u64, error: io::Error) -> OpenError {
+pub(crate) fn read_error(segment: u64, error: io::Error) -> OpenError {
     let operation = format!("reading {}", file_name(segment));
     OpenError::Disk { operation, error }
 }

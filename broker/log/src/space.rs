@@ -11,11 +11,11 @@ pub(crate) struct SpaceStatus {
     full: AtomicBool,
     // Reasons why the disk counts as full or low on space. Locked for updates, after each written batch and about once
     // a second, and by readers while the log is low on space.
-    reasons: Mutex<Reasons>,
+    reasons: Mutex<LowSpaceReasons>,
 }
 
 #[derive(Default)]
-struct Reasons {
+struct LowSpaceReasons {
     write: Option<String>,
     watermark: Option<String>,
 }
@@ -31,7 +31,7 @@ impl SpaceStatus {
         self.set(|reasons| reasons.watermark = reason);
     }
 
-    fn set(&self, change: impl FnOnce(&mut Reasons)) {
+    fn set(&self, change: impl FnOnce(&mut LowSpaceReasons)) {
         let mut reasons = self.reasons.lock();
         change(&mut reasons);
         let full = reasons.write.is_some() || reasons.watermark.is_some();

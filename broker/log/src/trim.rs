@@ -6,8 +6,8 @@ use crate::end::LogEnd;
 use crate::error::OpenError;
 use crate::format::{SegmentKind, file_name};
 use crate::outdated::OutdatedMark;
-use crate::recovery::{numbers, open};
-use crate::segment::{ENDS_EARLY, Segment, SegmentEnd, reading};
+use crate::recovery::{list_segments, open};
+use crate::segment::{ENDS_EARLY, Segment, SegmentEnd, read_error};
 
 /// Removes the segments that follow the newest complete log on a disk. Returns whether there is a complete log. If there
 /// is none, removes all segments. Reads all segments except older attachments, and sets the [`OutdatedMark`].
@@ -19,13 +19,13 @@ use crate::segment::{ENDS_EARLY, Segment, SegmentEnd, reading};
 /// # Errors
 /// The disk failed, or a segment is damaged. Nothing is removed because of damage.
 pub fn trim_replica(disk: &dyn Disk) -> Result<bool, OpenError> {
-    let numbers = numbers(disk)?;
+    let numbers = list_segments(disk)?;
     let (mut first, mut complete_until) = (0, 0);
     let mut previous = None::<(u64, SegmentEnd)>;
     for &number in &numbers {
         let file = open(disk, number)?;
         let has = |number| numbers.binary_search(&number).is_ok();
-        let kind = kind_of(number, &*file).map_err(|error| reading(number, error))?;
+        let kind = kind_of(number, &*file).map_err(|error| read_error(number, error))?;
         if kind != Some(SegmentKind::Records) && !has(number - 1) && !has(number + 1) {
             continue;
         }

@@ -6,7 +6,7 @@
 
 use std::io;
 
-use crate::disk::{Disk, SyncPoint, open_or_create, unless_full, unless_lost};
+use crate::disk::{Disk, SyncPoint, default_if_lost, ignore_disk_full, open_or_create};
 use crate::format::file_name;
 
 const SUFFIX: &str = ".fetched";
@@ -24,12 +24,12 @@ pub(crate) fn save(disk: &dyn Disk, segment: u64, parts: &[(u64, &[u8])]) -> io:
         file.sync(SyncPoint::Recovered)?;
         disk.sync_names(SyncPoint::RecoveredNames)
     };
-    unless_lost(unless_full(write()))
+    default_if_lost(ignore_disk_full(write()))
 }
 
 /// Removes the fetched bytes of a segment that no longer needs them.
 pub(crate) fn remove(disk: &dyn Disk, segment: u64) -> io::Result<()> {
-    unless_lost(disk.remove(&name(segment)))
+    default_if_lost(disk.remove(&name(segment)))
 }
 
 pub(crate) fn name(segment: u64) -> String {

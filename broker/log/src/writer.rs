@@ -49,7 +49,7 @@ pub(crate) struct Writer {
     counters: Arc<Counters>,
     segments: Arc<Segments>,
     options: Options,
-    current: Current,
+    current: CurrentSegment,
     end_mark: EndMarkWriter,
     /// Position of the last written batch.
     position: u64,
@@ -62,7 +62,7 @@ pub(crate) struct Writer {
 }
 
 /// The segment that is being written.
-struct Current {
+struct CurrentSegment {
     file: Box<dyn DiskFile>,
     header: SegmentHeader,
     /// Offset at which the next batch is written.
@@ -104,7 +104,7 @@ impl Writer {
         // Dropped segments are removed only now, because the marker that they were dropped must be durable first.
         for name in &recovered.found.leftovers {
             disk.remove(name)
-                .map_err(|error| failed("removing", name, error))?;
+                .map_err(|error| write_error("removing", name, error))?;
         }
         Ok(Writer {
             end_mark: EndMarkWriter::new(disk.clone()),
@@ -155,7 +155,7 @@ impl Writer {
             "batches are not written in the order of their positions"
         );
         if batch.segment != self.current.header.segment {
-            self.switch(batch)?;
+            self.switch_segment(batch)?;
         }
         batch.fill_headers(self.current.header.tag, self.current.synced, self.oldest);
         let is_deferred = batch.can_wait && self.may_defer_sync();
@@ -183,7 +183,7 @@ impl Writer {
     fn update_end_mark(&mut self) -> Result<(), WriteError> {
         let is_durable = self.current.synced == self.current.end;
         let updated = self.end_mark.update(self.offset_at_end(), is_durable);
-        updated.map_err(|error| failed("writing the file", END_MARK, error))
+        updated.map_err(|error| write_error("writing the file", END_MARK, error))
     }
 
     /// Makes the end mark durable, at a clean stop.
@@ -244,7 +244,7 @@ impl Writer {
             current
                 .file
                 .reserve(reserve)
-                .map_err(|error| failed("allocating space for", &name, error))?;
+                .map_err(|error| write_error("allocating space for", &name, error))?;
             current.reserved = reserve;
         }
         let written = if is_deferred {
@@ -252,7 +252,7 @@ impl Writer {
         } else {
             current.file.write_at(current.end, frame)
         };
-        written.map_err(|error| failed("writing", &name, error))?;
+        written.map_err(|error| write_error("writing", &name, error))?;
         current.end += bytes;
         self.segments
             .add_bytes(current.header.segment, current.header.kind, bytes);
@@ -276,7 +276,7 @@ impl Writer {
     }
 
     /// Syncs the current segment unless it is already synced, then creates a new one in which writing continues.
-    fn switch(&mut self, batch: &Batch) -> Result<(), WriteError> {
+    fn switch_segment(&mut self, batch: &Batch) -> Result<(), WriteError> {
         let Batch { segment, kind, .. } = *batch;
         debug_assert_eq!(
             segment,
@@ -314,7 +314,7 @@ impl Writer {
     }
 }
 
-impl Current {
+impl CurrentSegment {
     fn name(&self) -> String {
         file_name(self.header.segment)
     }
@@ -333,14 +333,18 @@ impl Current {
         self.reserved = 0;
         self.file
             .set_len(self.end)
-            .map_err(|error| failed("cutting", &self.name(), error))
+            .map_err(|error| write_error("cutting", &self.name(), error))
     }
 }
 
 /// Makes the last segment of a recovered log durable. Data that may be unsynced is written again, because it may only
 /// be in the page cache if the last process ended after a failed sync.
-fn sync_recovered(disk: &dyn Disk, tail: Tail, counters: &Counters) -> Result<Current, WriteError> {
-    let mut current = Current {
+fn sync_recovered(
+    disk: &dyn Disk,
+    tail: Tail,
+    counters: &Counters,
+) -> Result<CurrentSegment, WriteError> {
+    let mut current = CurrentSegment {
         file: tail.file,
         header: tail.header,
         end: tail.end,
@@ -348,7 +352,7 @@ fn sync_recovered(disk: &dyn Disk, tail: Tail, counters: &Counters) -> Result<Cu
         reserved: 0,
     };
     rewrite(&*current.file, tail.synced, tail.end)
-        .map_err(|error| failed("writing", &current.name(), error))?;
+        .map_err(|error| write_error("writing", &current.name(), error))?;
     current.truncate_to_end()?;
     current.sync(SyncPoint::Recovered, counters)?;
     sync_names(disk, SyncPoint::RecoveredNames, counters)?;
@@ -362,9 +366,9 @@ fn create(
     final_bytes: Option<u64>,
     counters: &Counters,
     segments: &Segments,
-) -> Result<Current, WriteError> {
+) -> Result<CurrentSegment, WriteError> {
     let name = file_name(header.segment);
-    let creating = |error| failed("creating", &name, error);
+    let creating = |error| write_error("creating", &name, error);
     let file = match disk.create(&name) {
         // The file is left from an earlier attempt to create the segment, which failed on a full disk or was
         // interrupted by a crash.
@@ -377,7 +381,7 @@ fn create(
         file.announce_size(bytes);
     }
     file.write_at(0, &header.encode()).map_err(creating)?;
-    let mut current = Current {
+    let mut current = CurrentSegment {
         file,
         header,
         end: HEADER_BYTES,
@@ -398,7 +402,7 @@ fn sync_names(disk: &dyn Disk, point: SyncPoint, counters: &Counters) -> Result<
     Ok(())
 }
 
-fn failed(operation: &str, name: &str, error: io::Error) -> WriteError {
+fn write_error(operation: &str, name: &str, error: io::Error) -> WriteError {
     let full = is_out_of_space(&error);
     let error = CommitError::new(format!("{operation} {name}"), error);
     if full {

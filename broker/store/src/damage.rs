@@ -12,12 +12,12 @@ use parking_lot::Mutex;
 pub struct Damage {
     log: Arc<Log>,
     // Never locked during I/O.
-    known: Mutex<Known>,
+    known: Mutex<KnownDamage>,
 }
 
 /// Events that the pager has not counted and logged yet.
 #[derive(Default)]
-pub(crate) struct Unreported {
+pub(crate) struct UnreportedDamage {
     pub repaired_backlog_files: u64,
     /// Bounded by the number of pages.
     pub losses: Vec<Loss>,
@@ -31,10 +31,10 @@ pub(crate) struct Loss {
 }
 
 #[derive(Default)]
-struct Known {
+struct KnownDamage {
     /// Bounded by the number of files in the log.
     files: BTreeMap<u64, DamagedFile>,
-    unreported: Unreported,
+    unreported: UnreportedDamage,
 }
 
 struct DamagedFile {
@@ -138,11 +138,11 @@ impl Damage {
         });
     }
 
-    pub(crate) fn take_unreported(&self) -> Unreported {
+    pub(crate) fn take_unreported(&self) -> UnreportedDamage {
         std::mem::take(&mut self.known.lock().unreported)
     }
 
-    fn request(&self, known: &mut Known, file: u64) -> RepairState {
+    fn request(&self, known: &mut KnownDamage, file: u64) -> RepairState {
         let repair = self.log.repairs().request(file);
         if repair == RepairState::Repaired {
             known.files.remove(&file);

@@ -8,7 +8,7 @@ use crate::DiskStore;
 
 /// End of a backlog.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum End {
+pub(crate) enum BacklogEnd {
     Oldest,
     Newest,
 }
@@ -38,7 +38,7 @@ impl DiskStore {
         if !is_covered {
             return None;
         }
-        self.discard(session, End::Oldest, excess.bytes)
+        self.discard(session, BacklogEnd::Oldest, excess.bytes)
     }
 
     /// Drops the page at one end of a backlog. If the tail is at this end, drops about `tail_bytes` of it. Returns the size of
@@ -46,7 +46,7 @@ impl DiskStore {
     pub(crate) fn discard(
         &self,
         session: SessionId,
-        end: End,
+        end: BacklogEnd,
         tail_bytes: usize,
     ) -> Option<Amount> {
         let mut journal = self.journal.lock();
@@ -56,16 +56,16 @@ impl DiskStore {
         let pages = backlog.pages.len();
         let tail = backlog.tail.len();
         let page = match end {
-            End::Oldest if pages > 0 => Some(0),
-            End::Newest if tail == 0 => pages.checked_sub(1),
+            BacklogEnd::Oldest if pages > 0 => Some(0),
+            BacklogEnd::Newest if tail == 0 => pages.checked_sub(1),
             _ => None,
         };
         let mut amount = page.map_or_else(Amount::default, |at| Amount::from(&backlog.pages[at]));
         let mut from_tail = Vec::new();
         while page.is_none() && amount.bytes < tail_bytes && from_tail.len() < tail {
             let index = match end {
-                End::Oldest => from_tail.len(),
-                End::Newest => tail - 1 - from_tail.len(),
+                BacklogEnd::Oldest => from_tail.len(),
+                BacklogEnd::Newest => tail - 1 - from_tail.len(),
             };
             let entry = &backlog.tail[index];
             let bytes = state.message(entry.message?)?.memory_bytes();

@@ -42,7 +42,7 @@ const MAX_CLOCK_DRIFT_MS: u64 = 1000;
 pub(crate) struct SharedJournal {
     // Locked before `intake`.
     journal: Mutex<Journal>,
-    intake: Mutex<Intake>,
+    intake: Mutex<AppendState>,
 }
 
 pub(crate) struct Journal {
@@ -52,7 +52,7 @@ pub(crate) struct Journal {
     /// Position in the log at which the time was last recorded since the store was opened.
     pub clock_at: Position,
     pub scratch: Vec<u8>,
-    /// Empty buffer for [`Intake::unapplied`].
+    /// Empty buffer for [`AppendState::unapplied`].
     spare: Unapplied,
 }
 
@@ -60,7 +60,7 @@ pub(crate) struct Journal {
 type Unapplied = Vec<(Change<'static>, u64)>;
 
 #[derive(Default)]
-struct Intake {
+struct AppendState {
     /// `last_message`, `format` and `has_feeds` are copied from the state. `last_message` is ahead of the state while
     /// messages are unapplied.
     last_message: u64,
@@ -71,14 +71,14 @@ struct Intake {
 
 /// Exclusive access to a state that has all changes in the log.
 pub(crate) struct JournalGuard<'j> {
-    intake: MutexGuard<'j, Intake>,
+    intake: MutexGuard<'j, AppendState>,
     journal: MutexGuard<'j, Journal>,
 }
 
 impl SharedJournal {
     pub fn new(state: StoreState) -> Self {
-        let mut intake = Intake::default();
-        intake.follow(&state);
+        let mut intake = AppendState::default();
+        intake.copy_from_state(&state);
         let journal = Journal {
             state,
             compaction: Compaction::default(),
@@ -183,8 +183,8 @@ impl Journal {
     }
 }
 
-impl Intake {
-    fn follow(&mut self, state: &StoreState) {
+impl AppendState {
+    fn copy_from_state(&mut self, state: &StoreState) {
         self.last_message = state.last_message();
         self.format = state.format;
         self.has_feeds = !state.feeds.is_empty();
@@ -207,7 +207,7 @@ impl DerefMut for JournalGuard<'_> {
 
 impl Drop for JournalGuard<'_> {
     fn drop(&mut self) {
-        self.intake.follow(&self.journal.state);
+        self.intake.copy_from_state(&self.journal.state);
     }
 }
 

@@ -162,7 +162,7 @@ impl Pager {
         self.trimmer.trim(&self.store, &self.router, &self.paging);
         self.enforce_budget();
         let mut next = self.load();
-        next = next.max(self.pass_on());
+        next = next.max(self.redistribute_orphaned());
         // No files are written while the log is behind, because they would only wait in its buffer in memory.
         if !self.store.log.is_behind() {
             let has_spilled = self.spill();

@@ -7,7 +7,7 @@ use dunlin_router::{Paging, Retention, Router, Session};
 use dunlin_time::{Monotonic, WallTime};
 
 use crate::DiskStore;
-use crate::discard::End;
+use crate::discard::BacklogEnd;
 use crate::page_reader::PageReader;
 
 /// Interval between visits of all streams.
@@ -26,7 +26,7 @@ pub(crate) struct Trimmer {
 }
 
 /// Oldest messages of a backlog, as far as they may be outdated.
-enum Oldest {
+enum OldestMessages {
     Current,
     /// The first page must be dropped. If there are no pages, this many bytes of the tail must be dropped.
     Outdated(usize),
@@ -81,43 +81,48 @@ fn trim_backlog(
             .clone()
             .limit(retention.max_age, router.read_clock());
         let oldest = match record.and_then(|record| record.backlog.as_deref()) {
-            Some(_) if excess > 0 => Oldest::Outdated(excess),
+            Some(_) if excess > 0 => OldestMessages::Outdated(excess),
             Some(backlog) => oldest(state, backlog, &limit, router.now().wall),
             None => return,
         };
         drop(journal);
         let tail_bytes = match oldest {
-            Oldest::Outdated(bytes) => bytes,
-            Oldest::Page { page, is_probable }
+            OldestMessages::Outdated(bytes) => bytes,
+            OldestMessages::Page { page, is_probable }
                 if (is_probable || may_read) && is_outdated(store, &page, &limit) =>
             {
                 0
             }
-            Oldest::Page { .. } | Oldest::Current => return,
+            OldestMessages::Page { .. } | OldestMessages::Current => return,
         };
-        match store.discard(session.id, End::Oldest, tail_bytes) {
+        match store.discard(session.id, BacklogEnd::Oldest, tail_bytes) {
             Some(dropped) => paging.load(session, dropped, Vec::new()),
             None => return,
         }
     }
 }
 
-fn oldest(state: &StoreState, backlog: &Backlog, limit: &AgeLimit, now: WallTime) -> Oldest {
+fn oldest(
+    state: &StoreState,
+    backlog: &Backlog,
+    limit: &AgeLimit,
+    now: WallTime,
+) -> OldestMessages {
     let mut tail = state.tail(backlog);
     let Some(page) = backlog.pages.front() else {
         let outdated = tail.take_while(|PageEntry { message, .. }| {
             limit.excludes(message) || message.expires().is_some_and(|at| at <= now)
         });
         return match outdated.map(|entry| entry.memory_bytes()).sum() {
-            0 => Oldest::Current,
-            bytes => Oldest::Outdated(bytes),
+            0 => OldestMessages::Current,
+            bytes => OldestMessages::Outdated(bytes),
         };
     };
     if page.expires <= now {
-        return Oldest::Outdated(0);
+        return OldestMessages::Outdated(0);
     }
     if !limit.excludes_time(page.accepted_ms) {
-        return Oldest::Current;
+        return OldestMessages::Current;
     }
     let is_probable = match backlog.pages.get(1) {
         Some(next) => limit.excludes_time(next.accepted_ms),
@@ -125,7 +130,7 @@ fn oldest(state: &StoreState, backlog: &Backlog, limit: &AgeLimit, now: WallTime
             .next()
             .is_some_and(|next| limit.excludes(&next.message)),
     };
-    Oldest::Page {
+    OldestMessages::Page {
         page: page.clone(),
         is_probable,
     }

@@ -24,7 +24,7 @@ use dunlin_log::{Disk, LogSalvage, OutdatedMark, Precedence, Salvaged};
 
 use self::pages::Output;
 use self::rebuild::rebuild;
-use self::replay::{Replay, Replayed, unreadable};
+use self::replay::{Replay, Replayed, decode_error};
 pub use self::report::{SalvageReport, SessionLoss};
 pub use self::session_copy::SessionCopy;
 
@@ -108,7 +108,7 @@ fn recorded_pages(log: &LogSalvage<'_>) -> io::Result<Vec<Page>> {
         };
         let mut reader = RecordReader(record);
         while !reader.0.is_empty() {
-            match Change::read(&mut reader, &mut scratch).map_err(unreadable)? {
+            match Change::read(&mut reader, &mut scratch).map_err(decode_error)? {
                 Change::PageStored { page, .. } => pages.extend(page),
                 Change::PageLoaded { loaded, .. } => pages.push(loaded.page),
                 _ => {}

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::handover::IncomingHandover;
 use crate::host::{FailoverHost, InstanceOptions, StandbyState};
 use crate::repair::CheckDepth;
-use crate::takeover::{Situation, Takeover, TakeoverStep};
+use crate::takeover::{Takeover, TakeoverContext, TakeoverStep};
 use crate::upkeep::{Upkeep, UpkeepTask};
 
 /// Interval at which the processes and replicas are checked while no member changes.
@@ -131,7 +131,7 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
             .iter()
             .map(|store| (*store, self.host.standby(*store)))
             .collect();
-        let situation = Situation {
+        let situation = TakeoverContext {
             view,
             peers: &self.node.peers(),
             replicas: &standbys,

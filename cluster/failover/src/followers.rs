@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use crate::placement::shared_risk;
 
 /// Size of a store for which the owner waits one more second for an absent copy.
-const BYTES_PER_SECOND_OF_WAITING: u64 = 4 << 20;
+const STORE_BYTES_PER_WAIT_SECOND: u64 = 4 << 20;
 /// Maximum wait for an absent copy while acknowledgements are held.
 const MAX_WAIT_WHILE_HELD: Duration = Duration::from_secs(3);
 /// Pause before replication to a node is tried again after the second failure in a row. Doubles with each further one.
@@ -49,7 +49,7 @@ pub(crate) enum StreamEvent {
 }
 
 /// Situation of the owner of a store.
-pub(crate) struct Situation<'a> {
+pub(crate) struct OwnerContext<'a> {
     pub view: &'a ClusterView,
     pub store: (StoreId, &'a SessionStore),
     /// Nodes to which the owner has a link.
@@ -143,8 +143,8 @@ impl Followers {
         self.peers.entry(node).or_default().caught_up_at = None;
     }
 
-    pub fn plan(&mut self, situation: &Situation<'_>, now: Instant) -> Plan {
-        let Situation {
+    pub fn plan(&mut self, situation: &OwnerContext<'_>, now: Instant) -> Plan {
+        let OwnerContext {
             view,
             store: (id, store),
             ..
@@ -179,10 +179,9 @@ impl Followers {
         let mut awaited = 0;
         let max_wait = self.max_wait(situation, needed);
         let lacks_room = view.lacks_room_for_copies(view.me, needed + 1);
-        let usable = store
-            .followers
-            .iter()
-            .filter(|node| situation.connected.contains(*node) && self.working(&[**node]) == 1);
+        let usable = store.followers.iter().filter(|node| {
+            situation.connected.contains(*node) && self.count_working(&[**node]) == 1
+        });
         // If there are too few followers, nodes with full disks are tried too. Otherwise, nothing could be committed,
         // and consumers could never free any space.
         let tries_full_disks = lacks_room && usable.count() < needed;
@@ -256,7 +255,7 @@ impl Followers {
         // Commits wait for a failed follower until it is no longer named and has no stream.
         let is_dropped =
             |node: &NodeId| store.followers.contains(node) && !followers.contains(node);
-        streams.retain(|node| !is_dropped(node) || self.working(&[*node]) == 1);
+        streams.retain(|node| !is_dropped(node) || self.count_working(&[*node]) == 1);
         debug_assert!(followers.len() <= wanted, "more followers than wanted");
         debug_assert!(
             followers.len() >= needed.min(store.followers.len()),
@@ -305,15 +304,15 @@ impl Followers {
     }
 
     /// Returns the number of followers whose stream has not failed.
-    pub fn working(&self, followers: &[NodeId]) -> usize {
+    pub fn count_working(&self, followers: &[NodeId]) -> usize {
         let is_working = |node: &&NodeId| self.peers.get(node).is_none_or(|peer| !peer.has_failed);
         followers.iter().filter(is_working).count()
     }
 
     /// Returns how long the owner waits for an absent copy.
-    fn max_wait(&self, situation: &Situation<'_>, needed: usize) -> Duration {
-        let max_wait = Duration::from_secs(situation.log_bytes / BYTES_PER_SECOND_OF_WAITING);
-        let limit = if self.working(&situation.store.1.followers) < needed {
+    fn max_wait(&self, situation: &OwnerContext<'_>, needed: usize) -> Duration {
+        let max_wait = Duration::from_secs(situation.log_bytes / STORE_BYTES_PER_WAIT_SECOND);
+        let limit = if self.count_working(&situation.store.1.followers) < needed {
             MAX_WAIT_WHILE_HELD
         } else {
             Duration::MAX
@@ -322,8 +321,8 @@ impl Followers {
     }
 
     /// Returns all nodes that could keep a replica, the best first.
-    fn rank(&self, situation: &Situation<'_>, returning: Option<NodeId>) -> Vec<NodeId> {
-        let Situation {
+    fn rank(&self, situation: &OwnerContext<'_>, returning: Option<NodeId>) -> Vec<NodeId> {
+        let OwnerContext {
             view,
             store: (_, store),
             ..

@@ -6,9 +6,9 @@ use dunlin_meta::{Member, MemberStatus, NodeId, StoreId};
 use dunlin_node::ClusterView;
 
 /// Cost of two copies of a store in one zone, which outweighs any uneven number of replicas per node.
-const SAME_ZONE: i64 = 1 << 20;
+const SAME_ZONE_COST: i64 = 1 << 20;
 /// Cost of two copies of a store on one machine.
-const SAME_MACHINE: i64 = 1 << 30;
+const SAME_MACHINE_COST: i64 = 1 << 30;
 
 /// Returns the stores whose replicas should move, with their new nodes. Moves a replica only if that improves the
 /// distribution, and never because a node is down, since moving a replica copies the whole store.
@@ -71,7 +71,7 @@ pub(crate) fn shared_risk(view: &ClusterView, one: NodeId, other: NodeId) -> i64
     };
     let is_same_zone = !zone(one).is_empty() && zone(one) == zone(other);
     let is_same_machine = view.share_machine(one, other) == Some(true);
-    i64::from(is_same_machine) * SAME_MACHINE + i64::from(is_same_zone) * SAME_ZONE
+    i64::from(is_same_machine) * SAME_MACHINE_COST + i64::from(is_same_zone) * SAME_ZONE_COST
 }
 
 /// Position of a replica in [`Layout::copies`]: the index of the store, and the index in that store's list of nodes.
@@ -129,24 +129,24 @@ impl<R: Fn(NodeId, NodeId) -> i64> Layout<R> {
                 .flat_map(|slot| targets.iter().map(move |to| (*slot, *to)))
         };
         if let Some((slot, to)) = moves().find(|(slot, to)| self.gain(*slot, *to) > Some(0)) {
-            self.put(slot, to);
+            self.move_replica(slot, to);
             return true;
         }
         for (slot, to) in moves() {
             let Some(gain) = self.gain(slot, to) else {
                 continue;
             };
-            let vacated = self.put(slot, to);
+            let vacated = self.move_replica(slot, to);
             let is_better = |second: &&Slot| self.gain(**second, vacated) > Some(-gain);
             if let Some(&second) = slots
                 .iter()
                 .find(is_better)
                 .filter(|_| targets.contains(&vacated))
             {
-                self.put(second, vacated);
+                self.move_replica(second, vacated);
                 return true;
             }
-            self.put(slot, vacated);
+            self.move_replica(slot, vacated);
         }
         false
     }
@@ -172,7 +172,7 @@ impl<R: Fn(NodeId, NodeId) -> i64> Layout<R> {
     }
 
     /// Moves a replica, and returns its previous node.
-    fn put(&mut self, (store, place): Slot, to: NodeId) -> NodeId {
+    fn move_replica(&mut self, (store, place): Slot, to: NodeId) -> NodeId {
         debug_assert!(place > 0, "only replicas move");
         debug_assert!(
             !self.copies[store].contains(&to),
@@ -198,7 +198,7 @@ mod tests {
 
     fn settled(copies: Vec<Vec<NodeId>>, followers: usize, ready: &[NodeId]) -> Vec<Vec<NodeId>> {
         let mut layout = Layout::new(copies, |one, other| {
-            i64::from(zone(one) == zone(other)) * SAME_ZONE
+            i64::from(zone(one) == zone(other)) * SAME_ZONE_COST
         });
         layout.fill(followers, ready);
         while layout.improve(ready, ready) {}

@@ -138,7 +138,7 @@ pub async fn check_before_serving(
 ) -> io::Result<bool> {
     let holders = Holders::find(node, store).await?;
     let mut check = CopyCheck::examine(&holders, disk, depth)?;
-    if !check.is_certain() {
+    if !check.needs_no_comparison() {
         check.compare().await?;
     }
     // A log that can't be opened stays with its owner, where the operator is told to repair it.

@@ -15,7 +15,7 @@ use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::followers::{Followers, Plan, ReplicationSettings, Situation, StreamEvent};
+use crate::followers::{Followers, OwnerContext, Plan, ReplicationSettings, StreamEvent};
 use crate::repair::{REPAIR_VERSION, serve_repair_requests};
 use crate::{placement, removal};
 
@@ -41,7 +41,7 @@ pub async fn replicate(
     // Each stream sends at most three events.
     let (events, mut received) = unbounded_channel();
     let mut replicator = Replicator {
-        sources: Sources {
+        sources: StreamContext {
             node: node.clone(),
             log,
             replication: replication.clone(),
@@ -93,7 +93,7 @@ async fn place_replicas(node: Arc<Node>, followers: usize) {
 }
 
 struct Replicator {
-    sources: Sources,
+    sources: StreamContext,
     syncs: bool,
     copies: u16,
     followers: Followers,
@@ -124,7 +124,7 @@ impl Replicator {
             self.sources.replication.enable_end_marks();
         }
         let peers = self.sources.node.peers().into_iter();
-        let situation = Situation {
+        let situation = OwnerContext {
             view,
             store: (id, store),
             connected: &peers
@@ -140,7 +140,7 @@ impl Replicator {
         self.sources
             .replication
             .set_followers(&store.followers, is_following, are_enough);
-        self.log_holding(&plan);
+        self.log_held_acknowledgements(&plan);
         self.sources.log.set_full_follower(plan.needs_full_disk);
 
         let incarnation = store.incarnation;
@@ -168,7 +168,7 @@ impl Replicator {
         if plan.followers == store.followers {
             return None;
         }
-        Some(self.name_followers(&situation, plan))
+        Some(self.set_followers_command(&situation, plan))
     }
 
     fn end_streams(&mut self, except: &BTreeSet<NodeId>) {
@@ -181,8 +181,8 @@ impl Replicator {
         }
     }
 
-    fn name_followers(&self, situation: &Situation<'_>, plan: Plan) -> Command {
-        let Situation {
+    fn set_followers_command(&self, situation: &OwnerContext<'_>, plan: Plan) -> Command {
+        let OwnerContext {
             view,
             store: (id, store),
             ..
@@ -228,8 +228,8 @@ impl Replicator {
         }
     }
 
-    fn log_holding(&mut self, plan: &Plan) {
-        let is_holding = self.followers.working(&plan.followers) < plan.needed;
+    fn log_held_acknowledgements(&mut self, plan: &Plan) {
+        let is_holding = self.followers.count_working(&plan.followers) < plan.needed;
         let was_holding = std::mem::replace(&mut self.is_holding, is_holding);
         match (was_holding, is_holding) {
             (false, true) => tracing::warn!(
@@ -252,14 +252,14 @@ fn own_store(view: &ClusterView) -> Option<(StoreId, &SessionStore)> {
 
 /// Everything that a stream to a follower needs.
 #[derive(Clone)]
-struct Sources {
+struct StreamContext {
     node: Arc<Node>,
     log: Arc<Log>,
     replication: Arc<Replication>,
     events: UnboundedSender<(NodeId, StreamEvent)>,
 }
 
-impl Sources {
+impl StreamContext {
     async fn replicate_to(self, to: NodeId, begin: ReplicationRequest) {
         let Err(error) = self.stream_log(to, &begin).await;
         tracing::info!(node = %to, %error, "replication to node failed, retrying");

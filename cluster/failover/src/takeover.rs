@@ -20,7 +20,7 @@ const START_GRACE: Duration = Duration::from_secs(10);
 const PLANNED_STOP_GRACE: Duration = Duration::from_secs(20);
 /// Minimum wait for an owner that has just got the store and is loading it. Also limits the total time that repeated
 /// reconnects can add through [`RECONNECT_GRACE`].
-const ARRIVAL_GRACE: Duration = Duration::from_secs(30);
+const NEW_OWNER_GRACE: Duration = Duration::from_secs(30);
 /// Additional wait for each follower that is asked to take over before this node.
 const DELAY_PER_FOLLOWER: Duration = Duration::from_secs(3);
 /// Time before a takeover from which the replica is loaded.
@@ -30,7 +30,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(8);
 
 /// State of this node that takeovers depend on.
-pub(crate) struct Situation<'a> {
+pub(crate) struct TakeoverContext<'a> {
     pub view: &'a ClusterView,
     pub peers: &'a [PeerStatus],
     /// Replicas on this machine that may be taken over, with the state of their standby process.
@@ -98,10 +98,10 @@ impl Takeover {
     /// Returns the steps that are due. Report a step that fails with [`Takeover::failed`].
     pub fn poll(
         &mut self,
-        situation: &Situation<'_>,
+        situation: &TakeoverContext<'_>,
         now: Instant,
     ) -> Vec<(StoreId, TakeoverStep)> {
-        let Situation { view, replicas, .. } = *situation;
+        let TakeoverContext { view, replicas, .. } = *situation;
         let orphans = replicas
             .keys()
             .filter_map(|id| Some((*id, view.state.store(*id)?)));
@@ -132,10 +132,10 @@ impl Takeover {
             });
             if absence.links != links {
                 absence.links = links;
-                let latest = absence.noticed_at + self.delay + ARRIVAL_GRACE;
+                let latest = absence.noticed_at + self.delay + NEW_OWNER_GRACE;
                 absence.not_before = latest.min(now + self.delay.max(RECONNECT_GRACE));
             }
-            let due = absence.noticed_at + absence.wait(view, store, self.delay);
+            let due = absence.noticed_at + absence.grace_period(view, store, self.delay);
             if let Some(step) = absence.advance(due, replicas[&id], now) {
                 steps.push((id, step));
             }
@@ -155,7 +155,7 @@ impl Takeover {
 
 impl Absence {
     /// Returns how long the owner has to come back, counted from when its absence was noticed.
-    fn wait(&self, view: &ClusterView, store: &SessionStore, delay: Duration) -> Duration {
+    fn grace_period(&self, view: &ClusterView, store: &SessionStore, delay: Duration) -> Duration {
         let state = &*view.state;
         let me = view.me;
         let parent = state.failover_parent(store.owner);
@@ -169,7 +169,7 @@ impl Absence {
         let wait = if parent.is_some_and(|parent| is_down(state, parent)) {
             delay.saturating_sub(self.silent_for.unwrap_or_default())
         } else if !has_arrived {
-            delay.max(ARRIVAL_GRACE)
+            delay.max(NEW_OWNER_GRACE)
         } else if self.has_stopped {
             delay.max(PLANNED_STOP_GRACE)
         } else if self.links == 0 {
@@ -211,7 +211,7 @@ impl Absence {
 }
 
 /// Returns whether no node serves a store, and this node may do so from its replica.
-fn is_orphaned(situation: &Situation<'_>, id: StoreId, store: &SessionStore) -> bool {
+fn is_orphaned(situation: &TakeoverContext<'_>, id: StoreId, store: &SessionStore) -> bool {
     let state = &*situation.view.state;
     let me = situation.view.me;
     let is_own = state.member(me).is_ok_and(|member| member.store == id);
@@ -265,7 +265,7 @@ mod tests {
             } else {
                 StandbyState::Loaded
             };
-            let situation = Situation {
+            let situation = TakeoverContext {
                 view: &view,
                 peers: &[PeerStatus {
                     links,

@@ -157,7 +157,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
     pub async fn follow_log(&mut self) -> io::Result<Infallible> {
         self.is_following = true;
         loop {
-            self.drop_old().await?;
+            self.drop_removed_segments().await?;
             let grown = self.replication.grown.notified();
             let is_awaited = self.replication.awaited() > self.stored;
             let written = self.log.end();
@@ -248,7 +248,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
     }
 
     /// Tells the follower to delete the segments that the local log has removed.
-    async fn drop_old(&mut self) -> io::Result<()> {
+    async fn drop_removed_segments(&mut self) -> io::Result<()> {
         let removals = Some(self.log.removals());
         if std::mem::replace(&mut self.removals, removals) == removals {
             return Ok(());

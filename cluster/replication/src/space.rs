@@ -9,10 +9,10 @@ use tokio::time::Instant;
 
 /// Free space that replicas never use. It is needed because a restarted node no longer knows how much space the
 /// replicas have taken since the disk became full.
-const MIN_LEFT_BYTES: u64 = 1 << 20;
+const MIN_FREE_BYTES: u64 = 1 << 20;
 /// Time and written bytes after which an [`Allowance`] is determined again.
 const ALLOWANCE_LIFETIME: Duration = Duration::from_secs(1);
-const ALLOWANCE_BYTES: u64 = MIN_LEFT_BYTES / 4;
+const ALLOWANCE_BYTES: u64 = MIN_FREE_BYTES / 4;
 
 /// Part of a full disk's remaining space that the replicas of one kind may take. All together get at most half.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,7 +67,7 @@ impl ReserveUse {
         let mut taken = self.0.lock();
         let available_bytes = free_bytes.saturating_add(allowance.held_back_bytes);
         let total = available_bytes.saturating_add(taken.all);
-        if taken.all + bytes > total / 2 || available_bytes < bytes + MIN_LEFT_BYTES {
+        if taken.all + bytes > total / 2 || available_bytes < bytes + MIN_FREE_BYTES {
             return false;
         }
         match allowance.share {

@@ -34,7 +34,7 @@ impl Output {
         };
         let log = disk.map(|disk| Log::open(disk, options, &mut |_, _| Ok(()), &mut |_| ()));
         Ok(Output {
-            log: log.transpose().map_err(failed)?,
+            log: log.transpose().map_err(write_error)?,
             message_count: 0,
             record: Vec::new(),
         })
@@ -100,6 +100,6 @@ fn commit(log: &Log) -> Result<(), MergeError> {
     log.commit_all().map_err(MergeError::Write)
 }
 
-fn failed(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> MergeError {
+fn write_error(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> MergeError {
     MergeError::Write(io::Error::other(error))
 }

@@ -81,10 +81,10 @@ impl Scan {
             });
             read.map_err(|error| MergeError::Read(source.name.clone(), error))?;
             if scan.node_queues.is_none() {
-                scan.begin(&mut files)?;
+                scan.note_backup_start(&mut files)?;
             }
         }
-        let filled = files.fill(&mut scan.state, outline)?;
+        let filled = files.fill(&mut scan.state, strip_content)?;
         scan.loaded_pages.extend(filled);
         for (session, loaded) in std::mem::take(&mut scan.late_pages) {
             if scan.ended.contains_key(&session) {
@@ -110,9 +110,9 @@ impl Scan {
         }
     }
 
-    fn begin(&mut self, files: &mut PageFiles<'_>) -> Result<(), MergeError> {
+    fn note_backup_start(&mut self, files: &mut PageFiles<'_>) -> Result<(), MergeError> {
         // Messages of loaded pages may leave their queues before the end of the log.
-        self.loaded_pages = files.fill(&mut self.state, outline)?;
+        self.loaded_pages = files.fill(&mut self.state, strip_content)?;
         let sessions = self.state.sessions.iter();
         let queues =
             sessions.filter_map(|(id, it)| Some((*id, queue_target(&it.client_id)?, it.clone())));
@@ -158,7 +158,7 @@ impl Scan {
         for (id, content) in loaded.ids().zip(files.read(&loaded.page)?) {
             if let Some(PageEntry { message, entry, .. }) = content {
                 message.set_id(id);
-                let (message, retained) = (Cow::Owned(outline(&message)), false);
+                let (message, retained) = (Cow::Owned(strip_content(&message)), false);
                 (self.state).apply(
                     [Change::MessageSnapshot { message, retained }],
                     self.segment,
@@ -177,7 +177,7 @@ impl Scan {
         if let Change::Published { message, .. } | Change::MessageSnapshot { message, .. } =
             &mut change
         {
-            *message = Cow::Owned(outline(message));
+            *message = Cow::Owned(strip_content(message));
         }
         if let Some(node_queues) = &mut self.node_queues {
             match &change {
@@ -252,7 +252,7 @@ pub(super) fn queue_target(client_id: &str) -> Option<u16> {
 
 /// Returns a message without its properties and with only the first byte of its payload. That byte remains because an
 /// empty payload clears a retained message.
-fn outline(message: &Message) -> Message {
+fn strip_content(message: &Message) -> Message {
     let parts = MessageParts {
         forwarded: &[],
         payload: message.payload().get(..1).unwrap_or_default(),

@@ -15,13 +15,13 @@ const OTHER_PUBLISHER: SessionId = SessionId::new(u16::MAX, 0);
 
 /// The sessions of all parts, sorted by client ID.
 pub(super) struct Sessions<'a> {
-    pub list: Vec<Selected<'a>>,
+    pub list: Vec<SelectedSession<'a>>,
     /// Maps the index of a source and the ID of a selected session there to the position in `list`.
     positions: HashMap<(usize, SessionId), usize>,
 }
 
 /// The selected copy of a session.
-pub(super) struct Selected<'a> {
+pub(super) struct SelectedSession<'a> {
     /// ID in the new store.
     pub id: SessionId,
     pub record: &'a SessionRecord,
@@ -77,7 +77,7 @@ impl<'a> Sessions<'a> {
                 others.flat_map(|copy| copy.record.queue.iter().map(|it| (copy.source, it)));
             let shared = entries.filter(|(_, it)| it.shared && it.state == DeliveryState::Pending);
             positions.insert((best.source, best.id), list.len());
-            list.push(Selected {
+            list.push(SelectedSession {
                 id: SessionId::new(0, list.len() as u64 + 1),
                 record: best.record,
                 source: best.source,
@@ -90,7 +90,7 @@ impl<'a> Sessions<'a> {
         Sessions { list, positions }
     }
 
-    /// Returns source and ID of all messages in [`Selected::shared_elsewhere`].
+    /// Returns source and ID of all messages in [`SelectedSession::shared_elsewhere`].
     pub fn shared_elsewhere(&self) -> impl Iterator<Item = (usize, MessageId)> {
         let entries = self.list.iter().flat_map(|it| &it.shared_elsewhere);
         entries.filter_map(|(source, entry)| Some((*source, entry.message?)))

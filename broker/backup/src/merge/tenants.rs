@@ -8,12 +8,12 @@ use dunlin_topic::tenant;
 
 use super::backlogs::PageFiles;
 use super::scan::Scan;
-use super::sessions::{Selected, Sessions};
+use super::sessions::{SelectedSession, Sessions};
 use crate::error::MergeError;
 use crate::source::Source;
 
 /// Returns whether a declared queue or stream takes messages of tenants.
-pub(super) fn have_feeds(sessions: &Sessions<'_>) -> bool {
+pub(super) fn have_tenant_feeds(sessions: &Sessions<'_>) -> bool {
     let mut all = sessions.list.iter();
     all.any(|session| is_feed_client_id(&session.record.client_id) && reads_tenants(session))
 }
@@ -26,7 +26,7 @@ pub(super) fn in_queues(
 ) -> Result<BTreeSet<String>, MergeError> {
     let mut names = BTreeSet::new();
     let mut add = |message: &Message| names.extend(tenant::of(message.topic()).map(str::to_owned));
-    let have_feeds = have_feeds(sessions);
+    let have_feeds = have_tenant_feeds(sessions);
     for session in &sessions.list {
         let record = session.record;
         // Dead letters have no subscriptions.
@@ -56,7 +56,7 @@ pub(super) fn in_queues(
 }
 
 /// Returns whether a session outside the tenants has a subscription to their topics, which may be a shared one.
-fn reads_tenants(session: &Selected<'_>) -> bool {
+fn reads_tenants(session: &SelectedSession<'_>) -> bool {
     let mut subscriptions = session.record.subscriptions.iter();
     tenant::of(&session.record.client_id).is_none()
         && subscriptions.any(|(filter, _)| filter.contains(tenant::PREFIX))

@@ -27,7 +27,7 @@ pub(super) struct Arrivals<'a> {
 }
 
 impl<'a> Arrivals<'a> {
-    pub fn expect(scans: &'a [Scan], sessions: &Sessions<'_>) -> Self {
+    pub fn new(scans: &'a [Scan], sessions: &Sessions<'_>) -> Self {
         let in_transit = scans.iter().flat_map(|scan| {
             let messages = scan.in_transit.iter();
             messages.filter_map(|it| global_id(scan.state.message(it.message)?))
@@ -78,7 +78,7 @@ impl<'a> Arrivals<'a> {
         }
     }
 
-    fn has(&self, id: Option<GlobalId>, position: usize, shared: bool) -> bool {
+    fn contains(&self, id: Option<GlobalId>, position: usize, shared: bool) -> bool {
         id.is_some_and(|id| self.arrived.contains(&(id, position, shared)))
     }
 }
@@ -125,7 +125,7 @@ pub(super) fn add_shared_elsewhere(
                 .and_then(global_id);
             // When a session moves, its new copy stores the messages of the old copy as unshared ones, so both kinds are
             // checked.
-            if !arrivals.has(id, position, true) && !arrivals.has(id, position, false) {
+            if !arrivals.contains(id, position, true) && !arrivals.contains(id, position, false) {
                 let message = new_id(source, message);
                 debug_assert!(message.is_some(), "a shared message was not copied");
                 session.delivered.push(QueueEntry {
@@ -186,7 +186,7 @@ pub(super) fn deliver(
                 // An arrival is also recorded for a member that has passed the message on, so it doesn't prove that the
                 // session has the message.
                 let may_be_donor = is_original || shared && session.source == source;
-                !may_be_donor && arrivals.has(id, *position, shared)
+                !may_be_donor && arrivals.contains(id, *position, shared)
                     || is_unreleased && is_in_target
             };
             let mut recipients: Vec<_> = matching.keys().copied().collect();

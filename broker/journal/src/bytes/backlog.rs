@@ -10,7 +10,7 @@ use crate::{Change, FormatVersion, LoadedPage, Page, PageDetails, QueueEntry};
 
 impl Change<'_> {
     /// Writes the fields that follow the session in a change of a backlog.
-    pub(super) fn write_of_backlog(&self, out: &mut Vec<u8>) {
+    pub(super) fn write_backlog_change(&self, out: &mut Vec<u8>) {
         match self {
             Change::PageStored {
                 replaced,
@@ -53,7 +53,7 @@ impl Change<'_> {
         }
         let kind = reader.byte()?;
         let session = SessionId::from_u64(reader.number()?);
-        let mut change = Change::read_of_backlog(kind, session, reader)?;
+        let mut change = Change::read_backlog_change(kind, session, reader)?;
         let page = match &mut change {
             Change::PageStored { page, .. } => page.as_mut(),
             Change::PageLoaded { loaded, .. } => Some(&mut loaded.page),
@@ -68,8 +68,8 @@ impl Change<'_> {
         Ok(change)
     }
 
-    /// Reads what [`Change::write_of_backlog`] has written.
-    pub(super) fn read_of_backlog(
+    /// Reads what [`Change::write_backlog_change`] has written.
+    pub(super) fn read_backlog_change(
         kind: u8,
         session: SessionId,
         reader: &mut RecordReader<'_>,

@@ -8,13 +8,13 @@ use crate::{Change, QueuedDelivery};
 /// Encoded list of the sessions to whose queues a message is added.
 #[derive(Debug, Default)]
 pub struct EncodedDeliveries {
-    direct: List,
+    direct: EncodedList,
     /// Entries that go into backlogs.
-    deferred: List,
+    deferred: EncodedList,
 }
 
 #[derive(Debug, Default)]
-struct List {
+struct EncodedList {
     count: usize,
     bytes: Vec<u8>,
 }

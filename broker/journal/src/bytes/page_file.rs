@@ -125,7 +125,7 @@ impl Page {
         let mut scratch = Vec::new();
         read(self.offset.into(), &mut bytes)?;
         let mut is_corrected = false;
-        if verified(&bytes).is_err() {
+        if verify_block(&bytes).is_err() {
             is_corrected = correct_bit(&mut bytes);
         }
         let list = self.read_list(&bytes).unwrap_or_default();
@@ -163,7 +163,7 @@ impl Page {
 
     /// Returns the position and the options of each message.
     fn read_list(&self, block: &[u8]) -> Result<Vec<(Range<u32>, QueueEntry)>, RecordError> {
-        let mut reader = verified(block)?;
+        let mut reader = verify_block(block)?;
         let mut list = Vec::new();
         for index in 0.. {
             if reader.is_empty() {
@@ -183,7 +183,7 @@ impl Page {
 }
 
 fn read_message(block: &[u8], scratch: &mut Vec<u8>) -> Result<Message, RecordError> {
-    let mut reader = verified(block)?;
+    let mut reader = verify_block(block)?;
     let provenance = reader.bytes()?;
     let stamp = reader.number()?;
     let message = read_content(&mut reader, provenance, scratch)?;
@@ -205,7 +205,7 @@ fn end_block(out: &mut [u8], start: usize) -> (u32, u32) {
 }
 
 /// Returns the content of a block if its checksum is right.
-fn verified(block: &[u8]) -> Result<RecordReader<'_>, RecordError> {
+fn verify_block(block: &[u8]) -> Result<RecordReader<'_>, RecordError> {
     match block.split_first_chunk() {
         Some((checksum, content)) if u32::from_le_bytes(*checksum) == crc32fast::hash(content) => {
             Ok(RecordReader(content))

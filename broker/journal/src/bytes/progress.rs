@@ -8,7 +8,7 @@ use super::format::FormatVersion;
 use super::kind;
 use super::number::{RecordError, RecordReader, put_bytes, put_number};
 use super::parts::read_message_id;
-use crate::arrivals::{Accepted, Arrivals, MAX_SPANS, Span};
+use crate::arrivals::{AcceptanceRange, Arrivals, MAX_SPANS, Span};
 use crate::gaps::{Gap, Gaps};
 use crate::{Cursor, ProgressChange, StreamPosition};
 
@@ -155,16 +155,16 @@ fn read_arrivals(reader: &mut RecordReader<'_>) -> Result<Arrivals, RecordError>
     Ok(arrivals)
 }
 
-fn put_accepted(out: &mut Vec<u8>, accepted: Accepted) {
+fn put_accepted(out: &mut Vec<u8>, accepted: AcceptanceRange) {
     put_number(out, accepted.first_ms);
     put_number(out, accepted.last_ms);
 }
 
-fn read_accepted(reader: &mut RecordReader<'_>) -> Result<Accepted, RecordError> {
+fn read_accepted(reader: &mut RecordReader<'_>) -> Result<AcceptanceRange, RecordError> {
     let first_ms = reader.number()?;
     let last_ms = reader.number()?;
     if first_ms > last_ms {
         return Err(RecordError("invalid range of acceptance times"));
     }
-    Ok(Accepted { first_ms, last_ms })
+    Ok(AcceptanceRange { first_ms, last_ms })
 }

@@ -46,7 +46,7 @@ impl<'a> Change<'a> {
             }),
             kind => {
                 let session = SessionId::from_u64(reader.number()?);
-                Change::read_of_session(kind, session, reader)
+                Change::read_session_change(kind, session, reader)
             }
         }
     }
@@ -94,7 +94,7 @@ impl<'a> Change<'a> {
         })
     }
 
-    fn read_of_session(
+    fn read_session_change(
         kind: u8,
         session: SessionId,
         reader: &mut RecordReader<'a>,
@@ -156,18 +156,18 @@ impl<'a> Change<'a> {
                 record: Cow::Owned(read_record(reader)?),
             },
             kind::PAGE_STORED | kind::PAGE_LOADED | kind::TAIL_LOADED => {
-                return Change::read_of_backlog(kind, session, reader);
+                return Change::read_backlog_change(kind, session, reader);
             }
             kind::NUMBERED..=kind::ARRIVALS_SET => Change::Progressed {
                 session,
                 change: ProgressChange::read(kind, reader)?,
             },
-            kind => return Change::read_of_flow(kind, session, reader),
+            kind => return Change::read_qos_flow_change(kind, session, reader),
         })
     }
 
     /// Reads a change that belongs to a QoS 1 or QoS 2 message exchange.
-    fn read_of_flow(
+    fn read_qos_flow_change(
         kind: u8,
         session: SessionId,
         reader: &mut RecordReader<'a>,

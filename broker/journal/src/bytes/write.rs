@@ -79,11 +79,11 @@ impl Change<'_> {
                     put_number(out, name.0);
                 }
             }
-            change => change.write_of_session(format, out),
+            change => change.write_session_change(format, out),
         }
     }
 
-    fn write_of_session(&self, format: FormatVersion, out: &mut Vec<u8>) {
+    fn write_session_change(&self, format: FormatVersion, out: &mut Vec<u8>) {
         match self {
             Change::SessionCreated {
                 session,
@@ -173,25 +173,25 @@ impl Change<'_> {
                     put_details(out, format, page);
                 }
                 put_session_change(out, format, kind::PAGE_STORED, *session, None);
-                self.write_of_backlog(out);
+                self.write_backlog_change(out);
             }
             Change::PageLoaded {
                 session, loaded, ..
             } => {
                 put_details(out, format, &loaded.page);
                 put_session_change(out, format, kind::PAGE_LOADED, *session, None);
-                self.write_of_backlog(out);
+                self.write_backlog_change(out);
             }
             Change::TailLoaded { session, .. } => {
                 put_session_change(out, format, kind::TAIL_LOADED, *session, None);
-                self.write_of_backlog(out);
+                self.write_backlog_change(out);
             }
-            change => change.write_of_flow(format, out),
+            change => change.write_qos_flow_change(format, out),
         }
     }
 
     /// Writes a change that belongs to a QoS 1 or QoS 2 message exchange, or that removes a message from a queue.
-    fn write_of_flow(&self, format: FormatVersion, out: &mut Vec<u8>) {
+    fn write_qos_flow_change(&self, format: FormatVersion, out: &mut Vec<u8>) {
         let (kind, session, packet_id) = match self {
             Change::PublishReceived { session, packet_id } => {
                 (kind::PUBLISH_RECEIVED, session, Some(*packet_id))

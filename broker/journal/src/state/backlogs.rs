@@ -333,7 +333,7 @@ impl StoreState {
         record.bytes -= bytes;
         self.live_bytes -= bytes;
         for id in taken.iter().filter_map(|entry| entry.message) {
-            self.leave_tail(id);
+            self.release_tail_entry(id);
             if let Some(message) = self
                 .messages
                 .get(&id)
@@ -352,7 +352,7 @@ impl StoreState {
         }
         for id in backlog.tail.iter().filter_map(|entry| entry.message) {
             self.add_references(id, 1);
-            self.enter_tails(id, 1);
+            self.count_tail_entries(id, 1);
             self.with_tail.insert(session);
         }
     }
@@ -367,7 +367,7 @@ impl StoreState {
             }
         }
         for id in backlog.tail.iter().filter_map(|entry| entry.message) {
-            self.leave_tail(id);
+            self.release_tail_entry(id);
             self.release(id);
         }
         if !backlog.tail.is_empty() {
@@ -376,7 +376,7 @@ impl StoreState {
     }
 
     /// Counts new entries of a message in tails.
-    pub(super) fn enter_tails(&mut self, id: MessageId, count: u32) {
+    pub(super) fn count_tail_entries(&mut self, id: MessageId, count: u32) {
         if let Some(stored) = self.messages.get_mut(&id) {
             let before = tail_bytes(stored.message.as_ref(), stored.in_tails);
             stored.in_tails += count;
@@ -384,7 +384,7 @@ impl StoreState {
         }
     }
 
-    fn leave_tail(&mut self, id: MessageId) {
+    fn release_tail_entry(&mut self, id: MessageId) {
         if let Some(stored) = self.messages.get_mut(&id) {
             let before = tail_bytes(stored.message.as_ref(), stored.in_tails);
             stored.in_tails -= 1;

@@ -25,7 +25,7 @@ impl StoreState {
         let mut prepared = Cow::Borrowed(changes);
         for (index, change) in changes.iter().enumerate() {
             let at = index + prepared.len() - changes.len();
-            if let Some(enqueued) = self.identify(change, before) {
+            if let Some(enqueued) = self.assign_message_id(change, before) {
                 prepared.to_mut()[at] = enqueued;
             } else if let Some(removal) = self.remove_replaced_identity(change) {
                 prepared.to_mut().insert(at, removal);
@@ -35,7 +35,7 @@ impl StoreState {
     }
 
     /// Gives a new message its ID. For a known message, returns the change that only refers to it.
-    fn identify<'a>(&mut self, change: &Change<'a>, before: u64) -> Option<Change<'a>> {
+    fn assign_message_id<'a>(&mut self, change: &Change<'a>, before: u64) -> Option<Change<'a>> {
         let Change::Published {
             message,
             retained,

@@ -28,9 +28,9 @@ impl FileDamage {
                     *byte ^= 1 << bit;
                 }
             }
-            FileDamage::Zeroed(range) => existing(content, range.clone()).fill(0),
+            FileDamage::Zeroed(range) => clamp_to_file(content, range.clone()).fill(0),
             FileDamage::Misplaced { offset, bytes } => {
-                let target = existing(content, *offset..offset + bytes.len() as u64);
+                let target = clamp_to_file(content, *offset..offset + bytes.len() as u64);
                 target.copy_from_slice(&bytes[..target.len()]);
             }
             FileDamage::Truncated(bytes) => content.truncate(*bytes as usize),
@@ -40,7 +40,7 @@ impl FileDamage {
 }
 
 /// Returns the part of a range that is within a file.
-fn existing(content: &mut [u8], range: Range<u64>) -> &mut [u8] {
+fn clamp_to_file(content: &mut [u8], range: Range<u64>) -> &mut [u8] {
     let end = content.len().min(range.end as usize);
     let start = end.min(range.start as usize);
     &mut content[start..end]

@@ -170,7 +170,10 @@ impl DiskState {
         }
         let disk = MemoryDisk::default();
         for (name, file) in names {
-            disk.put(&name, self.files[file].survivor(&mut self.rng));
+            disk.put(
+                &name,
+                self.files[file].content_after_power_loss(&mut self.rng),
+            );
         }
         disk
     }
@@ -227,7 +230,7 @@ impl File {
     }
 
     /// Returns the content of the file as it might be after a power loss.
-    pub fn survivor(&self, rng: &mut Rng) -> Vec<u8> {
+    pub fn content_after_power_loss(&self, rng: &mut Rng) -> Vec<u8> {
         let mut content = self.synced.clone();
         let mut lengths = vec![content.len()];
         // A random share of the unsynced changes survives each simulated power loss, from nothing to everything.

@@ -4,7 +4,7 @@ use std::io;
 
 use crate::error::OpenError;
 use crate::format::{HeaderError, SegmentHeader, SegmentKind, file_name};
-use crate::frames::{HEADER, ValidFrame, find_frames, written_bytes};
+use crate::frames::{HEADER_LEN, ValidFrame, find_frames, written_bytes};
 
 /// Offset of the version in the header of a segment.
 const VERSION_AT: usize = 8;
@@ -12,13 +12,13 @@ const VERSION_AT: usize = 8;
 const MAX_VERSION: u32 = 64;
 
 /// The valid parts of a segment.
-pub(super) struct Remains<'a> {
+pub(super) struct ValidParts<'a> {
     bytes: &'a [u8],
     pub header: Option<SegmentHeader>,
     pub batches: Vec<ValidFrame<'a>>,
 }
 
-impl<'a> Remains<'a> {
+impl<'a> ValidParts<'a> {
     /// Fails if the file has a newer format.
     pub fn of(number: u64, bytes: &'a [u8]) -> io::Result<Self> {
         let header = read_header(number, bytes)?;
@@ -33,7 +33,7 @@ impl<'a> Remains<'a> {
         let mut batches = tag.map_or_else(Vec::new, |tag| find_frames(bytes, Some(tag)));
         batches.retain(|batch| batch.frame.oldest <= number);
         remove_misplaced(&mut batches);
-        Ok(Remains {
+        Ok(ValidParts {
             bytes,
             header: own_header,
             batches,
@@ -42,7 +42,7 @@ impl<'a> Remains<'a> {
 
     /// Returns the end of the last batch.
     pub fn end(&self) -> usize {
-        self.batches.last().map_or(HEADER, ValidFrame::end)
+        self.batches.last().map_or(HEADER_LEN, ValidFrame::end)
     }
 
     /// Returns the length of the data after the last batch, without preallocated space.
@@ -53,7 +53,7 @@ impl<'a> Remains<'a> {
     /// Returns the offset of the first invalid byte and the number of all invalid bytes, if there are any.
     pub fn invalid_bytes(&self, ignores_end: bool) -> Option<(u64, u64)> {
         let mut parts = Vec::new();
-        let mut end = HEADER;
+        let mut end = HEADER_LEN;
         for batch in &self.batches {
             parts.push(end..batch.offset);
             end = batch.end();
@@ -77,7 +77,7 @@ impl<'a> Remains<'a> {
 }
 
 fn read_header(number: u64, bytes: &[u8]) -> io::Result<Option<SegmentHeader>> {
-    let Some(header) = bytes.first_chunk::<HEADER>() else {
+    let Some(header) = bytes.first_chunk::<HEADER_LEN>() else {
         return Ok(None);
     };
     match SegmentHeader::decode(header) {
@@ -96,7 +96,7 @@ fn find_tag(bytes: &[u8]) -> Option<u64> {
     let last = batches
         .last()
         .filter(|last| last.end() >= written_bytes(bytes));
-    let first = batches.first().filter(|first| first.offset == HEADER);
+    let first = batches.first().filter(|first| first.offset == HEADER_LEN);
     Some(last.or(first)?.tag)
 }
 

@@ -17,11 +17,11 @@ use dunlin_router::admission::disk::{Group, GroupSizes, group_over_share, promis
 use dunlin_router::{Session, WhenFull};
 
 use super::Pager;
-use super::budget_state::Visit;
+use super::budget_state::BudgetCheck;
 use super::erase::TenantFilter;
 use super::owners::{Owner, Owners};
 use crate::BacklogSpace;
-use crate::discard::End;
+use crate::discard::BacklogEnd;
 
 /// Minimum interval between visits while the budget is used up. A visit checks the backlogs of all sessions.
 const MIN_INTERVAL: Duration = Duration::from_millis(20);
@@ -34,7 +34,7 @@ const RELAXED_FACTOR: u32 = 5;
 const MAX_DROPS: usize = 8192;
 
 /// Groups that can lose messages, in the order in which they drop as much as they have grown.
-const GROUPS: [Group; 4] = [
+const GROUPS_IN_DROP_ORDER: [Group; 4] = [
     Group::OverQuota,
     Group::Sessions,
     Group::Feeds,
@@ -82,7 +82,7 @@ impl Pager {
         let sessions = u32::try_from(self.router.total_sessions()).unwrap_or(u32::MAX);
         let interval = MIN_INTERVAL.max(INTERVAL_PER_SESSION * sessions);
         let mut owners = Owners::find(&self.store, &self.router, &self.paging, space);
-        let mut closed = queues_beyond(&owners, Group::Feeds, unpromised);
+        let mut closed = queues_over_limit(&owners, Group::Feeds, unpromised);
         if is_full {
             self.budget.next_at = now + interval;
             closed.extend(self.handle_full_budget(&mut owners, space));
@@ -128,8 +128,8 @@ impl Pager {
                 has_excess = self.shorten_group(owners, group, ceiling, u64::MAX);
             }
             if !can_drop {
-                let sizes = droppable(owners);
-                for group in GROUPS {
+                let sizes = droppable_sizes(owners);
+                for group in GROUPS_IN_DROP_ORDER {
                     let growth = sizes.get(group).saturating_sub(before.droppable.get(group));
                     self.shorten_group(owners, group, ceiling, growth);
                 }
@@ -164,12 +164,12 @@ impl Pager {
         }
         self.paging.set_budget(true, max_session_bytes);
         let largest = group.and_then(|group| owners.of(group).next());
-        self.budget.before = Some(Visit {
+        self.budget.before = Some(BudgetCheck {
             limit: space.limit,
             ceiling,
             has_excess,
             deferred_total,
-            droppable: droppable(owners),
+            droppable: droppable_sizes(owners),
             largest: largest.map(|owner| (owner.session.id, owner.bytes)),
             max_session_bytes,
         });
@@ -239,9 +239,9 @@ impl Pager {
         }
         let end = if owner.when_full == WhenFull::DropOldest {
             self.paging.discard_in_memory(session);
-            End::Oldest
+            BacklogEnd::Oldest
         } else {
-            End::Newest
+            BacklogEnd::Newest
         };
         let dropped = self.store.discard(session.id, end, wanted)?;
         self.paging.discard(session, dropped, Shortage::DiskBudget);
@@ -293,7 +293,7 @@ impl Pager {
     }
 }
 
-impl Visit {
+impl BudgetCheck {
     /// Returns by how much the largest owner has grown since this visit, if its policy is to drop new messages. Such an
     /// owner keeps the messages that it has accepted before it was marked as full.
     fn growth_before_closing(&self, largest: Option<&Owner>) -> u64 {
@@ -308,7 +308,7 @@ impl Visit {
     }
 }
 
-fn droppable(owners: &Owners) -> GroupSizes {
+fn droppable_sizes(owners: &Owners) -> GroupSizes {
     let mut sizes = GroupSizes::default();
     for owner in owners
         .list
@@ -321,7 +321,7 @@ fn droppable(owners: &Owners) -> GroupSizes {
 }
 
 /// Returns the queues of a group that are at least as large as the average one, if together they reach `max_bytes`.
-fn queues_beyond(owners: &Owners, group: Group, max_bytes: u64) -> Vec<Arc<Session>> {
+fn queues_over_limit(owners: &Owners, group: Group, max_bytes: u64) -> Vec<Arc<Session>> {
     let used = owners
         .queues
         .iter()

@@ -12,7 +12,7 @@ use dunlin_time::Monotonic;
 pub(super) struct Budget {
     pub next_at: Monotonic,
     /// State after the previous visit. `None` while the budget has room.
-    pub before: Option<Visit>,
+    pub before: Option<BudgetCheck>,
     /// Declared queues that are full because of the budget.
     pub closed: Vec<Arc<Session>>,
     /// Position in a backlog before which a tenant's messages are already erased, by session and tenant. `None` stands
@@ -20,7 +20,7 @@ pub(super) struct Budget {
     pub erased_until: BTreeMap<(SessionId, Option<Box<str>>), u64>,
 }
 
-pub(super) struct Visit {
+pub(super) struct BudgetCheck {
     pub limit: u64,
     /// Used disk space above which messages are dropped. It is at least `limit`, and higher by the excess that is
     /// tolerated.

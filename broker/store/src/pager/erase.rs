@@ -30,7 +30,7 @@ pub(super) enum TenantFilter {
 }
 
 /// Result of one step.
-pub(super) struct Erased {
+pub(super) struct EraseOutcome {
     /// Number of removed messages, and the bytes by which the backlog has shrunk.
     pub amount: Amount,
     /// Position at which the next step continues, or `None` after the last page.
@@ -48,7 +48,7 @@ impl TenantFilter {
     }
 
     /// Returns whether a page is known to have no message that matches this filter.
-    fn skips(&self, page: &Page) -> bool {
+    fn can_skip(&self, page: &Page) -> bool {
         let mut tenants = page.tenants().iter();
         match self {
             TenantFilter::Tenant(name) => {
@@ -112,7 +112,7 @@ impl Pager {
         filter: &TenantFilter,
         mut position: u64,
         wanted_bytes: usize,
-    ) -> Erased {
+    ) -> EraseOutcome {
         let mut file = NewFile::default();
         let mut erased = Amount::default();
         let mut removed = Amount::default();
@@ -128,7 +128,7 @@ impl Pager {
                 is_complete = true;
                 break;
             };
-            if !filter.skips(&candidate.page) {
+            if !filter.can_skip(&candidate.page) {
                 let max_bytes = wanted_bytes - erased.bytes;
                 let Some(result) =
                     self.erase_in_page(&mut file, session.id, filter, &candidate, max_bytes)
@@ -146,7 +146,7 @@ impl Pager {
         }
         self.write_file(file);
         self.paging.load(session, removed, Vec::new());
-        Erased {
+        EraseOutcome {
             amount: erased,
             next: (!is_complete).then_some(position),
         }
@@ -193,7 +193,7 @@ impl Pager {
         let mut indices = (index.page_at(position)..pages.len()).take(MAX_SKIPS);
         let last = indices.clone().next_back()?;
         let at = indices
-            .find(|at| !filter.skips(&pages[*at]))
+            .find(|at| !filter.can_skip(&pages[*at]))
             .unwrap_or(last);
         Some(Candidate {
             page: pages[at].clone(),

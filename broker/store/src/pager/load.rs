@@ -60,7 +60,7 @@ impl Pager {
     }
 
     /// Offers the next messages in the backlog of one ended session to other members of their shared subscriptions.
-    pub(super) fn pass_on(&mut self) -> NextStep {
+    pub(super) fn redistribute_orphaned(&mut self) -> NextStep {
         let Some(orphan) = self.paging.next_orphaned_backlog() else {
             return NextStep::WhenWoken;
         };
@@ -84,7 +84,7 @@ impl Pager {
                 return NextStep::Now;
             }
             Some((page, tail)) if !self.store.is_busy() && !self.paging.must_wait(&orphan) => {
-                self.pass_on_first(&orphan, page, tail)
+                self.redistribute_first_page(&orphan, page, tail)
             }
             _ => false,
         };
@@ -98,7 +98,7 @@ impl Pager {
 
     /// Offers the first page of an orphaned backlog, or else a part of its tail, to other members of shared
     /// subscriptions. Returns `false` if the page is not available yet.
-    fn pass_on_first(
+    fn redistribute_first_page(
         &mut self,
         orphan: &OrphanedBacklog,
         page: Option<Page>,

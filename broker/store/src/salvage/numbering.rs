@@ -52,7 +52,7 @@ impl Numbering {
                 self.skip_until(number);
                 self.old.first += count;
             }
-            _ => self.jump(now_ms),
+            _ => self.skip_to_unused_offsets(now_ms),
         }
         self.new.end += count;
     }
@@ -74,7 +74,7 @@ impl Numbering {
         progress.gaps = self.gaps;
     }
 
-    fn jump(&mut self, now_ms: u64) {
+    fn skip_to_unused_offsets(&mut self, now_ms: u64) {
         if !self.has_jumped {
             self.has_jumped = true;
             self.skip_until(self.old.end);

@@ -23,7 +23,7 @@ use super::session_copy::SessionCopy;
 use super::uncertain::UncertainBacklog;
 
 /// Segment to which all records are attributed. The state is never compacted.
-const SEGMENT: u64 = 1;
+const PLACEHOLDER_SEGMENT: u64 = 1;
 /// Cluster version that has introduced backlogs.
 const BACKLOG_VERSION: u16 = 4;
 
@@ -88,7 +88,7 @@ impl<'a> Replay<'a> {
         };
         while !rest.is_empty() {
             let mut reader = RecordReader(rest);
-            let change = Change::read(&mut reader, &mut self.scratch).map_err(unreadable)?;
+            let change = Change::read(&mut reader, &mut self.scratch).map_err(decode_error)?;
             let (encoded, following) = rest.split_at(rest.len() - reader.0.len());
             rest = following;
             self.observe(&change);
@@ -98,8 +98,8 @@ impl<'a> Replay<'a> {
                 // The state takes its format from the encoded changes.
                 let state = &mut self.result.state;
                 state
-                    .read(encoded, SEGMENT, &mut self.scratch)
-                    .map_err(unreadable)?;
+                    .read(encoded, PLACEHOLDER_SEGMENT, &mut self.scratch)
+                    .map_err(decode_error)?;
             }
         }
         Ok(())
@@ -187,9 +187,10 @@ impl<'a> Replay<'a> {
         };
         record.backlog = None;
         let record = Cow::Owned(record);
-        self.result
-            .state
-            .apply([Change::SessionSnapshot { session, record }], SEGMENT);
+        self.result.state.apply(
+            [Change::SessionSnapshot { session, record }],
+            PLACEHOLDER_SEGMENT,
+        );
         self.uncertain.insert(session, UncertainBacklog::default());
     }
 
@@ -258,7 +259,7 @@ impl<'a> Replay<'a> {
                     backlog.load_tail(messages)
                 };
                 let changes = entries.into_iter().filter_map(enqueue);
-                self.result.state.apply(changes, SEGMENT);
+                self.result.state.apply(changes, PLACEHOLDER_SEGMENT);
             }
             Change::PageLoaded { loaded, .. } => {
                 backlog.load_page(&loaded.page, loaded.first);
@@ -269,7 +270,7 @@ impl<'a> Replay<'a> {
                     from_tail: Vec::new(),
                     page: Some(loaded.page.clone()),
                 };
-                self.result.state.apply([stored], SEGMENT);
+                self.result.state.apply([stored], PLACEHOLDER_SEGMENT);
             }
             Change::Dequeued { entry, .. } => {
                 backlog.delivered.insert((entry.message, entry.shared));
@@ -414,7 +415,7 @@ impl<'a> Replay<'a> {
 }
 
 /// Returns the error for a record that has a valid checksum, but cannot be decoded.
-pub(super) fn unreadable(error: RecordError) -> io::Error {
+pub(super) fn decode_error(error: RecordError) -> io::Error {
     io::Error::other(format!(
         "cannot read a record: {error}. Its checksum is valid, so use the newer version that wrote it"
     ))

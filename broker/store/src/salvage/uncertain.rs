@@ -122,7 +122,7 @@ impl UncertainBacklog {
     pub fn load_page(&mut self, page: &Page, first: MessageId) {
         match self.body.iter().position(|part| part.page() == Some(page)) {
             Some(index) => {
-                self.overtake(index, Some(first));
+                self.mark_overtaken(index, Some(first));
                 self.body.pop_front();
             }
             None => self.is_aligned = false,
@@ -132,7 +132,7 @@ impl UncertainBacklog {
     /// Removes and returns entries that move from the tail into the queue.
     pub fn load_tail(&mut self, messages: &[MessageId]) -> Vec<QueueEntry> {
         let entries = self.take_front(messages);
-        self.overtake(
+        self.mark_overtaken(
             self.body.len(),
             entries.first().and_then(|entry| entry.message),
         );
@@ -142,10 +142,10 @@ impl UncertainBacklog {
     /// Notes that a message has entered the queue directly, so it follows the whole backlog.
     pub fn bypass(&mut self, message: Option<MessageId>) {
         self.body.extend(self.tail.drain(..).map(Part::Entry));
-        self.overtake(self.body.len(), message);
+        self.mark_overtaken(self.body.len(), message);
     }
 
-    fn overtake(&mut self, parts: usize, next: Option<MessageId>) {
+    fn mark_overtaken(&mut self, parts: usize, next: Option<MessageId>) {
         if parts > 0 {
             self.overtaken
                 .push((next, self.body.drain(..parts).collect()));

@@ -54,7 +54,7 @@ impl Owner {
     }
 
     fn plan_once(&mut self, second: u64) -> Vec<u64> {
-        let situation = Situation {
+        let situation = OwnerContext {
             view: &self.view,
             store: (StoreId::new(1).expect("not 0"), &self.store),
             connected: &[id(2), id(3)].into(),

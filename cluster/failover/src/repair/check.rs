@@ -95,7 +95,7 @@ impl<'a> CopyCheck<'a> {
 
     /// Returns whether a replica needs no comparison with other copies. It must be usable. If it is current and the
     /// cluster uses end marks, it must also know exactly where the changes that it has confirmed end.
-    pub fn is_certain(&self) -> bool {
+    pub fn needs_no_comparison(&self) -> bool {
         self.is_usable()
             && (self.end.is_exact || !self.holders.have_end_marks() || !self.holders.is_own_current)
     }
@@ -110,7 +110,7 @@ impl<'a> CopyCheck<'a> {
     }
 
     /// Returns whether the copy may lack more than the last writes before a power failure.
-    fn may_lack_much(&self) -> bool {
+    fn may_lack_older_data(&self) -> bool {
         let has_own_mark = self.end.marked.is_some() && !self.end.is_copied;
         self.is_end_doubtful() && (self.end.state == EndState::Lost || !has_own_mark)
     }
@@ -158,12 +158,12 @@ impl<'a> CopyCheck<'a> {
     async fn connect(&mut self) {
         let holders = self.holders;
         self.asked = holders.current.clone();
-        if self.may_lack_much() || !self.damaged.is_empty() {
+        if self.may_lack_older_data() || !self.damaged.is_empty() {
             self.asked.extend(&holders.outdated);
         }
         let mut limit = ANSWER_TIMEOUT;
         if self.is_usable() {
-            self.asked.retain(|node| holders.is_updated(*node));
+            self.asked.retain(|node| holders.supports_repair(*node));
             limit = ROUTINE_TIMEOUT;
         }
         holders.connect(&mut self.repair, &self.asked, limit).await;
@@ -179,7 +179,7 @@ impl<'a> CopyCheck<'a> {
         self.repair.fetch_end().await?;
         self.end = LogEnd::examine(self.disk)?;
         let have_all_answered = absent(&self.repair, &self.holders.current).is_empty();
-        if self.may_lack_much() && have_all_answered && !self.is_end_known() {
+        if self.may_lack_older_data() && have_all_answered && !self.is_end_known() {
             self.repair.fetch_outdated_end().await?;
             self.end = LogEnd::examine(self.disk)?;
         }
@@ -258,7 +258,10 @@ impl<'a> CopyCheck<'a> {
         let names = self.holders.names(&absent).join(" or ");
         if absent.is_empty() {
             format!("{problem}, and no other node has that data")
-        } else if absent.iter().any(|node| self.holders.is_updated(*node)) {
+        } else if absent
+            .iter()
+            .any(|node| self.holders.supports_repair(*node))
+        {
             format!(
                 "{problem}: waiting for {names}, which has a copy; start that node, or use `dunlin cluster remove` if it is lost"
             )

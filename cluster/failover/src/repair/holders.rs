@@ -119,11 +119,11 @@ impl<'a> Holders<'a> {
         // release is.
         let member = self.view.state.member(node);
         let is_down = member.is_ok_and(|member| member.status == MemberStatus::Down);
-        (is_down || self.is_updated(node)) && self.node.is_connected(node)
+        (is_down || self.supports_repair(node)) && self.node.is_connected(node)
     }
 
     /// Returns whether the release of a node lets others read its copies.
-    pub fn is_updated(&self, node: NodeId) -> bool {
+    pub fn supports_repair(&self, node: NodeId) -> bool {
         let member = self.view.state.member(node);
         member.is_ok_and(|member| member.node.versions.contains(REPAIR_VERSION))
     }

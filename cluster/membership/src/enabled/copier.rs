@@ -48,7 +48,7 @@ pub const COPIER_VARIABLE: &str = "_DUNLIN_COPIER";
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Byte from the parent process that precedes a [`WaitRequest`], as one line of JSON.
-const REQUEST: u8 = b'?';
+const REQUEST_PREFIX: u8 = b'?';
 
 /// Message from the copier to its parent process, as one line of JSON.
 #[derive(Serialize, Deserialize)]
@@ -111,7 +111,7 @@ pub fn run(mut loaded: LoadedConfig) -> io::Result<()> {
 /// # Errors
 /// The copier has exited.
 pub(super) fn send_request(mut copier: &UnixStream, request: &WaitRequest) -> io::Result<()> {
-    let mut line = vec![REQUEST];
+    let mut line = vec![REQUEST_PREFIX];
     serde_json::to_writer(&mut line, request)?;
     line.push(b'\n');
     copier.write_all(&line)
@@ -128,7 +128,7 @@ async fn serve_parent(
     loop {
         match input.read_u8().await? {
             LOADED => loads.set(loads.get() + 1),
-            REQUEST => {
+            REQUEST_PREFIX => {
                 let mut line = String::new();
                 input.read_line(&mut line).await?;
                 let request: WaitRequest = serde_json::from_str(&line)?;

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 /// gets the new ones.
 const UPDATE_INTERVAL: Duration = Duration::from_millis(300);
 /// Number of times that the other nodes are notified of the exit, because datagrams can get lost.
-const NOTIFICATIONS: u32 = 3;
+const NOTIFICATION_COUNT: u32 = 3;
 
 /// Starts the child process that reports the exit of this broker, and keeps its list of node addresses up to date.
 /// Returns only if the child process cannot be used.
@@ -73,7 +73,7 @@ pub fn run() -> io::Result<()> {
     for line in input.lines() {
         addresses = line?.split(' ').map(str::to_owned).collect();
     }
-    for _ in 0..NOTIFICATIONS {
+    for _ in 0..NOTIFICATION_COUNT {
         exit_notice::send(&secret, &addresses);
         std::thread::sleep(UPDATE_INTERVAL / 3);
     }

@@ -39,20 +39,20 @@ pub async fn families(node: &Node, router: &Router) -> Vec<MetricFamily> {
          certificate authority.",
         ends.collect(),
     )];
-    families.extend(log(ClusterHealth {
+    families.extend(metadata_log_metrics(ClusterHealth {
         view: &view,
         peers: &node.peers(),
     }));
-    families.extend(routes(&view, node.id(), router));
-    families.extend(queues(&view, node.id(), router));
-    families.extend(links(&view, node));
-    families.extend(moves(node));
-    families.extend(troubles(&view, &node.problems().await));
+    families.extend(route_metrics(&view, node.id(), router));
+    families.extend(node_queue_metrics(&view, node.id(), router));
+    families.extend(link_metrics(&view, node));
+    families.extend(session_move_metrics(node));
+    families.extend(problem_metrics(&view, &node.problems().await));
     families.retain(|family| !family.get_metric().is_empty());
     families
 }
 
-fn moves(node: &Node) -> [MetricFamily; 2] {
+fn session_move_metrics(node: &Node) -> [MetricFamily; 2] {
     let moves = node.moves();
     let count = |counter: &AtomicU64, labels: &[_]| {
         labelled_metric(COUNTER, counter.load(Ordering::Relaxed) as f64, labels)
@@ -76,7 +76,7 @@ fn moves(node: &Node) -> [MetricFamily; 2] {
     ]
 }
 
-fn links(view: &ClusterView, node: &Node) -> Vec<MetricFamily> {
+fn link_metrics(view: &ClusterView, node: &Node) -> Vec<MetricFamily> {
     let peers = node.peers();
     let named = peers.iter().filter_map(|peer| {
         let member = view.state.member(peer.node).ok()?;
@@ -159,7 +159,7 @@ fn links(view: &ClusterView, node: &Node) -> Vec<MetricFamily> {
     ]
 }
 
-fn one(kind: MetricType, name: &str, help: &str, value: u64) -> MetricFamily {
+fn single_value_metric(kind: MetricType, name: &str, help: &str, value: u64) -> MetricFamily {
     metric_family(
         kind,
         name,
@@ -169,7 +169,7 @@ fn one(kind: MetricType, name: &str, help: &str, value: u64) -> MetricFamily {
 }
 
 /// Returns metrics of the cluster's members and of the metadata log, which is replicated with Raft.
-fn log(health: ClusterHealth<'_>) -> Vec<MetricFamily> {
+fn metadata_log_metrics(health: ClusterHealth<'_>) -> Vec<MetricFamily> {
     let view = health.view;
     let members = MemberState::ALL.map(|state| {
         let members = view.state.members();
@@ -193,26 +193,26 @@ fn log(health: ClusterHealth<'_>) -> Vec<MetricFamily> {
             "Members of the cluster. Remove nodes that stay down for good.",
             members.into(),
         ),
-        one(
+        single_value_metric(
             GAUGE,
             "cluster_voters",
             "Members that vote.",
             view.voters.len() as u64,
         ),
         leader_metric(health.leader().is_some()),
-        one(
+        single_value_metric(
             GAUGE,
             "cluster_is_leader",
             "1 if this node is the cluster's leader.",
             (view.leader == Some(view.me)).into(),
         ),
-        one(
+        single_value_metric(
             GAUGE,
             "cluster_term",
             "Current Raft term. It grows with each leader election.",
             view.term,
         ),
-        one(
+        single_value_metric(
             GAUGE,
             "cluster_applied_index",
             "Last entry of the metadata log that this node has applied.",
@@ -224,7 +224,7 @@ fn log(health: ClusterHealth<'_>) -> Vec<MetricFamily> {
             "Entries of the metadata log that this node has applied and another one has not.",
             behind.collect(),
         ),
-        one(
+        single_value_metric(
             COUNTER,
             "cluster_proposals_total",
             "Entries that this node has proposed for the metadata log.",
@@ -233,7 +233,7 @@ fn log(health: ClusterHealth<'_>) -> Vec<MetricFamily> {
     ]
 }
 
-fn routes(view: &ClusterView, own: NodeId, router: &Router) -> Vec<MetricFamily> {
+fn route_metrics(view: &ClusterView, own: NodeId, router: &Router) -> Vec<MetricFamily> {
     let (ours, others): (Vec<_>, Vec<_>) = view
         .state
         .stores()
@@ -258,19 +258,19 @@ fn routes(view: &ClusterView, own: NodeId, router: &Router) -> Vec<MetricFamily>
                 .map(|count| labelled_metric(GAUGE, count.into(), &[]))
                 .collect(),
         ),
-        one(
+        single_value_metric(
             GAUGE,
             "cluster_routes",
             "Topic filters subscribed on other nodes, counted once for each node.",
             routes.sum(),
         ),
-        one(
+        single_value_metric(
             GAUGE,
             "cluster_homes",
             "Session stores that this node serves.",
             ours.len() as u64,
         ),
-        one(
+        single_value_metric(
             GAUGE,
             "cluster_relays",
             "Local clients whose sessions are on other nodes. Their traffic is relayed.",
@@ -280,7 +280,7 @@ fn routes(view: &ClusterView, own: NodeId, router: &Router) -> Vec<MetricFamily>
 }
 
 /// Returns metrics of cluster problems that an operator should fix.
-fn troubles(view: &ClusterView, troubles: &[ClusterProblem]) -> Vec<MetricFamily> {
+fn problem_metrics(view: &ClusterView, troubles: &[ClusterProblem]) -> Vec<MetricFamily> {
     let kinds = ClusterProblemKind::ALL.map(|kind| {
         let count = troubles.iter().filter(|trouble| trouble.kind == kind);
         labelled_metric(GAUGE, count.count() as f64, &[("kind", kind.as_str())])
@@ -310,7 +310,7 @@ fn troubles(view: &ClusterView, troubles: &[ClusterProblem]) -> Vec<MetricFamily
 }
 
 /// Returns metrics of the messages queued on this node for persistent sessions on unreachable nodes.
-fn queues(view: &ClusterView, own: NodeId, router: &Router) -> Vec<MetricFamily> {
+fn node_queue_metrics(view: &ClusterView, own: NodeId, router: &Router) -> Vec<MetricFamily> {
     let now_us = router.now().monotonic.0 * 1000;
     let now_ms = dunlin_text::timestamps::unix_millis(std::time::SystemTime::now());
     let (mut messages, mut bytes, mut ages) = (vec![], vec![], vec![]);

@@ -75,8 +75,8 @@ pub async fn check_store(
     damaged: Vec<u64>,
     report: impl Fn(ClusterWait),
 ) -> io::Result<StoreCheck> {
-    const COMPARING: &str = "comparing its store with the copies on other nodes";
-    let (sender, activity) = watch::channel(COMPARING.to_owned());
+    const COMPARING_ACTIVITY: &str = "comparing its store with the copies on other nodes";
+    let (sender, activity) = watch::channel(COMPARING_ACTIVITY.to_owned());
     let disk = open(data.into())?;
     let own = node.clone();
     let checked = on_thread(async move || {
@@ -88,7 +88,7 @@ pub async fn check_store(
         check_own_store(&own, &disk, depth, &damaged, describe).await
     });
     let report = |wait: ClusterWait| {
-        let awaits_copy = wait.has_leader && wait.text != COMPARING;
+        let awaits_copy = wait.has_leader && wait.text != COMPARING_ACTIVITY;
         report(ClusterWait {
             awaits_copy,
             ..wait

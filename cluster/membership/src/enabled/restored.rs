@@ -24,7 +24,7 @@ pub fn initial_data(config: &Config, router: &Router) -> InitialData {
     let is_empty = router.list_sessions(1).is_empty()
         && router.total_retained().0 == 0
         && !file::protected(&file::path(&config.data_dir)).exists();
-    match part(&config.data_dir) {
+    match read_restored_part(&config.data_dir) {
         Some(part) if !part.is_first() => InitialData::Supplement,
         None if is_empty => InitialData::Empty,
         _ => InitialData::Main,
@@ -41,7 +41,7 @@ pub async fn wait_for_other_parts(
     report: impl Fn(ClusterWait),
 ) -> io::Result<()> {
     let (file, mut reported) = (data.join(PART_FILE), None);
-    while let (Some(part), Some(view)) = (part(data), node.view().await) {
+    while let (Some(part), Some(view)) = (read_restored_part(data), node.view().await) {
         let stores = view.state.stores();
         let owners = stores.filter_map(|(_, store)| view.state.member(store.owner).ok());
         let ready = owners.filter(|it| it.status == MemberStatus::Ready).count();
@@ -68,6 +68,6 @@ pub async fn wait_for_other_parts(
     Ok(())
 }
 
-fn part(data: &Path) -> Option<Part> {
+fn read_restored_part(data: &Path) -> Option<Part> {
     fs::read_to_string(data.join(PART_FILE)).ok()?.parse().ok()
 }

@@ -21,7 +21,7 @@ pub async fn report_changes(
     report: impl Fn(ClusterWait),
 ) -> Infallible {
     let (mut reported, mut logged_at) = (None, Instant::now());
-    while let Some(wait) = current(node, &activity()).await {
+    while let Some(wait) = current_wait(node, &activity()).await {
         if logged_at.elapsed() >= LOG_INTERVAL {
             logged_at = Instant::now();
             let missing = node.unreachable_members().await;
@@ -41,7 +41,7 @@ pub async fn report_changes(
     std::future::pending().await
 }
 
-async fn current(node: &Node, activity: &str) -> Option<ClusterWait> {
+async fn current_wait(node: &Node, activity: &str) -> Option<ClusterWait> {
     let (view, peers) = (&node.view().await?, &node.peers());
     let health = ClusterHealth { view, peers };
     let members = view.state.members().map(|member| &member.node);
@@ -50,9 +50,9 @@ async fn current(node: &Node, activity: &str) -> Option<ClusterWait> {
     let text = if has_leader {
         activity.to_owned()
     } else if let Some(awaited) = &view.awaited_for_recovery {
-        during_recovery(awaited)
+        describe_recovery_wait(awaited)
     } else {
-        without_leader(missing.map(|it| &*it.name).collect(), view.voters.len())
+        describe_missing_leader(missing.map(|it| &*it.name).collect(), view.voters.len())
     };
     Some(ClusterWait {
         text,
@@ -62,7 +62,7 @@ async fn current(node: &Node, activity: &str) -> Option<ClusterWait> {
 }
 
 /// Describes the wait of a node that has no leader and may have lost a part of its metadata log.
-fn during_recovery(awaited: &[String]) -> String {
+fn describe_recovery_wait(awaited: &[String]) -> String {
     if awaited.is_empty() {
         return "waiting for the node with the most complete metadata log to become the leader; see `dunlin cluster \
                 recover` if the log is damaged on all nodes".into();
@@ -75,7 +75,7 @@ fn during_recovery(awaited: &[String]) -> String {
 }
 
 /// Describes a cluster without a leader. `missing` contains the names of the unreachable voters.
-fn without_leader(mut missing: Vec<&str>, voters: usize) -> String {
+fn describe_missing_leader(mut missing: Vec<&str>, voters: usize) -> String {
     let (reachable, majority) = (voters.saturating_sub(missing.len()), voters / 2 + 1);
     missing.sort_unstable();
     let Some(last) = missing.pop().filter(|_| reachable < majority) else {
@@ -109,7 +109,7 @@ mod tests {
             (vec!["b"], 3, "waiting for the cluster to elect a leader"),
             (vec![], 0, "waiting for the cluster to elect a leader"),
         ] {
-            let text = without_leader(missing, voters);
+            let text = describe_missing_leader(missing, voters);
             assert!(text.starts_with(start), "{text}");
         }
     }

@@ -113,16 +113,18 @@ impl Members {
 
     /// Returns a member, or the reason why this ID is not a member.
     pub fn get(&self, node: NodeId) -> Result<&Member, Refusal> {
-        self.by_id.get(&node).ok_or_else(|| self.absence(node))
+        self.by_id
+            .get(&node)
+            .ok_or_else(|| self.non_member_refusal(node))
     }
 
     /// Returns a member for changes, or the reason why this ID is not a member.
     pub fn get_mut(&mut self, node: NodeId) -> Result<&mut Member, Refusal> {
-        let absence = self.absence(node);
+        let absence = self.non_member_refusal(node);
         self.by_id.get_mut(&node).ok_or(absence)
     }
 
-    fn absence(&self, node: NodeId) -> Refusal {
+    fn non_member_refusal(&self, node: NodeId) -> Refusal {
         if self.removed.contains(&node) {
             Refusal::Removed
         } else {

@@ -32,7 +32,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'_, S> {
         let mut newest_common = 0;
         for &(segment, _) in own.iter().rev() {
             let header = LogReplica::HEADER_BYTES;
-            if has(segment) >= header && self.is_same(segment, header).await? {
+            if has(segment) >= header && self.has_same_prefix(segment, header).await? {
                 newest_common = segment;
                 break;
             }
@@ -84,12 +84,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'_, S> {
             let different = LogReplica::HEADER_BYTES.max(bytes + 1);
             let compared = own.iter().find(|(number, _)| *number == segment);
             let common = compared.map_or(0, |(_, length)| has(segment).min(*length));
-            if different <= common && self.is_same(segment, different).await? {
+            if different <= common && self.has_same_prefix(segment, different).await? {
                 return Ok(false);
             }
         }
         for (segment, bytes) in incomplete {
-            self.complete(segment, has(segment), bytes).await?;
+            self.send_missing_part(segment, has(segment), bytes).await?;
         }
         for (segment, bytes) in cuts {
             write_frame(
@@ -119,7 +119,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'_, S> {
     /// Sends the missing part of a segment that lies before the end of the common history. `has` is the length of the
     /// segment in the replica, possibly 0. This is needed for a previous owner, which lacks the segments that it has
     /// dropped after the failover.
-    pub(super) async fn complete(&mut self, segment: u64, has: u64, bytes: u64) -> io::Result<()> {
+    pub(super) async fn send_missing_part(
+        &mut self,
+        segment: u64,
+        has: u64,
+        bytes: u64,
+    ) -> io::Result<()> {
         let offset = self.common_bytes(segment, has.min(bytes)).await?;
         if has > offset {
             let truncate = ReplicationRequest::Truncate {
@@ -163,13 +168,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'_, S> {
         if max < LogReplica::HEADER_BYTES {
             return Ok(0);
         }
-        if self.is_same(segment, max).await? {
+        if self.has_same_prefix(segment, max).await? {
             return Ok(max);
         }
         let (mut equal, mut different) = (0, max);
         while different - equal > 1 {
             let middle = equal.midpoint(different);
-            if self.is_same(segment, middle).await? {
+            if self.has_same_prefix(segment, middle).await? {
                 equal = middle
             } else {
                 different = middle
@@ -183,7 +188,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'_, S> {
         })
     }
 
-    async fn is_same(&mut self, segment: u64, bytes: u64) -> io::Result<bool> {
+    async fn has_same_prefix(&mut self, segment: u64, bytes: u64) -> io::Result<bool> {
         let response = self
             .request_response(&ReplicationRequest::Check { segment, bytes }, READ_TIMEOUT)
             .await?;

@@ -155,7 +155,10 @@ async fn nothing_is_sent_for_a_segment_that_was_dropped_during_the_comparison() 
     let (mut sending, receiving) = align(&log, &replication, &replica_disk).await;
     let bytes = log.segment_bytes(1).expect("the segment");
     log.drop_before(2).expect("older segments");
-    sending.complete(1, 0, bytes).await.expect("an open stream");
+    sending
+        .send_missing_part(1, 0, bytes)
+        .await
+        .expect("an open stream");
     drop(sending);
     receiving.await.expect("no panic").expect("it is written");
     assert!(replica_disk.read(&segment_name(2)).is_none());
@@ -181,7 +184,10 @@ async fn attachments_are_sent_once_and_removed_with_the_original() {
     // The outdated replica is still complete.
     assert_eq!(open(&replica_disk.copy()).1, 1);
     sending.catch_up().await.expect("the follower responds");
-    sending.drop_old().await.expect("the follower responds");
+    sending
+        .drop_removed_segments()
+        .await
+        .expect("the follower responds");
     drop(sending);
     receiving.await.expect("no panic").expect("it is written");
     let names = |disk: &MemoryDisk| Vec::from_iter(disk.files().into_iter().map(|it| it.0));
@@ -303,7 +309,10 @@ async fn a_needed_replica_takes_only_its_share_of_a_full_disk() {
                 if compacts {
                     log.drop_before(log.segment_range().1)
                         .expect("older segments");
-                    sender.drop_old().await.expect("the follower responds");
+                    sender
+                        .drop_removed_segments()
+                        .await
+                        .expect("the follower responds");
                 }
             }
             30
