@@ -53,7 +53,7 @@ pub trait Bridge: Plugin {
     /// # Errors
     /// An error is logged by the broker, which keeps the batch and tries again after a second.
     fn egress_all(&mut self, bridge: &str, batch: Vec<Message>) -> Result<Vec<Mapped>, String> {
-        Ok(each(batch, |message| self.egress(bridge, message)))
+        Ok(map_each(batch, |message| self.egress(bridge, message)))
     }
 
     /// Maps a batch from the remote to the local broker, with the same rules as
@@ -62,7 +62,7 @@ pub trait Bridge: Plugin {
     /// # Errors
     /// An error is logged by the broker, which keeps the batch and tries again after a second.
     fn ingress_all(&mut self, bridge: &str, batch: Vec<Message>) -> Result<Vec<Mapped>, String> {
-        Ok(each(batch, |message| self.ingress(bridge, message)))
+        Ok(map_each(batch, |message| self.ingress(bridge, message)))
     }
 }
 
@@ -129,7 +129,7 @@ pub enum Mapped {
     Add(Message),
 }
 
-fn each(batch: Vec<Message>, mut fate: impl FnMut(Message) -> Fate) -> Vec<Mapped> {
+fn map_each(batch: Vec<Message>, mut fate: impl FnMut(Message) -> Fate) -> Vec<Mapped> {
     let fates = (0..)
         .zip(batch)
         .map(|(index, message)| match fate(message) {

@@ -87,7 +87,7 @@ impl Template {
             };
             let (valid, invalid): (Vec<_>, Vec<_>) = values
                 .iter()
-                .partition(|value| fits(value) && !is_special(value));
+                .partition(|value| fits(value) && !looks_like_placeholder(value));
             if permission == Permission::Deny && values.is_empty() {
                 return Err(format!("claim `{name}` has no value for {:?}", self.filter));
             }
@@ -127,7 +127,7 @@ pub(crate) fn claim<'a>(claims: &'a Value, name: &str) -> Option<&'a Value> {
 }
 
 /// Returns whether the value would be interpreted as a placeholder, by the broker or during further replacements.
-fn is_special(value: &str) -> bool {
+fn looks_like_placeholder(value: &str) -> bool {
     value.contains("%u") || value.contains("%c") || value.contains("%{")
 }
 

@@ -37,13 +37,17 @@ impl Session {
             deadline,
         };
         if tls {
-            session.limited().start_tls().map_err(|error| match error {
-                // A server without TLS mistakes the handshake for an incomplete command, and never answers.
-                tcp::Error::TimedOut => {
-                    "the TLS handshake timed out; if the server has no TLS, set tls = false".into()
-                }
-                error => format!("cannot encrypt the connection: {error}"),
-            })?;
+            session
+                .timed_connection()
+                .start_tls()
+                .map_err(|error| match error {
+                    // A server without TLS mistakes the handshake for an incomplete command, and never answers.
+                    tcp::Error::TimedOut => {
+                        "the TLS handshake timed out; if the server has no TLS, set tls = false"
+                            .into()
+                    }
+                    error => format!("cannot encrypt the connection: {error}"),
+                })?;
         }
         Ok(session)
     }
@@ -59,7 +63,7 @@ impl Session {
             request += &format!("*{N}\r\n");
             request.extend(command.map(|it| format!("${}\r\n{it}\r\n", it.len())));
         }
-        Ok(self.limited().write_all(request.as_bytes())?)
+        Ok(self.timed_connection().write_all(request.as_bytes())?)
     }
 
     /// Runs a command whose reply is a status.
@@ -121,7 +125,7 @@ impl Session {
         if length > max_bytes {
             return Err(Error::TooLarge);
         }
-        let bytes = self.limited().read_exact(length + 2)?;
+        let bytes = self.timed_connection().read_exact(length + 2)?;
         let value = bytes.strip_suffix(b"\r\n").ok_or(Error::Malformed)?;
         Ok(Some(value.to_vec()))
     }
@@ -136,7 +140,7 @@ impl Session {
 
     /// Returns the type of a reply, and the rest of its first line.
     fn any_header(&mut self) -> Result<(u8, String), Error> {
-        let line = self.limited().read_line(MAX_LINE_BYTES)?;
+        let line = self.timed_connection().read_line(MAX_LINE_BYTES)?;
         let (&kind, text) = line.split_first().ok_or(Error::Malformed)?;
         let text = String::from_utf8_lossy(text).into_owned();
         if kind == b'-' {
@@ -146,7 +150,7 @@ impl Session {
     }
 
     /// Returns the connection, with the remaining time as its timeout.
-    fn limited(&mut self) -> &mut tcp::Connection {
+    fn timed_connection(&mut self) -> &mut tcp::Connection {
         let remaining = self.deadline.saturating_sub(clock::monotonic());
         self.connection.set_timeout(remaining);
         &mut self.connection

@@ -50,21 +50,21 @@ impl Keys {
 
 /// Returns the HMAC-SHA-256 of the concatenated pieces.
 pub fn hmac(key: &[u8], pieces: &[&[u8]]) -> [u8; 32] {
-    let mut mac = keyed(key);
+    let mut mac = new_hmac(key);
     for piece in pieces {
         mac.update(piece);
     }
     mac.finalize().into_bytes().into()
 }
 
-fn keyed(key: &[u8]) -> Hmac<Sha256> {
+fn new_hmac(key: &[u8]) -> Hmac<Sha256> {
     Hmac::new_from_slice(key).expect("HMAC takes keys of any length")
 }
 
 /// Implements `Hi` (RFC 5802, section 2.2), which is PBKDF2 with a single block.
 fn hi(password: &[u8], salt: &[u8], iterations: u32) -> [u8; 32] {
     // Initializing the HMAC only once halves the work.
-    let keyed = keyed(password);
+    let keyed = new_hmac(password);
     let mut block: [u8; 32] = hmac(password, &[salt, &1_u32.to_be_bytes()]);
     let mut sum = block;
     for _ in 1..iterations {

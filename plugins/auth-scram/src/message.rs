@@ -38,7 +38,7 @@ pub struct ClientFinal<'a> {
 impl<'a> ClientFirst<'a> {
     /// Parses the message. Returns `None` if it is invalid or requires an unknown extension.
     pub fn parse(message: &'a [u8]) -> Option<Self> {
-        let text = text(message)?;
+        let text = message_text(message)?;
         let (flag, rest) = text.split_once(',')?;
         let (authorize_as, bare) = rest.split_once(',')?;
         let binds_channel = match flag {
@@ -67,7 +67,7 @@ impl<'a> ClientFirst<'a> {
 impl<'a> ClientFinal<'a> {
     /// Parses the message. Returns `None` if it is invalid.
     pub fn parse(message: &'a [u8]) -> Option<Self> {
-        let (without_proof, proof) = text(message)?.rsplit_once(",p=")?;
+        let (without_proof, proof) = message_text(message)?.rsplit_once(",p=")?;
         let mut fields = without_proof.split(',');
         let channel_binding = fields.next()?.strip_prefix("c=")?;
         Some(ClientFinal {
@@ -79,7 +79,7 @@ impl<'a> ClientFinal<'a> {
     }
 }
 
-fn text(message: &[u8]) -> Option<&str> {
+fn message_text(message: &[u8]) -> Option<&str> {
     let text = str::from_utf8(message).ok()?;
     (text.len() <= MAX_MESSAGE && !text.contains('\0')).then_some(text)
 }

@@ -45,7 +45,7 @@ pub fn wrap(bridge: &str, message: &mut Message) {
         response_topic: message.response_topic.as_deref(),
         correlation_data_base64: data.map(|data| BASE64_STANDARD.encode(data)),
         user_properties: &message.user_properties,
-        payload: match text(&message.payload) {
+        payload: match payload_as_text(&message.payload) {
             Some(text) => Payload::Text(text),
             None => Payload::Bytes(BASE64_STANDARD.encode(&message.payload)),
         },
@@ -58,7 +58,7 @@ pub fn wrap(bridge: &str, message: &mut Message) {
 
 /// Returns the payload as text if it is valid UTF-8 and at most doubles in size as a JSON string. Most control
 /// characters would take six bytes.
-fn text(payload: &[u8]) -> Option<&str> {
+fn payload_as_text(payload: &[u8]) -> Option<&str> {
     let long = |byte: &u8| byte.is_ascii_control() && !matches!(byte, b'\t' | b'\n' | b'\r' | 0x7f);
     if payload.iter().any(long) {
         None

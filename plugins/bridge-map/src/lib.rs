@@ -60,15 +60,15 @@ impl Plugin for BridgeMap {
 
 impl Bridge for BridgeMap {
     fn egress(&mut self, bridge: &str, message: Message) -> Fate {
-        fate(&self.egress, bridge, message)
+        apply_rules(&self.egress, bridge, message)
     }
 
     fn ingress(&mut self, bridge: &str, message: Message) -> Fate {
-        fate(&self.ingress, bridge, message)
+        apply_rules(&self.ingress, bridge, message)
     }
 }
 
-fn fate(rules: &[Rule], bridge: &str, message: Message) -> Fate {
+fn apply_rules(rules: &[Rule], bridge: &str, message: Message) -> Fate {
     let mut rules = rules.iter();
     match rules.find(|rule| topic::matches(&rule.filter, &message.topic)) {
         Some(rule) => rule.apply(bridge, message),
@@ -81,7 +81,7 @@ impl Rule {
         if !topic::is_filter(&self.filter) {
             return Err("not a topic filter".into());
         }
-        if self.drop && self.changes() {
+        if self.drop && self.changes_messages() {
             return Err("drop cannot be combined with other changes".into());
         }
         if self.qos.is_some_and(|qos| qos > 2) {
@@ -98,7 +98,7 @@ impl Rule {
     }
 
     /// Returns whether the rule changes messages.
-    fn changes(&self) -> bool {
+    fn changes_messages(&self) -> bool {
         self.topic.is_some()
             || self.envelope
             || self.qos.is_some()
@@ -110,7 +110,7 @@ impl Rule {
         if self.drop {
             return Fate::Drop;
         }
-        if !self.changes() {
+        if !self.changes_messages() {
             return Fate::Pass;
         }
         // Placeholders refer to the original message, and the envelope contains the original topic.

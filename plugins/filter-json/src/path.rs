@@ -57,13 +57,13 @@ impl JsonPath {
 /// Arrays become shorter if some of their elements are removed completely. The order stays the same.
 pub fn keep(json: &Value, paths: &[JsonPath]) -> Value {
     let paths: Vec<&[String]> = paths.iter().map(|path| path.parts.as_slice()).collect();
-    kept(json, &paths).unwrap_or_else(|| match json {
+    copy_selected(json, &paths).unwrap_or_else(|| match json {
         Value::Array(_) => Value::Array(Vec::new()),
         _ => Value::Object(Map::new()),
     })
 }
 
-fn kept(json: &Value, paths: &[&[String]]) -> Option<Value> {
+fn copy_selected(json: &Value, paths: &[&[String]]) -> Option<Value> {
     if paths.iter().any(|path| path.is_empty()) {
         return Some(json.clone());
     }
@@ -77,7 +77,7 @@ fn kept(json: &Value, paths: &[&[String]]) -> Option<Value> {
         Value::Object(fields) => {
             let mut some = Map::new();
             for (name, value) in fields {
-                if let Some(value) = kept(value, &below(name)) {
+                if let Some(value) = copy_selected(value, &below(name)) {
                     some.insert(name.clone(), value);
                 }
             }
@@ -86,7 +86,7 @@ fn kept(json: &Value, paths: &[&[String]]) -> Option<Value> {
         Value::Array(values) => {
             let values = values.iter().enumerate();
             let some: Vec<Value> = values
-                .filter_map(|(at, value)| kept(value, &below(&at.to_string())))
+                .filter_map(|(at, value)| copy_selected(value, &below(&at.to_string())))
                 .collect();
             (!some.is_empty()).then_some(Value::Array(some))
         }

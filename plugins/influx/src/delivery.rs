@@ -12,7 +12,7 @@ use crate::{
     endpoint::Endpoint,
     line,
     point::Mapping,
-    response::{Conflict, Culprits, Failure, RefusedLine},
+    response::{Conflict, Failure, RefusedLine, RefusedPoints},
 };
 
 /// Maximum number of different fields whose renaming is logged.
@@ -88,17 +88,17 @@ impl Delivery<'_> {
         &mut self,
         mut points: Points<'p>,
         reason: &str,
-        culprits: Culprits,
+        culprits: RefusedPoints,
     ) -> (Points<'p>, Points<'p>) {
         let count = points.len();
         let (dropped, conflict) = match culprits {
-            Culprits::Lines(refused, has_written_others)
+            RefusedPoints::Lines(refused, has_written_others)
                 if refused.iter().all(|line| line.position < count) =>
             {
                 let rest = self.remove_lines(points, refused, has_written_others);
                 return (rest, Vec::new());
             }
-            Culprits::Conflict(dropped, conflict) => {
+            RefusedPoints::Conflict(dropped, conflict) => {
                 let (suspects, others): (Vec<_>, Vec<_>) = points
                     .into_iter()
                     .partition(|point| key_end(&point.line, &conflict).is_some());
@@ -116,14 +116,14 @@ impl Delivery<'_> {
                     }
                 }
             }
-            Culprits::Oldest(dropped) if (1..count).contains(&dropped) => {
+            RefusedPoints::Oldest(dropped) if (1..count).contains(&dropped) => {
                 // The sort is stable, so points with the same time keep their order.
                 points.sort_by_cached_key(|point| line::time(&point.line));
                 let newer = points.split_off(dropped);
                 return (points, newer);
             }
-            Culprits::Oldest(dropped) => (dropped, None),
-            Culprits::Lines(..) | Culprits::Unknown => (0, None),
+            RefusedPoints::Oldest(dropped) => (dropped, None),
+            RefusedPoints::Lines(..) | RefusedPoints::Unknown => (0, None),
         };
         if count == 1 || dropped >= count {
             let renamed = points

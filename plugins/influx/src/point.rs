@@ -163,7 +163,7 @@ impl Mapping {
             .bytes
             .get_mut(fields_start)
             .ok_or("the message has no field values")? = b' ';
-        let ns = self.own_time(input)?.unwrap_or(accepted_ns);
+        let ns = self.time_from_message(input)?.unwrap_or(accepted_ns);
         // Writing to a vector cannot fail.
         let _ = writeln!(lines.bytes, " {ns}");
         Ok(())
@@ -239,7 +239,7 @@ impl Mapping {
             .map_err(|why| format!("field {:?} {why}", lines.path))
     }
 
-    fn own_time(&self, input: &Input<'_>) -> Result<Option<u64>, String> {
+    fn time_from_message(&self, input: &Input<'_>) -> Result<Option<u64>, String> {
         let Some((template, unit)) = &self.timestamp else {
             return Ok(None);
         };

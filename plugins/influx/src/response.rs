@@ -53,13 +53,13 @@ pub struct Additions {
 pub enum Failure {
     /// The server refuses at least one of the points, or the size of the request. It may have
     /// written the other points.
-    Refused(String, Culprits),
+    Refused(String, RefusedPoints),
     /// The request failed for a reason other than its points, so all of them are retried.
     Unavailable(String),
 }
 
 /// Description of the refused points of a request.
-pub enum Culprits {
+pub enum RefusedPoints {
     /// The lines that the server names, and whether it has written all others.
     Lines(Vec<RefusedLine>, bool),
     /// Number of refused points, and a field type conflict that at least one of them has.
@@ -97,7 +97,7 @@ pub fn interpret(response: &Response, additions: Additions) -> Result<(), Failur
     let reason = describe(&body);
     match status {
         400 | 422 => {}
-        413 => return Err(Failure::Refused(reason, Culprits::Unknown)),
+        413 => return Err(Failure::Refused(reason, RefusedPoints::Unknown)),
         _ => return Err(Failure::Unavailable(reason)),
     }
     let json: Value = serde_json::from_str(&body).unwrap_or_default();
@@ -111,11 +111,12 @@ pub fn interpret(response: &Response, additions: Additions) -> Result<(), Failur
         Limit::Tables => additions.tables,
         Limit::Columns => additions.columns,
     };
-    if let Some(text) = texts.find(|text| limit(text).is_some_and(|it| !is_avoidable(it))) {
+    if let Some(text) = texts.find(|text| exceeded_limit(text).is_some_and(|it| !is_avoidable(it)))
+    {
         return Err(Failure::Unavailable(describe(text)));
     }
     let is_about_points = status == 422
-        || limit(message).is_some()
+        || exceeded_limit(message).is_some()
         || POINT_ERRORS.iter().any(|error| body.contains(error));
     if !is_about_points {
         return Err(Failure::Unavailable(reason));
@@ -132,11 +133,11 @@ pub fn interpret(response: &Response, additions: Additions) -> Result<(), Failur
                 reason: describe(text),
                 conflict: conflict(text),
             });
-            Culprits::Lines(lines.collect(), has_written_others)
+            RefusedPoints::Lines(lines.collect(), has_written_others)
         }
-        (Some(count), Some(conflict)) => Culprits::Conflict(count, conflict),
-        (Some(count), None) if message.contains("retention policy") => Culprits::Oldest(count),
-        _ => Culprits::Unknown,
+        (Some(count), Some(conflict)) => RefusedPoints::Conflict(count, conflict),
+        (Some(count), None) if message.contains("retention policy") => RefusedPoints::Oldest(count),
+        _ => RefusedPoints::Unknown,
     };
     Err(Failure::Refused(reason, culprits))
 }
@@ -167,7 +168,7 @@ fn named_lines<'a>(json: &'a Value, message: &'a str) -> Vec<(usize, &'a str)> {
     lines.unwrap_or_default()
 }
 
-fn limit(text: &str) -> Option<Limit> {
+fn exceeded_limit(text: &str) -> Option<Limit> {
     // Searches only the text before the first quote. Quoted names come from messages, and a name
     // that looks like a limit error would block the queue.
     let quote = text

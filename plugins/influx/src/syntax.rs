@@ -81,7 +81,7 @@ pub fn value(
     };
     // Writing to a vector cannot fail.
     let _ = match (kind, value) {
-        (None | Some(FieldType::Float), Value::Number(_)) if is_plain(text) => {
+        (None | Some(FieldType::Float), Value::Number(_)) if is_copyable_number(text) => {
             line.write_all(text.as_bytes())
         }
         (Some(FieldType::Float), _) | (None, Value::Number(_)) => {
@@ -116,7 +116,7 @@ pub fn value(
 }
 
 /// Returns whether a JSON number can be copied without parsing it.
-fn is_plain(number: &str) -> bool {
+fn is_copyable_number(number: &str) -> bool {
     number.len() < SHORT_NUMBER_BYTES && !number.bytes().any(|byte| matches!(byte, b'e' | b'E'))
 }
 

@@ -57,12 +57,13 @@ pub fn parse(text: &str, unit: TimeUnit) -> Option<u64> {
         TimeUnit::Us => 3,
         TimeUnit::Ns => 0,
     };
-    let ns = scaled(text, decimals).or_else(|| rfc3339::parse(text)?.as_nanos().try_into().ok())?;
+    let ns = scale_decimal(text, decimals)
+        .or_else(|| rfc3339::parse(text)?.as_nanos().try_into().ok())?;
     (ns < i64::MAX as u64).then_some(ns)
 }
 
 /// Multiplies a decimal number by 10 to the power of `decimals`, without the rounding of floats.
-fn scaled(text: &str, decimals: usize) -> Option<u64> {
+fn scale_decimal(text: &str, decimals: usize) -> Option<u64> {
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
     if whole.is_empty()
         || !whole

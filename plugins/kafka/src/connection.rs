@@ -15,14 +15,14 @@ const MAX_RESPONSE_BYTES: usize = 24 << 20;
 
 /// Time limits of one call into the plugin.
 #[derive(Clone, Copy, Default)]
-pub struct Budget {
+pub struct TimeBudget {
     /// Limit for each network operation.
     pub timeout: Duration,
     /// Monotonic time at which the call should end.
     pub deadline: Duration,
 }
 
-impl Budget {
+impl TimeBudget {
     /// Returns the timeout for the next operation.
     fn next(self) -> Duration {
         let left = self.deadline.saturating_sub(clock::monotonic());
@@ -66,7 +66,7 @@ impl Connection {
         address: &Address,
         tls: bool,
         client_id: &str,
-        budget: Budget,
+        budget: TimeBudget,
     ) -> Result<Self, String> {
         let connected = tcp::Connection::connect(&address.host, address.port, budget.next());
         let mut stream = connected.map_err(|error| match error {
@@ -125,7 +125,7 @@ impl Connection {
 
     /// Sleeps for `time` by reading from the idle connection until the read times out. Returns early if the connection
     /// is closed.
-    pub fn pause(&mut self, time: Duration, budget: Budget) -> Result<(), String> {
+    pub fn pause(&mut self, time: Duration, budget: TimeBudget) -> Result<(), String> {
         self.stream.set_timeout(time.min(budget.next()));
         match self.stream.read(1) {
             Ok(bytes) if !bytes.is_empty() => Err(Malformed.into()),
@@ -137,7 +137,7 @@ impl Connection {
     pub fn send(
         &mut self,
         api: Api,
-        budget: Budget,
+        budget: TimeBudget,
         body: impl FnOnce(&mut Vec<u8>, i16),
     ) -> Result<(), String> {
         let version = self.versions.choose(api)?;
@@ -160,7 +160,7 @@ impl Connection {
     }
 
     /// Waits for the response to the last request.
-    pub fn receive(&mut self, budget: Budget) -> Result<Response, String> {
+    pub fn receive(&mut self, budget: TimeBudget) -> Result<Response, String> {
         let (api, version) = self.request;
         let body = self.read_response(budget);
         // A SASL listener closes the connection if the second request doesn't start an authentication.
@@ -190,14 +190,14 @@ impl Connection {
     pub fn call(
         &mut self,
         api: Api,
-        budget: Budget,
+        budget: TimeBudget,
         body: impl FnOnce(&mut Vec<u8>, i16),
     ) -> Result<Response, String> {
         self.send(api, budget, body)?;
         self.receive(budget)
     }
 
-    fn read_response(&mut self, budget: Budget) -> Result<Vec<u8>, String> {
+    fn read_response(&mut self, budget: TimeBudget) -> Result<Vec<u8>, String> {
         self.stream.set_timeout(budget.next());
         let header = self.stream.read_exact(8)?;
         let mut header = Reader(&header);

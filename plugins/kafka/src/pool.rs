@@ -6,7 +6,7 @@ use dunlin_sdk::{clock, metrics};
 
 use crate::{
     config::{Config, MAX_CALL_TIME, Sasl},
-    connection::{Budget, Connection, Response},
+    connection::{Connection, Response, TimeBudget},
     protocol::{api::Api, metadata::Address},
     sasl,
 };
@@ -25,7 +25,7 @@ pub struct Pool {
     tls: bool,
     sasl: Option<Sasl>,
     client_id: String,
-    pub budget: Budget,
+    pub budget: TimeBudget,
     connections: BTreeMap<Address, Connection>,
 }
 
@@ -36,9 +36,9 @@ impl Pool {
             tls: config.tls,
             sasl: config.sasl.clone(),
             client_id: client_id.unwrap_or_else(|| format!("dunlin-{name}")),
-            budget: Budget {
+            budget: TimeBudget {
                 timeout: config.timeout(),
-                ..Budget::default()
+                ..TimeBudget::default()
             },
             connections: BTreeMap::new(),
         }
@@ -53,7 +53,7 @@ impl Pool {
     /// Returns whether a broker supports a type of request.
     pub fn supports(&mut self, address: &Address, api: Api) -> Result<bool, String> {
         self.ensure_connection(address)?;
-        self.with(address, |it| Ok(it.supports(api)))
+        self.with_connection(address, |it| Ok(it.supports(api)))
     }
 
     /// Sends a request. If this succeeds, the caller must call [`Pool::receive`] before it sends another request to the
@@ -66,27 +66,27 @@ impl Pool {
     ) -> Result<(), String> {
         let budget = self.budget;
         if budget.is_spent() {
-            return Err(at(
+            return Err(broker_error(
                 address,
                 &format!("cannot send {} request: timed out", api.name),
             ));
         }
         if self.throttle_time(address) > Duration::ZERO {
-            self.with(address, |it| it.pause(it.throttle_time(), budget))?;
+            self.with_connection(address, |it| it.pause(it.throttle_time(), budget))?;
         }
         self.ensure_connection(address)?;
         let throttled_ms = self.throttle_time(address).as_millis();
         if throttled_ms > TIMER_TOLERANCE_MS {
             let reason = format!("a quota is exceeded, waiting for another {throttled_ms} ms");
-            return Err(at(address, &reason));
+            return Err(broker_error(address, &reason));
         }
-        self.with(address, |it| it.send(api, budget, body))
+        self.with_connection(address, |it| it.send(api, budget, body))
     }
 
     /// Waits for the response to the request that was sent to an address.
     pub fn receive(&mut self, address: &Address) -> Result<Response, String> {
         let budget = self.budget;
-        self.with(address, |it| it.receive(budget))
+        self.with_connection(address, |it| it.receive(budget))
     }
 
     /// Sends a request and waits for its response.
@@ -126,7 +126,9 @@ impl Pool {
         let existing = self.connections.get_mut(address);
         if !existing.is_some_and(Connection::is_usable) {
             self.connections.remove(address);
-            let connection = self.connect(address).map_err(|error| at(address, &error))?;
+            let connection = self
+                .connect(address)
+                .map_err(|error| broker_error(address, &error))?;
             self.connections.insert(address.clone(), connection);
         }
         Ok(())
@@ -148,7 +150,7 @@ impl Pool {
     }
 
     /// Runs an operation on a connection, and closes the connection if it fails.
-    fn with<T>(
+    fn with_connection<T>(
         &mut self,
         address: &Address,
         operation: impl FnOnce(&mut Connection) -> Result<T, String>,
@@ -157,11 +159,11 @@ impl Pool {
         let result = connection.map_or_else(|| Err("not connected".into()), operation);
         result.map_err(|error| {
             self.connections.remove(address);
-            at(address, &error)
+            broker_error(address, &error)
         })
     }
 }
 
-fn at(address: &Address, error: &str) -> String {
+fn broker_error(address: &Address, error: &str) -> String {
     format!("Kafka broker {address}: {error}")
 }

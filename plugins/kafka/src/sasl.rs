@@ -6,7 +6,7 @@ use dunlin_sdk::{clock, random};
 
 use crate::{
     config::{Mechanism, Sasl},
-    connection::{Budget, Connection},
+    connection::{Connection, TimeBudget},
     protocol::{
         api::{SASL_AUTHENTICATE, SASL_HANDSHAKE},
         code::Code,
@@ -19,7 +19,7 @@ const NONCE_BYTES: u32 = 24;
 pub fn authenticate(
     connection: &mut Connection,
     sasl: &Sasl,
-    budget: Budget,
+    budget: TimeBudget,
 ) -> Result<(), String> {
     let (name, scram) = match sasl.mechanism {
         Mechanism::Plain => ("PLAIN", None),
@@ -52,7 +52,11 @@ pub fn authenticate(
 }
 
 /// Sends a message of the mechanism and returns the broker's message.
-fn exchange(connection: &mut Connection, message: &str, budget: Budget) -> Result<Vec<u8>, String> {
+fn exchange(
+    connection: &mut Connection,
+    message: &str,
+    budget: TimeBudget,
+) -> Result<Vec<u8>, String> {
     let start = clock::monotonic();
     let response = connection.call(SASL_AUTHENTICATE, budget, |out, _| {
         out.bytes(message.as_bytes())

@@ -23,12 +23,12 @@ pub struct Filters {
 impl Filters {
     pub(crate) fn to_rules(&self, username: &str) -> Result<Vec<Rule>, String> {
         let mut rules = Rules::default();
-        for write in valid(&self.write, username)? {
+        for write in valid_filters(&self.write, username)? {
             rules.allow(write, Permission::Write)?;
         }
-        let subscribe = valid(&self.subscribe, username)?;
+        let subscribe = valid_filters(&self.subscribe, username)?;
         let subscribe: BTreeSet<_> = subscribe.into_iter().map(strip_share).collect();
-        for read in valid(&self.read, username)? {
+        for read in valid_filters(&self.read, username)? {
             if subscribe.contains(read) {
                 rules.allow(read, Permission::Read)?;
                 continue;
@@ -62,14 +62,14 @@ impl Rules {
             *granted = Permission::ReadWrite;
         }
         if self.by_filter.len() > MAX_RULES || self.bytes > MAX_RULES_BYTES {
-            return Err(too_many());
+            return Err(too_many_rules());
         }
         Ok(())
     }
 }
 
 /// Returns the distinct filters, without those that the broker would refuse.
-fn valid<'f>(filters: &'f [String], username: &str) -> Result<BTreeSet<&'f str>, String> {
+fn valid_filters<'f>(filters: &'f [String], username: &str) -> Result<BTreeSet<&'f str>, String> {
     let is_valid = |it: &&str| topic::is_filter(it) && it.split('/').count() <= MAX_LEVELS;
     let filters = filters.iter().map(String::as_str);
     let (valid, invalid): (BTreeSet<_>, _) = filters.partition(is_valid);
@@ -79,7 +79,7 @@ fn valid<'f>(filters: &'f [String], username: &str) -> Result<BTreeSet<&'f str>,
         ));
     }
     if valid.len() > MAX_RULES {
-        return Err(too_many());
+        return Err(too_many_rules());
     }
     Ok(valid)
 }
@@ -93,7 +93,7 @@ fn strip_share(filter: &str) -> &str {
     }
 }
 
-fn too_many() -> String {
+fn too_many_rules() -> String {
     let kib = MAX_RULES_BYTES >> 10;
     format!("the user has more than {MAX_RULES} rules or {kib} KiB of them; use wildcards")
 }
@@ -196,7 +196,7 @@ mod tests {
     #[test]
     fn filters_that_the_broker_would_refuse_are_ignored() {
         let filters = ["", "a#", &"/".repeat(MAX_LEVELS), "a/#"].map(String::from);
-        assert_eq!(valid(&filters, "a"), Ok(["a/#"].into()));
+        assert_eq!(valid_filters(&filters, "a"), Ok(["a/#"].into()));
     }
 
     #[test]
@@ -210,7 +210,7 @@ mod tests {
             filters.to_rules("a").map(|rules| rules.len())
         };
         assert_eq!(rules(32, 1), Ok(MAX_RULES));
-        assert_eq!(rules(33, 1), Err(too_many()));
-        assert_eq!(rules(32, 300), Err(too_many()));
+        assert_eq!(rules(33, 1), Err(too_many_rules()));
+        assert_eq!(rules(32, 300), Err(too_many_rules()));
     }
 }

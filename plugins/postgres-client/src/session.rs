@@ -84,8 +84,10 @@ impl Session {
     /// Switches to TLS. Must be called before any other request.
     pub fn start_tls(&mut self) -> Result<(), Error> {
         self.send(Request::default().ssl_request())?;
-        match self.limited(CANNOT_READ, |it| it.read_exact(1))?[..] {
-            [b'S'] => self.limited("cannot encrypt the connection", tcp::Connection::start_tls),
+        match self.run_with_timeout(CANNOT_READ, |it| it.read_exact(1))?[..] {
+            [b'S'] => {
+                self.run_with_timeout("cannot encrypt the connection", tcp::Connection::start_tls)
+            }
             [b'N'] => Err(Error::Other(
                 "the server doesn't support TLS; enable it there, or set tls = false".into(),
             )),
@@ -116,7 +118,7 @@ impl Session {
     }
 
     pub fn send(&mut self, request: &Request) -> Result<(), Error> {
-        self.limited("cannot send a request", |it| {
+        self.run_with_timeout("cannot send a request", |it| {
             it.write_all(request.as_bytes())
         })
     }
@@ -242,7 +244,7 @@ impl Session {
         self.body.clear();
         while count > 0 {
             if self.consumed == self.input.len() {
-                self.input = self.limited(CANNOT_READ, |it| it.read(READ_BYTES))?;
+                self.input = self.run_with_timeout(CANNOT_READ, |it| it.read(READ_BYTES))?;
                 self.consumed = 0;
                 if self.input.is_empty() {
                     return Err(Error::Other("the server closed the connection".into()));
@@ -259,7 +261,7 @@ impl Session {
     }
 
     /// Runs an operation within the time limits. Its errors start with `failure`.
-    fn limited<T>(
+    fn run_with_timeout<T>(
         &mut self,
         failure: &'static str,
         operation: impl FnOnce(&mut tcp::Connection) -> Result<T, tcp::Error>,

@@ -16,9 +16,9 @@ pub struct Config {
     pub password: Option<String>,
     pub database: Option<String>,
     pub statement: Statement,
-    #[serde(default = "enabled")]
+    #[serde(default = "default_true")]
     pub tls: bool,
-    #[serde(default = "enabled")]
+    #[serde(default = "default_true")]
     pub deduplicate: bool,
     #[serde(default = "default_progress_table")]
     pub progress_table: String,
@@ -64,7 +64,7 @@ impl Config {
     }
 }
 
-fn enabled() -> bool {
+fn default_true() -> bool {
     true
 }
 

@@ -24,7 +24,7 @@ const TIMES_AND_IDS: [Oid; 4] = [1082, 1114, 1184, 2950];
 /// Furthest step of a statement that a control row has passed. A control row has harmless values, and shows whether the
 /// statement itself works.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Passed {
+pub enum PassedStep {
     Nothing,
     /// The server has converted the parameters, and evaluated the expressions that only depend on them.
     Bind,
@@ -33,15 +33,15 @@ pub enum Passed {
     Everything,
 }
 
-impl Passed {
+impl PassedStep {
     /// Returns whether the control row has passed the step at which another row has failed.
     pub fn covers(self, error: &ServerError) -> bool {
         let needed = if !error.is_after_bind {
-            Passed::Bind
+            PassedStep::Bind
         } else if error.has_context {
-            Passed::Everything
+            PassedStep::Everything
         } else {
-            Passed::Checks
+            PassedStep::Checks
         };
         self >= needed
     }
@@ -64,8 +64,8 @@ impl Control<'_> {
         session: &mut Session,
         mut rows: Rows<'_>,
         failed: &Input<'_>,
-    ) -> Result<Passed, Error> {
-        let mut passed = Passed::Nothing;
+    ) -> Result<PassedStep, Error> {
+        let mut passed = PassedStep::Nothing;
         if let Some(written) = self.written.and_then(|row| rows.restore(row)) {
             let result = self.attempt(session, |request| {
                 request
@@ -73,16 +73,16 @@ impl Control<'_> {
                     .run("SET CONSTRAINTS ALL IMMEDIATE", &[]);
             })?;
             passed = match result {
-                Ok(answer) if !answer.has_no_effect => Passed::Everything,
+                Ok(answer) if !answer.has_no_effect => PassedStep::Everything,
                 // A plain INSERT can only have no effect because of ON CONFLICT DO NOTHING, so the row has passed all
                 // checks.
-                Ok(_) if self.statement.max_rows() > 1 => Passed::Checks,
-                Ok(_) => Passed::Bind,
+                Ok(_) if self.statement.max_rows() > 1 => PassedStep::Checks,
+                Ok(_) => PassedStep::Bind,
                 Err(error) if error.code == UNIQUE_VIOLATION && !error.has_context => {
-                    Passed::Checks
+                    PassedStep::Checks
                 }
-                Err(error) if error.is_after_bind => Passed::Bind,
-                Err(_) => Passed::Nothing,
+                Err(error) if error.is_after_bind => PassedStep::Bind,
+                Err(_) => PassedStep::Nothing,
             };
         }
         let selections: [fn(Oid) -> bool; 2] = [
@@ -91,11 +91,12 @@ impl Control<'_> {
         ];
         for is_replaced in selections {
             let row = rows.count();
-            if passed == Passed::Nothing && rows.push_replacing(0, failed, is_replaced).is_ok() {
+            if passed == PassedStep::Nothing && rows.push_replacing(0, failed, is_replaced).is_ok()
+            {
                 let result = self.attempt(session, |request| {
                     request.bind(rows.parameters(row..row + 1));
                 })?;
-                passed = result.map_or(Passed::Nothing, |_| Passed::Bind);
+                passed = result.map_or(PassedStep::Nothing, |_| PassedStep::Bind);
             }
         }
         Ok(passed)

@@ -11,7 +11,7 @@ use dunlin_sdk::{clock, connector::Batch, template::Input};
 
 use crate::{
     config::Config,
-    control::{Control, Passed},
+    control::{Control, PassedStep},
     progress::Progress,
     rows::{Rows, SavedRow},
 };
@@ -47,7 +47,7 @@ struct Pass {
 
 impl Pipeline<'_> {
     /// Adds all rows to a request, with up to `group` rows in each execution. One error aborts the transaction.
-    pub fn together(&self, request: &mut Request, group: usize) {
+    pub fn add_all_rows(&self, request: &mut Request, group: usize) {
         // Reserves space for the values, plus an estimate for the headers of protocol messages and the SQL text.
         request.reserve(self.rows.encoded_bytes() + 32 * self.rows.count() + 4096);
         let mut prepared_rows = 0;
@@ -63,7 +63,11 @@ impl Pipeline<'_> {
 
     /// Writes each row in its own subtransaction, and adds the invalid ones to `progress`. If that takes longer than
     /// the timeout, stops early and reduces the number of messages in `progress`.
-    pub fn isolated(&self, session: &mut Session, progress: &mut Progress) -> Result<(), Error> {
+    pub fn write_isolated(
+        &self,
+        session: &mut Session,
+        progress: &mut Progress,
+    ) -> Result<(), Error> {
         let mut request = Request::default();
         request
             .run("SAVEPOINT batch", &[])
@@ -107,7 +111,7 @@ impl Pipeline<'_> {
             written: self.written,
         };
         let passed = if first.has_written {
-            Passed::Nothing
+            PassedStep::Nothing
         } else {
             control.run(session, self.rows.empty(), &failed)?
         };

@@ -145,7 +145,7 @@ pub fn lock(request: &mut Request, table: &str, batch: u64, connector: &str) {
 }
 
 /// Adds the statement that marks a transaction for [`end_earlier_attempts`].
-pub fn mark(request: &mut Request, batch: u64) {
+pub fn mark_transaction(request: &mut Request, batch: u64) {
     request.run(
         "SELECT pg_try_advisory_xact_lock_shared($1::bigint)",
         &[&key(batch)],

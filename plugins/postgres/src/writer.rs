@@ -118,7 +118,7 @@ impl Writer<'_> {
         request
             .run("BEGIN", &[])
             .run(SETTINGS, &[&timeouts[0], &timeouts[1]]);
-        progress::mark(&mut request, batch.id);
+        progress::mark_transaction(&mut request, batch.id);
         if config.deduplicate {
             progress::lock(&mut request, &config.progress_table, batch.id, self.name);
         }
@@ -199,9 +199,9 @@ impl Writer<'_> {
     ) -> Result<(), Error> {
         let mut request = Request::default();
         match mode {
-            Mode::Combined => pipeline.together(&mut request, self.config.statement.max_rows()),
-            Mode::Single => pipeline.together(&mut request, 1),
-            Mode::Isolated => pipeline.isolated(self.session, progress)?,
+            Mode::Combined => pipeline.add_all_rows(&mut request, self.config.statement.max_rows()),
+            Mode::Single => pipeline.add_all_rows(&mut request, 1),
+            Mode::Isolated => pipeline.write_isolated(self.session, progress)?,
         }
         if self.config.deduplicate {
             let table = &self.config.progress_table;

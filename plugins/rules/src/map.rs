@@ -39,7 +39,7 @@ pub fn map(rules: &[Rule], direction: Direction, batch: &[Message]) -> Result<Ve
             };
             for result in results {
                 let output = result.map_err(|error| format!("rules[{index}]: {error}"))?;
-                let new = complete(output, rule, message);
+                let new = message_from_output(output, rule, message);
                 mapped.push(match unreplaced.take() {
                     Some(origin) => Mapped::Replace(origin, new),
                     None => Mapped::Add(new),
@@ -67,7 +67,11 @@ fn input(message: &Message, timestamp_ms: Option<u64>) -> Input<'_> {
 
 /// Creates a message from a rule's output and the properties of the original message, including those with which
 /// bridges detect loops.
-fn complete(Output { topic, payload }: Output, rule: &Rule, original: &Message) -> Message {
+fn message_from_output(
+    Output { topic, payload }: Output,
+    rule: &Rule,
+    original: &Message,
+) -> Message {
     let is_same_payload = payload == original.payload;
     Message {
         topic,

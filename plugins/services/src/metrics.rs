@@ -37,7 +37,7 @@ impl PluginMetrics {
 
     /// Adds to a counter, which starts at 0.
     pub fn add(&self, name: &str, amount: u64) {
-        self.with(name, MetricValue::Counter(0), |metric| {
+        self.update(name, MetricValue::Counter(0), |metric| {
             if let MetricValue::Counter(sum) = metric {
                 *sum = sum.saturating_add(amount);
             }
@@ -46,7 +46,7 @@ impl PluginMetrics {
 
     /// Sets a gauge.
     pub fn set(&self, name: &str, value: f64) {
-        self.with(name, MetricValue::Gauge(value), |metric| {
+        self.update(name, MetricValue::Gauge(value), |metric| {
             if let MetricValue::Gauge(old) = metric {
                 *old = value;
             }
@@ -64,7 +64,7 @@ impl PluginMetrics {
 
     /// Updates a metric. Inserts it with the value `first` if it is new and the limit isn't
     /// reached.
-    fn with(&self, name: &str, first: MetricValue, change: impl FnOnce(&mut MetricValue)) {
+    fn update(&self, name: &str, first: MetricValue, change: impl FnOnce(&mut MetricValue)) {
         if name.is_empty() || name.len() > MAX_NAME_BYTES {
             return;
         }

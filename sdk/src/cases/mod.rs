@@ -62,7 +62,7 @@ pub mod write;
 /// # Panics
 /// If a test case fails, or if the configuration or a test case is invalid.
 pub fn auth<P: Auth>(config: &str, cases: &str) {
-    for case in all(cases) {
+    for case in parse_cases(cases) {
         let mut plugin = configured::<P>(config);
         case.read(Network::install(&case.json));
         let request = case.read(read::request(&case.json["authenticate"]));
@@ -85,7 +85,7 @@ pub fn auth<P: Auth>(config: &str, cases: &str) {
 /// # Panics
 /// If a test case fails, or if the configuration or a test case is invalid.
 pub fn acl<P: Acl>(config: &str, cases: &str) {
-    for case in all(cases) {
+    for case in parse_cases(cases) {
         let mut plugin = configured::<P>(config);
         let asked = &case.json["authorize"];
         let client = case.read(read::client(&asked["client"]));
@@ -109,7 +109,7 @@ pub fn acl<P: Acl>(config: &str, cases: &str) {
 /// # Panics
 /// If a test case fails, or if the configuration or a test case is invalid.
 pub fn filter<P: Filter>(config: &str, cases: &str) {
-    for case in all(cases) {
+    for case in parse_cases(cases) {
         let mut plugin = configured::<P>(config);
         let published = &case.json["publish"];
         let client = case.read(read::client(&published["client"]));
@@ -129,7 +129,7 @@ pub fn filter<P: Filter>(config: &str, cases: &str) {
 /// # Panics
 /// If a test case fails, or if the configuration or a test case is invalid.
 pub fn bridge<P: Bridge>(config: &str, cases: &str) {
-    for case in all(cases) {
+    for case in parse_cases(cases) {
         let mut plugin = configured::<P>(config);
         let out = !case.json["egress"].is_null();
         let asked = &case.json[if out { "egress" } else { "ingress" }];
@@ -163,7 +163,7 @@ pub fn bridge<P: Bridge>(config: &str, cases: &str) {
 /// # Panics
 /// If a test case fails, or if the configuration or a test case is invalid.
 pub fn connector<P: Connector>(config: &str, cases: &str) {
-    for case in all(cases) {
+    for case in parse_cases(cases) {
         let mut plugin = configured::<P>(config);
         let found = case.read(connector::run(&mut plugin, &case.json));
         case.compare(&compare::generalize(found, &case.json["expect"]));
@@ -193,7 +193,7 @@ struct Case {
     json: Value,
 }
 
-fn all(cases: &str) -> impl Iterator<Item = Case> {
+fn parse_cases(cases: &str) -> impl Iterator<Item = Case> {
     read::lines(cases).map(|(line_number, line)| {
         let json: Value = match serde_json::from_str(line) {
             Ok(json) => json,

@@ -62,11 +62,11 @@ impl fmt::Display for Number {
 impl Operation {
     /// Returns the result, or `None` if it exceeds the range of floating-point numbers.
     pub fn apply(self, input: Number) -> Option<Number> {
-        let exact = self.exact(input).map(Number::Integer);
-        exact.or_else(|| Number::finite(self.approximate(input.to_float())?))
+        let exact = self.apply_to_integer(input).map(Number::Integer);
+        exact.or_else(|| Number::finite(self.apply_to_float(input.to_float())?))
     }
 
-    fn exact(self, input: Number) -> Option<i128> {
+    fn apply_to_integer(self, input: Number) -> Option<i128> {
         use Number::Integer;
         match (input, self) {
             (Integer(a), Self::Add(Integer(b))) => a.checked_add(b),
@@ -78,22 +78,22 @@ impl Operation {
         }
     }
 
-    fn approximate(self, input: f64) -> Option<f64> {
+    fn apply_to_float(self, input: f64) -> Option<f64> {
         match self {
             Self::Add(term) => sum(input, term.to_float()),
             Self::Subtract(term) => sum(input, -term.to_float()),
-            Self::Multiply(factor) => significant(input * factor.to_float()),
-            Self::Divide(divisor) => significant(input / divisor.to_float()),
+            Self::Multiply(factor) => round_significant(input * factor.to_float()),
+            Self::Divide(divisor) => round_significant(input / divisor.to_float()),
             Self::Round(_) if input.fract() == 0.0 => Some(input),
             Self::Round(decimals) => {
                 let scale = 10_u64.pow(decimals) as f64;
-                significant(significant(input * scale)?.round() / scale)
+                round_significant(round_significant(input * scale)?.round() / scale)
             }
         }
     }
 }
 
-fn significant(number: f64) -> Option<f64> {
+fn round_significant(number: f64) -> Option<f64> {
     let decimals = f64::DIGITS as usize - 1;
     format!("{number:.decimals$e}").parse().ok()
 }
@@ -103,5 +103,5 @@ fn significant(number: f64) -> Option<f64> {
 fn sum(a: f64, b: f64) -> Option<f64> {
     let larger = a.abs().max(b.abs()).max(f64::MIN_POSITIVE);
     let decimals = (f64::from(f64::DIGITS - 1) - larger.log10().floor()).max(0.0) as usize;
-    significant(format!("{:.decimals$}", a + b).parse().ok()?)
+    round_significant(format!("{:.decimals$}", a + b).parse().ok()?)
 }

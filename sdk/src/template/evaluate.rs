@@ -6,7 +6,7 @@ use super::{
     arithmetic::{Number, Operation},
     error::Reason,
     escape::MAX_OUTPUT_BYTES,
-    format::{MAX_TIME_MS, Short},
+    format::{MAX_TIME_MS, ShortText},
     input::Input,
     path::find,
     syntax::{Filter, Placeholder, Source, Step},
@@ -31,8 +31,8 @@ pub enum Expected {
 /// Value of a placeholder. Computed numbers and times stay on the stack.
 pub enum Evaluated<'a> {
     Value(Value<'a>),
-    Number(Short),
-    Time(Short),
+    Number(ShortText),
+    Time(ShortText),
 }
 
 impl<'a> Evaluated<'a> {
@@ -118,17 +118,19 @@ fn evaluate_with<'a, 'm: 'a>(
             (Filter::UrlEncode, Ok(value)) => Ok(encode(&value, encoding::percent)?),
             (Filter::Calculate(operation), Ok(value)) => calculate(&value, *operation),
             (Filter::FromSeconds, Ok(value)) => {
-                time_in_seconds(&value).map(|ms| Evaluated::Number(Short::integer(ms)))
+                time_in_seconds(&value).map(|ms| Evaluated::Number(ShortText::integer(ms)))
             }
             (Filter::FromRfc3339, Ok(value)) => {
-                time_in_rfc3339(&value).map(|ms| Evaluated::Number(Short::integer(ms)))
+                time_in_rfc3339(&value).map(|ms| Evaluated::Number(ShortText::integer(ms)))
             }
-            (Filter::Rfc3339, Ok(value)) => time(&value).map(Short::rfc3339).map(Evaluated::Time),
-            (Filter::Date, Ok(value)) => time(&value).map(Short::date).map(Evaluated::Time),
+            (Filter::Rfc3339, Ok(value)) => {
+                time(&value).map(ShortText::rfc3339).map(Evaluated::Time)
+            }
+            (Filter::Date, Ok(value)) => time(&value).map(ShortText::date).map(Evaluated::Time),
             (Filter::Seconds, Ok(value)) => {
                 // Doesn't refuse values that look like seconds, because the value may be a
                 // duration, such as an uptime.
-                milliseconds(&value).map(|ms| Evaluated::Number(Short::integer(ms / 1_000)))
+                milliseconds(&value).map(|ms| Evaluated::Number(ShortText::integer(ms / 1_000)))
             }
         };
     }
@@ -181,7 +183,7 @@ fn lookup<'a, 'm: 'a>(
         Value::Bytes(_) if expected != Expected::Any => Err(Reason::NotUtf8),
         value => Ok(value),
     };
-    let integer = |number| Evaluated::Number(Short::integer(number));
+    let integer = |number| Evaluated::Number(ShortText::integer(number));
     let value = match source {
         Source::Topic => text(Some(fields.topic)),
         Source::Level(index) | Source::SingleWildcard(index) => {

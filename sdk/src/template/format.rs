@@ -5,15 +5,15 @@ pub const MAX_TIME_MS: u64 = 253_402_300_799_999;
 
 /// Formatted number or time, stored without allocation.
 #[derive(Clone, Copy, Default)]
-pub struct Short {
+pub struct ShortText {
     bytes: [u8; 24],
     length: usize,
 }
 
-impl Short {
+impl ShortText {
     pub fn integer(number: u64) -> Self {
         let digits = number.checked_ilog10().unwrap_or(0) as usize + 1;
-        Short::default().digits(number, digits)
+        ShortText::default().digits(number, digits)
     }
 
     /// Formats a time up to [`MAX_TIME_MS`] as `YYYY-MM-DD`.
@@ -26,14 +26,16 @@ impl Short {
         let month = (5 * day + 2) / 153;
         let day = day - (153 * month + 2) / 5 + 1;
         let year = era * 400 + year + u64::from(month >= 10);
-        let text = Short::default().digits(year, 4).byte(b'-');
+        let text = ShortText::default().digits(year, 4).byte(b'-');
         let text = text.digits((month + 2) % 12 + 1, 2);
         text.byte(b'-').digits(day, 2)
     }
 
     /// Formats a time up to [`MAX_TIME_MS`] as `YYYY-MM-DDThh:mm:ss.sssZ`.
     pub fn rfc3339(ms: u64) -> Self {
-        let text = Short::date(ms).byte(b'T').digits(ms / 3_600_000 % 24, 2);
+        let text = ShortText::date(ms)
+            .byte(b'T')
+            .digits(ms / 3_600_000 % 24, 2);
         let text = text.byte(b':').digits(ms / 60_000 % 60, 2);
         let text = text.byte(b':').digits(ms / 1_000 % 60, 2);
         text.byte(b'.').digits(ms % 1_000, 3).byte(b'Z')

@@ -113,7 +113,7 @@ impl Template {
     /// If it contains `{timestamp}`, or fails [`Template::check_no_metadata`].
     pub fn check_no_timestamp(&self) -> Result<(), ParseError> {
         let reason = "{timestamp} is only available in connectors and webhooks";
-        self.refuse(|source| *source == Source::Timestamp, reason)?;
+        self.refuse_placeholders(|source| *source == Source::Timestamp, reason)?;
         self.check_no_metadata()
     }
 
@@ -125,10 +125,14 @@ impl Template {
     pub fn check_no_metadata(&self) -> Result<(), ParseError> {
         let reason =
             "this placeholder is only available for messages that connectors and webhooks send";
-        self.refuse(|source| matches!(source, Source::Metadata(_)), reason)
+        self.refuse_placeholders(|source| matches!(source, Source::Metadata(_)), reason)
     }
 
-    fn refuse(&self, is_refused: fn(&Source) -> bool, reason: &str) -> Result<(), ParseError> {
+    fn refuse_placeholders(
+        &self,
+        is_refused: fn(&Source) -> bool,
+        reason: &str,
+    ) -> Result<(), ParseError> {
         match self.placeholders().find(|it| is_refused(&it.source)) {
             Some(Placeholder { span, .. }) => Err(ParseError::new(&self.text, span.start, reason)),
             None => Ok(()),
@@ -196,7 +200,7 @@ impl Template {
     /// # Errors
     /// If a value is missing or binary, or the result is too long.
     pub fn text<'a, 'm: 'a>(&'a self, input: &Input<'m>) -> Result<Cow<'a, str>, RenderError> {
-        Ok(match self.detached(input, Expected::Text)? {
+        Ok(match self.detached_value(input, Expected::Text)? {
             Value::Text(text) | Value::Number(text) => text,
             Value::Json(json) => json.into(),
             Value::Bool(true) => "true".into(),
@@ -213,7 +217,7 @@ impl Template {
     /// If a value is missing, or the result is too long. Objects and arrays in `{sparkplug}` need
     /// [`Template::value_in`].
     pub fn value<'a, 'm: 'a>(&'a self, input: &Input<'m>) -> Result<Value<'a>, RenderError> {
-        self.detached(input, Expected::Any)
+        self.detached_value(input, Expected::Any)
     }
 
     /// Returns the value like [`Template::value`], but parses `{payload}` as JSON.
@@ -222,7 +226,7 @@ impl Template {
     /// If a value is missing or binary, the payload is not JSON, or the result is too long. Objects
     /// and arrays in `{sparkplug}` need [`Template::json_in`].
     pub fn json<'a, 'm: 'a>(&'a self, input: &Input<'m>) -> Result<Value<'a>, RenderError> {
-        self.detached(input, Expected::Json)
+        self.detached_value(input, Expected::Json)
     }
 
     /// Returns the value like [`Template::value`], but borrows the input, which owns the objects and
@@ -231,7 +235,7 @@ impl Template {
     /// # Errors
     /// If a value is missing, or the result is too long.
     pub fn value_in<'a>(&'a self, input: &'a Input<'_>) -> Result<Value<'a>, RenderError> {
-        self.typed(input, |it| evaluate(it, input, Expected::Any))
+        self.typed_value(input, |it| evaluate(it, input, Expected::Any))
     }
 
     /// Returns the value like [`Template::value_in`], but parses `{payload}` as JSON.
@@ -239,7 +243,7 @@ impl Template {
     /// # Errors
     /// If a value is missing or binary, the payload is not JSON, or the result is too long.
     pub fn json_in<'a>(&'a self, input: &'a Input<'_>) -> Result<Value<'a>, RenderError> {
-        self.typed(input, |it| evaluate(it, input, Expected::Json))
+        self.typed_value(input, |it| evaluate(it, input, Expected::Json))
     }
 
     /// Returns the items of the array or object that the template selects, for [`Input::for_item`].
@@ -254,15 +258,15 @@ impl Template {
         })
     }
 
-    fn detached<'a, 'm: 'a>(
+    fn detached_value<'a, 'm: 'a>(
         &'a self,
         input: &Input<'m>,
         expected: Expected,
     ) -> Result<Value<'a>, RenderError> {
-        self.typed(input, |it| evaluate_detached(it, input, expected))
+        self.typed_value(input, |it| evaluate_detached(it, input, expected))
     }
 
-    fn typed<'a>(
+    fn typed_value<'a>(
         &'a self,
         input: &Input<'_>,
         evaluate: impl FnOnce(&'a Placeholder) -> Result<Evaluated<'a>, Reason>,

@@ -85,9 +85,9 @@ impl<'a> Value<'a> {
     /// Splits an array or an object.
     pub(super) fn items(&self) -> Result<Vec<Item<'a>>, Reason> {
         if let Some(elements) = self.elements() {
-            return bounded(elements.map(|value| Item { key: None, value }));
+            return collect_bounded(elements.map(|value| Item { key: None, value }));
         }
-        let members = bounded(self.members().ok_or(Reason::NotSplittable)?)?;
+        let members = collect_bounded(self.members().ok_or(Reason::NotSplittable)?)?;
         let mut items: Vec<Item<'a>> = Vec::with_capacity(members.len());
         let mut positions = HashMap::with_capacity(members.len());
         for (name, value) in members {
@@ -153,7 +153,7 @@ impl<'a> Iterator for Members<'a> {
     }
 }
 
-fn bounded<T>(items: impl Iterator<Item = T>) -> Result<Vec<T>, Reason> {
+fn collect_bounded<T>(items: impl Iterator<Item = T>) -> Result<Vec<T>, Reason> {
     let items: Vec<_> = items.take(MAX_ITEMS + 1).collect();
     if items.len() > MAX_ITEMS {
         return Err(Reason::TooManyItems(MAX_ITEMS));

@@ -4,7 +4,7 @@ use std::{cmp::Reverse, collections::BTreeSet, ops::ControlFlow};
 
 use crate::protocol::{
     fetch::{Aborted, Fetched},
-    offsets::Mark,
+    offsets::LogPosition,
     records::{Header, Record},
     wire::Reader,
 };
@@ -17,11 +17,11 @@ pub struct Buffer {
     aborted: Vec<Aborted>,
     /// Producers whose current transaction is aborted.
     aborting: BTreeSet<i64>,
-    current: Option<Current>,
+    current: Option<CurrentBatch>,
 }
 
 /// Record batch that is being read.
-struct Current {
+struct CurrentBatch {
     header: Header,
     records: Vec<u8>,
     consumed: usize,
@@ -45,7 +45,7 @@ impl Buffer {
     /// and aborted records. If `accept` returns `Break`, that record stays in the buffer.
     pub fn read(
         &mut self,
-        next: &mut Mark,
+        next: &mut LogPosition,
         mut accept: impl FnMut(&Record) -> ControlFlow<()>,
     ) -> Result<ControlFlow<()>, String> {
         loop {
@@ -60,7 +60,7 @@ impl Buffer {
                         if accept(&record).is_break() {
                             return Ok(ControlFlow::Break(()));
                         }
-                        *next = Mark {
+                        *next = LogPosition {
                             offset: record.offset + 1,
                             epoch,
                         };
@@ -69,7 +69,7 @@ impl Buffer {
                 }
                 let offset = current.header.next_offset;
                 if offset >= next.offset {
-                    *next = Mark { offset, epoch };
+                    *next = LogPosition { offset, epoch };
                 }
                 self.current = None;
             }
@@ -90,7 +90,7 @@ impl Buffer {
                 self.aborting.remove(&producer_id);
             }
             let skip = is_aborted || header.is_control() || header.count == 0;
-            self.current = Some(Current {
+            self.current = Some(CurrentBatch {
                 header,
                 records: if skip {
                     Vec::new()

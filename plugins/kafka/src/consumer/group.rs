@@ -9,7 +9,7 @@ use crate::{
         api::{Api, FIND_COORDINATOR, OFFSET_COMMIT, OFFSET_FETCH},
         code::Code,
         metadata::{self, Address},
-        offsets::{self, Commit, Mark},
+        offsets::{self, Commit, LogPosition},
     },
 };
 
@@ -36,7 +36,7 @@ impl Group {
         cluster: &mut Cluster,
         topic: &str,
         count: i32,
-    ) -> Result<BTreeMap<i32, (Mark, String)>, String> {
+    ) -> Result<BTreeMap<i32, (LogPosition, String)>, String> {
         let partitions: Vec<_> = (0..count).map(|partition| (topic, partition, ())).collect();
         let body =
             |out: &mut Vec<u8>, _, group: &str| offsets::encode_fetch(out, group, &partitions);

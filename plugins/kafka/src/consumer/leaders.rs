@@ -7,7 +7,7 @@ use crate::{
     protocol::{
         api::{LIST_OFFSETS, OFFSET_FOR_LEADER_EPOCH},
         metadata::Address,
-        offsets::{self, Edge, Mark},
+        offsets::{self, Edge, LogPosition},
     },
 };
 
@@ -17,7 +17,7 @@ pub fn list_offsets(
     topic: &str,
     partitions: &[i32],
     edge: Edge,
-) -> Result<BTreeMap<i32, Mark>, String> {
+) -> Result<BTreeMap<i32, LogPosition>, String> {
     let mut requests = BTreeMap::<Address, Vec<_>>::new();
     for &partition in partitions {
         let (address, epoch) = cluster
@@ -49,7 +49,7 @@ pub fn list_offsets(
 }
 
 /// End of an epoch in a leader's log, `None` if the leader cannot tell, or the reason why it hasn't answered.
-pub type EpochEnd = Result<Option<Mark>, String>;
+pub type EpochEnd = Result<Option<LogPosition>, String>;
 
 /// Asks a partition leader for the offsets at which leader epochs end. Each entry of the request contains the expected
 /// current leader epoch and the epoch to look up. Returns one result for each entry.

@@ -14,7 +14,7 @@ use crate::{
     protocol::{
         code::Code,
         metadata::Address,
-        offsets::{Edge, Mark},
+        offsets::{Edge, LogPosition},
     },
 };
 
@@ -31,11 +31,11 @@ pub struct Topic {
 
 pub struct Position {
     /// Position of the next record to return to the host.
-    pub next: Mark,
+    pub next: LogPosition,
     /// Position up to which the MQTT broker has stored all records.
-    pub confirmed: Mark,
+    pub confirmed: LogPosition,
     /// Position that is committed in the consumer group.
-    pub committed: Option<Mark>,
+    pub committed: Option<LogPosition>,
     /// Whether Kafka has answered `OFFSET_OUT_OF_RANGE` for the position `next`.
     pub out_of_range: bool,
     /// Latest leader epoch for which `next` has been checked for log truncation.
@@ -48,7 +48,7 @@ impl Position {
         (0..leader_epoch).contains(&self.next.epoch) && self.checked_epoch != leader_epoch
     }
 
-    fn reset(&mut self, topic: &str, partition: i32, reason: &str, next: Mark) {
+    fn reset(&mut self, topic: &str, partition: i32, reason: &str, next: LogPosition) {
         log::warn(format!(
             "offset {} of topic {topic}, partition {partition} {reason}, continuing at offset {}",
             self.next.offset, next.offset
@@ -75,7 +75,9 @@ impl Topic {
         group: &mut Group,
         start: Edge,
     ) -> Result<(), String> {
-        let count = self.identify(cluster).map_err(|code| code.to_string())?;
+        let count = self
+            .check_origin(cluster)
+            .map_err(|code| code.to_string())?;
         let added = self.add_partitions(cluster, group, count, start);
         // Handles truncations first. Resetting an out-of-range position to the end of the log would skip the records
         // that were written after the truncation.
@@ -87,7 +89,7 @@ impl Topic {
 
     /// Discards the positions if the topic has been created again or is in another cluster. Returns the number of
     /// partitions.
-    fn identify(&mut self, cluster: &Cluster) -> Result<usize, Code> {
+    fn check_origin(&mut self, cluster: &Cluster) -> Result<usize, Code> {
         let topic = cluster.topic(&self.name).inspect_err(|code| {
             if *code == Code::UNKNOWN_TOPIC_OR_PARTITION {
                 self.is_new = true;

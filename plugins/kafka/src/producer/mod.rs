@@ -19,8 +19,8 @@ mod work;
 use crate::{cluster::Cluster, config::Config};
 use round::Round;
 use sequences::Sequences;
-use unknown::Unknown;
-use work::Work;
+use unknown::RefusedDestinations;
+use work::BatchState;
 
 /// Pauses before successive retries of failed Produce requests. They are long enough for Kafka to create a topic or
 /// move a leader. If a problem lasts longer, the host retries the batch.
@@ -34,9 +34,9 @@ const RETRY_PAUSES: [Duration; 4] = [
 pub struct Producer {
     cluster: Cluster,
     sequences: Sequences,
-    unknown: Unknown,
+    unknown: RefusedDestinations,
     /// State of the last batch, if the host has to retry some of its messages.
-    unfinished: Option<Work>,
+    unfinished: Option<BatchState>,
 }
 
 impl Producer {
@@ -44,7 +44,7 @@ impl Producer {
         Producer {
             cluster: Cluster::new(config, name),
             sequences: Sequences::default(),
-            unknown: Unknown::default(),
+            unknown: RefusedDestinations::default(),
             unfinished: None,
         }
     }
@@ -90,7 +90,7 @@ impl Producer {
     }
 
     /// Returns the state of the batch's previous attempt, or renders the batch.
-    fn resume(&mut self, config: &Config, batch: &Batch) -> Result<Work, String> {
+    fn resume(&mut self, config: &Config, batch: &Batch) -> Result<BatchState, String> {
         match self.unfinished.take() {
             Some(work)
                 if work.batch_id == batch.id && work.outcomes.len() == batch.messages.len() =>
@@ -104,6 +104,6 @@ impl Producer {
         }
         self.sequences.trim();
         self.unknown.trim();
-        Work::new(config, batch)
+        BatchState::new(config, batch)
     }
 }

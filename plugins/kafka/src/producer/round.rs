@@ -6,8 +6,8 @@ use dunlin_sdk::{connector::Outcome, log, metrics};
 
 use super::{
     sequences::Sequences,
-    unknown::Unknown,
-    work::{Partition, Queue, Record, Sealed, Work, now_ms},
+    unknown::RefusedDestinations,
+    work::{BatchState, EncodedBatch, Partition, Queue, Record, now_ms},
 };
 use crate::{
     cluster::Cluster,
@@ -16,7 +16,7 @@ use crate::{
         api::PRODUCE,
         code::Code,
         metadata::Address,
-        produce::{self, Written},
+        produce::{self, ProduceResult},
         records::{self, Sequence},
     },
 };
@@ -34,8 +34,8 @@ pub struct Round<'a> {
     pub config: &'a Config,
     pub cluster: &'a mut Cluster,
     pub sequences: &'a mut Sequences,
-    pub unknown: &'a mut Unknown,
-    pub work: &'a mut Work,
+    pub unknown: &'a mut RefusedDestinations,
+    pub work: &'a mut BatchState,
     /// First error of the round that requires a retry.
     pub error: Option<String>,
 }
@@ -126,7 +126,7 @@ impl Round<'_> {
         let bodies = &self.work.bodies;
         let records = queue.records.range(..count);
         let records = records.map(|record| (record.timestamp, &bodies[record.body.clone()]));
-        let sealed = queue.sealed.insert(Sealed {
+        let sealed = queue.sealed.insert(EncodedBatch {
             bytes: records::encode(records, sequence, self.config.compression)?,
             records: count,
             sequence,
@@ -167,7 +167,7 @@ impl Round<'_> {
     }
 
     /// Handles Kafka's answer to the record batch of a partition.
-    fn apply(&mut self, partition: &Partition, Written { code, detail }: &Written) {
+    fn apply(&mut self, partition: &Partition, ProduceResult { code, detail }: &ProduceResult) {
         let Some(queue) = self.work.queues.get_mut(partition) else {
             return;
         };

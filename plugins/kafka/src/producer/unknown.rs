@@ -11,9 +11,9 @@ const MAX_DESTINATIONS: usize = 10_000;
 
 /// Monotonic time at which Kafka first refused each topic or partition.
 #[derive(Default)]
-pub struct Unknown(BTreeMap<(String, Option<i32>), Duration>);
+pub struct RefusedDestinations(BTreeMap<(String, Option<i32>), Duration>);
 
-impl Unknown {
+impl RefusedDestinations {
     /// Notes an error for a topic or a partition. Returns whether its messages must be rejected instead of retried.
     ///
     /// Outages never lead to a rejection, and neither does a destination that is the same for all messages.

@@ -26,7 +26,7 @@ const TIME_HEADER: &[u8] = b"dunlin-timestamp";
 /// Name of a topic and number of a partition.
 pub type Partition = (String, i32);
 
-pub struct Work {
+pub struct BatchState {
     pub batch_id: u64,
     /// Timestamp for all records, if they don't get the times of their messages.
     timestamp: Option<i64>,
@@ -46,7 +46,7 @@ pub struct Record {
     pub timestamp: i64,
     /// Whether `timestamp` is the time of the message.
     has_message_time: bool,
-    /// Byte range of the encoded key, value and headers in [`Work::bodies`].
+    /// Byte range of the encoded key, value and headers in [`BatchState::bodies`].
     pub body: Range<usize>,
     placement: Placement,
 }
@@ -61,13 +61,13 @@ pub struct Queue {
     pub records: VecDeque<Record>,
     /// Encoded record batch with the first records of the queue. It is sent unchanged until Kafka accepts or refuses
     /// it.
-    pub sealed: Option<Sealed>,
+    pub sealed: Option<EncodedBatch>,
     /// Maximum number of records in the next record batch. It shrinks to isolate a record that Kafka refuses.
     pub max_records: usize,
 }
 
 /// Encoded record batch.
-pub struct Sealed {
+pub struct EncodedBatch {
     pub bytes: Vec<u8>,
     pub records: usize,
     pub sequence: Sequence,
@@ -105,12 +105,12 @@ impl Record {
     }
 }
 
-impl Work {
+impl BatchState {
     /// Renders the pending messages of a batch. Those that can't be rendered are rejected.
     pub fn new(config: &Config, batch: &Batch) -> Result<Self, String> {
         let topic = config.topic()?;
         let size = |message: &Message| message.topic.len() + message.payload.len() + 8;
-        let mut work = Work {
+        let mut work = BatchState {
             batch_id: batch.id,
             timestamp: (config.timestamp == Timestamp::Now).then(now_ms),
             outcomes: vec![Some(Outcome::Done); batch.messages.len()],

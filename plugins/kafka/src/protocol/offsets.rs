@@ -7,7 +7,7 @@ use super::{
 
 /// Position in the log of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Mark {
+pub struct LogPosition {
     /// Offset of the next record. Negative in a response if there is none.
     pub offset: i64,
     /// Leader epoch of the record before `offset`, or -1 if it is unknown.
@@ -15,7 +15,7 @@ pub struct Mark {
 }
 
 /// Committed offset of a consumer group, and the metadata string that was committed with it.
-pub type Commit<'a> = (Mark, &'a str);
+pub type Commit<'a> = (LogPosition, &'a str);
 
 /// Topic, partition, error code and result of each partition.
 pub type Results<'a, T> = Vec<(&'a str, i32, (Code, T))>;
@@ -44,7 +44,7 @@ pub fn encode_list(out: &mut Vec<u8>, version: i16, partitions: &[(&str, i32, i3
 pub fn decode_list<'a>(
     reader: &mut Reader<'a>,
     version: i16,
-) -> Result<Results<'a, Mark>, Malformed> {
+) -> Result<Results<'a, LogPosition>, Malformed> {
     reader.skip(4)?; // Throttle time
     reader.partitions(|reader| {
         let code = Code(reader.i16()?);
@@ -63,14 +63,16 @@ pub fn encode_epoch_end(out: &mut Vec<u8>, partitions: &[(&str, i32, (i32, i32))
 }
 
 /// Returns the end of each requested epoch, or of the last one before it that the leader has.
-pub fn decode_epoch_end<'a>(reader: &mut Reader<'a>) -> Result<Results<'a, Mark>, Malformed> {
+pub fn decode_epoch_end<'a>(
+    reader: &mut Reader<'a>,
+) -> Result<Results<'a, LogPosition>, Malformed> {
     reader.skip(4)?; // Throttle time
     let topics = reader.array(|reader| {
         let topic = reader.string()?;
         reader.array(|reader| {
             let (code, partition) = (Code(reader.i16()?), reader.i32()?);
             let (epoch, offset) = (reader.i32()?, reader.i64()?);
-            Ok((topic, partition, (code, Mark { offset, epoch })))
+            Ok((topic, partition, (code, LogPosition { offset, epoch })))
         })
     })?;
     Ok(topics.concat())
@@ -124,8 +126,8 @@ pub fn decode_commit<'a>(reader: &mut Reader<'a>) -> Result<Vec<(&'a str, i32, C
     reader.partitions(|reader| reader.i16().map(Code))
 }
 
-fn decode_mark(reader: &mut Reader, has_epoch: bool) -> Result<Mark, Malformed> {
-    Ok(Mark {
+fn decode_mark(reader: &mut Reader, has_epoch: bool) -> Result<LogPosition, Malformed> {
+    Ok(LogPosition {
         offset: reader.i64()?,
         epoch: if has_epoch { reader.i32()? } else { -1 },
     })

@@ -9,7 +9,7 @@ use super::{
 };
 
 /// Result of writing a record batch to a partition.
-pub struct Written {
+pub struct ProduceResult {
     pub code: Code,
     /// Error message of the broker, which may be empty.
     pub detail: String,
@@ -32,7 +32,7 @@ pub fn encode(out: &mut Vec<u8>, batches: &[(&str, i32, &[u8])], timeout: Durati
 pub fn decode<'a>(
     reader: &mut Reader<'a>,
     version: i16,
-) -> Result<Vec<(&'a str, i32, Written)>, Malformed> {
+) -> Result<Vec<(&'a str, i32, ProduceResult)>, Malformed> {
     reader.partitions(|reader| {
         let code = Code(reader.i16()?);
         // Base offset, append time and log start offset.
@@ -45,7 +45,7 @@ pub fn decode<'a>(
             detail = of_records.first().copied().unwrap_or(of_batch);
         }
         let detail = detail.to_owned();
-        Ok(Written { code, detail })
+        Ok(ProduceResult { code, detail })
     })
 }
 

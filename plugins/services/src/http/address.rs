@@ -18,12 +18,12 @@ pub(super) enum AddressScope {
 /// address that they contain.
 pub(super) fn address_scope(address: IpAddr) -> AddressScope {
     match address {
-        IpAddr::V4(address) => reach_v4(address),
-        IpAddr::V6(address) => reach_v6(address),
+        IpAddr::V4(address) => scope_v4(address),
+        IpAddr::V6(address) => scope_v6(address),
     }
 }
 
-fn reach_v4(address: Ipv4Addr) -> AddressScope {
+fn scope_v4(address: Ipv4Addr) -> AddressScope {
     match address.octets() {
         [127 | 10, ..] | [192, 168, ..] | [172, 16..=31, ..] | [100, 64..=127, ..] => {
             AddressScope::Private
@@ -36,14 +36,14 @@ fn reach_v4(address: Ipv4Addr) -> AddressScope {
     }
 }
 
-fn reach_v6(address: Ipv6Addr) -> AddressScope {
+fn scope_v6(address: Ipv6Addr) -> AddressScope {
     let [.., a, b, c, d] = address.octets();
     match address.segments() {
         [0, 0, 0, 0, 0, 0, 0, 1] => AddressScope::Private,
         // IPv4-mapped and NAT64 addresses (RFC 6052) have the scope of the IPv4 address that they
         // contain.
         [0, 0, 0, 0, 0, 0xffff, ..] | [0x64, 0xff9b, 0, 0, 0, 0, ..] => {
-            reach_v4(Ipv4Addr::new(a, b, c, d))
+            scope_v4(Ipv4Addr::new(a, b, c, d))
         }
         [0xfc00..=0xfdff, ..] => AddressScope::Private,
         // 6to4 and Teredo tunnels may lead to any address. `2001:db8::/32` is for documentation.

@@ -85,7 +85,7 @@ impl Sender {
             self.agent
                 .run(request.timeout_global(Some(remaining)).build())
         };
-        read(response.map_err(failure)?, self.max_body_bytes)
+        read(response.map_err(to_http_error)?, self.max_body_bytes)
     }
 }
 
@@ -132,7 +132,7 @@ fn read(
     let mut reader = body.as_reader().take(max_body_bytes as u64 + 1);
     reader
         .read_to_end(&mut bytes)
-        .map_err(|error| failure(Error::from(error)))?;
+        .map_err(|error| to_http_error(Error::from(error)))?;
     if bytes.len() > max_body_bytes {
         return Err(HttpError::Failed(format!(
             "response body exceeds {max_body_bytes} bytes"
@@ -146,12 +146,12 @@ fn read(
 }
 
 /// Converts an error of the `ureq` crate.
-fn failure(error: Error) -> HttpError {
+fn to_http_error(error: Error) -> HttpError {
     match error {
         Error::Timeout(_) => HttpError::TimedOut,
         Error::Io(error) if error.get_ref().is_some_and(|inner| inner.is::<Error>()) => {
             match error.downcast::<Error>() {
-                Ok(inner) => failure(inner),
+                Ok(inner) => to_http_error(inner),
                 Err(error) => HttpError::Failed(error.to_string()),
             }
         }

@@ -188,7 +188,11 @@ impl SharedState {
             Err(error) => {
                 let has_old_keys = state.keys.is_ok();
                 if has_old_keys {
-                    tracing::warn!(url, error, "cannot fetch token keys, keeping the previous keys");
+                    tracing::warn!(
+                        url,
+                        error,
+                        "cannot fetch token keys, keeping the previous keys"
+                    );
                 } else {
                     tracing::warn!(
                         url,

@@ -36,7 +36,7 @@ impl Key {
                 "secret has {length} bytes, at least {MIN_SECRET_BYTES} are required"
             ));
         }
-        Ok(Self::of(Material::Secret(secret.to_vec())))
+        Ok(Self::from_material(Material::Secret(secret.to_vec())))
     }
 
     /// Creates an RSA key from its big-endian modulus and exponent.
@@ -58,7 +58,7 @@ impl Key {
             return Err("invalid RSA exponent".to_owned());
         }
         let components = signature::RsaPublicKeyComponents { n, e };
-        Ok(Self::of(Material::Rsa(components)))
+        Ok(Self::from_material(Material::Rsa(components)))
     }
 
     /// Creates a P-256 or P-384 key from big-endian coordinates of full length.
@@ -84,10 +84,10 @@ impl Key {
         if !fits {
             return Err(format!("invalid point for key type {kind:?}"));
         }
-        Ok(Self::of(Material::Point(kind, point)))
+        Ok(Self::from_material(Material::Point(kind, point)))
     }
 
-    fn of(material: Material) -> Self {
+    fn from_material(material: Material) -> Self {
         Self {
             material,
             id: None,
