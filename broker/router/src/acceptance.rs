@@ -7,7 +7,7 @@ use dunlin_time::{Clock, WallTime};
 
 /// Distance between the first serial numbers of two threads. A thread may run into the range of another one, because an
 /// ID also contains the time.
-const RANGE: u64 = 1 << 44;
+const SERIALS_PER_THREAD: u64 = 1 << 44;
 
 /// Source of separate serial numbers for each thread.
 pub(crate) struct SerialRanges(AtomicU64);
@@ -21,10 +21,10 @@ impl SerialRanges {
 /// A thread's state for accepting messages.
 pub(crate) struct Acceptor {
     clock: Clock,
-    /// Time of the system clock, if it was read since the last [`Acceptor::forget_time`]. The broker's wall-clock time
+    /// Time of the system clock, if it was read since the last [`Acceptor::clear_cached_time`]. The broker's wall-clock time
     /// ignores corrections of the system clock, so other systems can't use it.
     now_ms: Option<u64>,
-    /// Reading of the broker's clock, if it was read since the last call of `forget_time`.
+    /// Reading of the broker's clock, if it was read since the last call of `clear_cached_time`.
     wall: Option<WallTime>,
     serial: u64,
     encoded: Vec<u8>,
@@ -36,7 +36,7 @@ impl Acceptor {
             clock,
             now_ms: None,
             wall: None,
-            serial: ranges.0.fetch_add(RANGE, Ordering::Relaxed),
+            serial: ranges.0.fetch_add(SERIALS_PER_THREAD, Ordering::Relaxed),
             encoded: Vec::new(),
         }
     }
@@ -62,7 +62,7 @@ impl Acceptor {
     }
 
     /// Makes the next message read the clock. The messages of one poll of a connection share a reading.
-    pub fn forget_time(&mut self) {
+    pub fn clear_cached_time(&mut self) {
         self.now_ms = None;
         self.wall = None;
     }

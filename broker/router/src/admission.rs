@@ -29,7 +29,7 @@ pub enum Shortage {
 
 /// Progress of the client that a queue belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Pace {
+pub enum SubscriberProgress {
     /// The client is offline, or has made no progress for `limits.backpressure_timeout`.
     Stalled,
     /// The client is connected and makes progress.
@@ -48,7 +48,7 @@ pub struct Case {
     pub can_be_refused: bool,
     /// Whether the message can wait on the disk.
     pub can_be_stored: bool,
-    pub pace: Pace,
+    pub pace: SubscriberProgress,
     pub when_full: WhenFull,
 }
 
@@ -74,7 +74,7 @@ pub fn decide(case: Case) -> Verdict {
     } else {
         Verdict::Accept
     };
-    let is_progressing = case.pace == Pace::Progressing;
+    let is_progressing = case.pace == SubscriberProgress::Progressing;
     match case.shortage {
         Shortage::Queue | Shortage::DiskBudget => match case.when_full {
             WhenFull::DropOldest if !case.is_promised => Verdict::DropOldest,
@@ -116,18 +116,18 @@ impl Case {
             can_wait: true,
             can_be_refused: true,
             can_be_stored: false,
-            pace: Pace::Stalled,
+            pace: SubscriberProgress::Stalled,
             when_full: WhenFull::DropNew,
         }
     }
 }
 
-impl Pace {
+impl SubscriberProgress {
     pub(crate) fn of(makes_progress: bool) -> Self {
         if makes_progress {
-            Pace::Progressing
+            SubscriberProgress::Progressing
         } else {
-            Pace::Stalled
+            SubscriberProgress::Stalled
         }
     }
 }
@@ -215,7 +215,7 @@ mod tests {
                         can_wait: flags[1],
                         can_be_refused: flags[2],
                         can_be_stored: flags[3],
-                        pace: Pace::of(flags[4]),
+                        pace: SubscriberProgress::of(flags[4]),
                         when_full,
                     })
                 });

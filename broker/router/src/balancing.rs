@@ -16,7 +16,7 @@ use std::time::Duration;
 use dunlin_time::Monotonic;
 use tokio::time::{sleep, timeout};
 
-use self::donor::{Exported, Move, Outcome};
+use self::donor::{ExportedIds, MessageMove, MoveOutcome};
 use self::unassigned::UnassignedMessages;
 use crate::ports::{MemberCounts, Urgency};
 use crate::publish::dispatch::Dispatch;
@@ -27,9 +27,9 @@ use crate::subscriptions::groups::Group;
 use crate::subscriptions::subscriber::SessionTarget;
 
 /// Interval between checks of an uneven shared subscription.
-const INTERVAL: Duration = Duration::from_millis(10);
+const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 /// Interval between checks while messages move to members on this node.
-const MOVING_INTERVAL: Duration = Duration::from_millis(1);
+const CHECK_INTERVAL_WHILE_MOVING: Duration = Duration::from_millis(1);
 /// Further pause for each checked member, so that large groups take a small share of the time.
 const PAUSE_PER_MEMBER: Duration = Duration::from_micros(5);
 /// Interval at which the number of members is announced again, for up to 1,000 shared subscriptions.
@@ -64,7 +64,7 @@ struct Balancer {
     /// Member counts that were already announced, and needn't be repeated before `announce_at`. At most one entry for
     /// each shared subscription.
     announced: BTreeMap<NonZeroU32, MemberCounts>,
-    exported: Exported,
+    exported: ExportedIds,
     unassigned: UnassignedMessages,
 }
 
@@ -77,8 +77,8 @@ impl Balancer {
         if !finished.is_empty() {
             router.record(&finished, Urgency::Later);
         }
-        if allows_moves(router) {
-            self.unassigned.pass_on(router, dispatch, now);
+        if may_move_messages(router) {
+            self.unassigned.offer_to_members(router, dispatch, now);
         }
         for number in groups.uneven.take() {
             self.uneven.entry(number).or_default();
@@ -86,7 +86,7 @@ impl Balancer {
             // still avoid this node.
             self.announced.remove(&number);
         }
-        let mut pause = INTERVAL;
+        let mut pause = CHECK_INTERVAL;
         let mut members = 0;
         let mut changed = Vec::new();
         for (number, had_idle) in std::mem::take(&mut self.uneven) {
@@ -110,22 +110,22 @@ impl Balancer {
             let remote = remote.unwrap_or_default();
             let has_idle = !idle.is_empty() || remote.ready > 0;
             let outcome = if group.counts().connected + remote.connected == 0 {
-                Outcome::Done
+                MoveOutcome::Done
             } else {
-                let mut moving = Move {
+                let mut moving = MessageMove {
                     router,
                     dispatch,
                     group: &group,
                     idle,
                     exported: &mut self.exported,
                 };
-                move_from(&mut moving, &offline, &stalled, had_idle, has_idle)
+                move_from_donors(&mut moving, &offline, &stalled, had_idle, has_idle)
             };
-            if outcome > Outcome::Done {
+            if outcome > MoveOutcome::Done {
                 self.uneven.insert(number, has_idle);
             }
-            if outcome == Outcome::Moved {
-                pause = MOVING_INTERVAL;
+            if outcome == MoveOutcome::Moved {
+                pause = CHECK_INTERVAL_WHILE_MOVING;
             }
             changed.push(group);
         }
@@ -168,15 +168,15 @@ impl Balancer {
 
 /// Moves messages from offline members if this check has found an idle member, and from stalled members if the previous
 /// check has found one too.
-fn move_from(
-    moving: &mut Move<'_>,
+fn move_from_donors(
+    moving: &mut MessageMove<'_>,
     offline: &[SessionTarget],
     stalled: &[SessionTarget],
     had_idle: bool,
     has_idle: bool,
-) -> Outcome {
+) -> MoveOutcome {
     let router = moving.router;
-    let may_move = has_idle && allows_moves(router);
+    let may_move = has_idle && may_move_messages(router);
     let stalled = stalled
         .iter()
         .filter(|_| !moving.group.strategy().is_sticky());
@@ -184,23 +184,23 @@ fn move_from(
     let stalled = stalled.map(|member| (member, had_idle));
     let offline = offline.iter().map(|member| (member, true));
     let donors = offline.chain(stalled);
-    let mut outcome = Outcome::Done;
+    let mut outcome = MoveOutcome::Done;
     for (donor, is_due) in Vec::from_iter(donors) {
         if router.pending_messages(&donor.session.client_id) == 0 {
             continue;
         }
         if !(may_move && is_due) {
-            return outcome.max(Outcome::Waiting);
+            return outcome.max(MoveOutcome::Waiting);
         }
         outcome = outcome.max(moving.take_from(&donor.session));
-        if outcome >= Outcome::Exported {
+        if outcome >= MoveOutcome::Exported {
             break;
         }
     }
     outcome
 }
 
-fn allows_moves(router: &Router) -> bool {
+fn may_move_messages(router: &Router) -> bool {
     router.may_serve(router.now().monotonic)
         && !(router.is_store_busy() || router.is_storage_low() || router.is_shutting_down())
 }

@@ -164,7 +164,7 @@ impl FeedSession {
     /// Counts and logs that at least one taken message was dropped to make room.
     pub fn report_dropped(&self, messages: usize) {
         let capacity = &self.router.queues.capacity;
-        capacity.report_for(
+        capacity.report_dropped_with_cause(
             Shortage::Queue,
             &self.session,
             None,
@@ -250,7 +250,7 @@ impl FeedSession {
         if let Some(offsets) = recorded() {
             return offsets;
         }
-        self.number_from(0);
+        self.start_offsets_at(0);
         recorded().unwrap_or_default()
     }
 
@@ -265,7 +265,7 @@ impl FeedSession {
             } else {
                 0
             };
-            self.number_from(first);
+            self.start_offsets_at(first);
         }
         if !is_known_here {
             self.router
@@ -273,7 +273,7 @@ impl FeedSession {
         }
     }
 
-    fn number_from(&self, first: u64) {
+    fn start_offsets_at(&self, first: u64) {
         let epoch = self.router.system_ms();
         let session = self.session.id;
         let changes = [

@@ -14,7 +14,7 @@ use tokio::sync::{Notify, oneshot};
 
 use crate::ports::OfflineDestination;
 use crate::publication::{Origin, Published};
-use crate::queues::pacing::Pacing;
+use crate::queues::pacing::FanOutPacing;
 use crate::sessions::session::Session;
 
 /// Message that is not yet in the queues of all its recipients on this node.
@@ -35,7 +35,7 @@ pub(crate) struct LargeFanOut {
     pub reserved: VecDeque<(Arc<Session>, Delivery)>,
     /// Queues for other nodes that must get the message in the same record as the sessions.
     pub node_queues: Vec<OfflineDestination>,
-    pub pacing: Pacing,
+    pub pacing: FanOutPacing,
     pub published: Published,
     pub result: oneshot::Sender<Published>,
 }
@@ -59,14 +59,14 @@ pub(crate) struct LargeFanOuts {
     /// Number of unfinished messages, including the one in progress.
     len: AtomicUsize,
     // Locked briefly. No other lock is taken while it is held.
-    waiting: Mutex<Waiting>,
+    waiting: Mutex<WaitingFanOuts>,
     // Locked for one slice, by the thread that works on it.
     in_progress: Mutex<Option<LargeFanOut>>,
     added: Notify,
 }
 
 #[derive(Default)]
-struct Waiting {
+struct WaitingFanOuts {
     messages: VecDeque<LargeFanOut>,
     /// Number of unfinished messages for each topic, including the one in progress.
     topics: HashMap<Box<str>, usize>,
@@ -82,11 +82,11 @@ impl LargeFanOuts {
     /// must not overtake it.
     #[inline]
     pub fn has_topic(&self, topic: &str) -> bool {
-        self.len() > 0 && self.find_topic(topic)
+        self.len() > 0 && self.has_topic_slow_path(topic)
     }
 
     #[cold]
-    fn find_topic(&self, topic: &str) -> bool {
+    fn has_topic_slow_path(&self, topic: &str) -> bool {
         self.waiting.lock().topics.contains_key(topic)
     }
 

@@ -143,5 +143,5 @@ pub use subscriptions::strategy::{ShareKey, ShareStrategy};
 pub use subscriptions::subscribe::{SubscribeOutcome, SubscribeRequest};
 pub use subscriptions::subscriber::{Niche, SessionTarget};
 pub use subscriptions::target::Target;
-pub use tenants::{Figure, TenantAccount, TenantUsage, Tenants};
+pub use tenants::{TenantAccount, TenantUsage, Tenants, UsageCounter};
 pub use will_access::{WillAccess, WillOwner};

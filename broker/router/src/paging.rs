@@ -108,13 +108,13 @@ impl Paging {
         session.end_load_request();
         self.capacity()
             .backlogs
-            .request(session, self.loads_excess(session));
+            .request(session, self.must_load_to_drop_excess(session));
     }
 
     /// Drops the oldest messages in memory if the queue exceeds its limits. Returns how many of the oldest messages in
     /// the backlog must be dropped too, and at least how many bytes.
     pub fn excess(&self, session: &Session) -> Amount {
-        let limits = self.limits_for_oldest(session);
+        let limits = self.drop_oldest_limits(session);
         let has_selection = self
             .selector(session)
             .is_some_and(|selector| selector.has_selection_in_memory());
@@ -130,7 +130,7 @@ impl Paging {
     /// Returns whether the first messages of a backlog must be loaded, to deliver them or to drop only some of them.
     pub fn needs_load(&self, session: &Session) -> bool {
         let read_ahead_bytes = self.capacity().backlogs.memory().read_ahead_bytes;
-        session.needs_load(read_ahead_bytes) || self.loads_excess(session)
+        session.needs_load(read_ahead_bytes) || self.must_load_to_drop_excess(session)
     }
 
     /// Moves the oldest messages of a backlog into its queue. `amount` includes those that are damaged or expired.
@@ -164,8 +164,13 @@ impl Paging {
 
     /// Counts and logs that a session has lost at least one message.
     pub fn report_dropped(&self, session: &Session, messages: usize, shortage: Shortage) {
-        self.capacity()
-            .report_for(shortage, session, None, messages, &self.counters);
+        self.capacity().report_dropped_with_cause(
+            shortage,
+            session,
+            None,
+            messages,
+            &self.counters,
+        );
     }
 
     /// Drops the stored messages that precede a backlog, because the backlog is about to lose its oldest messages.
@@ -252,14 +257,14 @@ impl Paging {
 
     /// Returns whether a page must be loaded so that some of its messages can be dropped. While memory is short, no page
     /// is loaded for this: the queue exceeds its limits until the whole page can be dropped.
-    fn loads_excess(&self, session: &Session) -> bool {
+    fn must_load_to_drop_excess(&self, session: &Session) -> bool {
         self.router.memory_pressure() == MemoryPressure::Normal
-            && session.excess(&self.limits_for_oldest(session)) != Amount::default()
+            && session.excess(&self.drop_oldest_limits(session)) != Amount::default()
             && self.selector(session).is_none()
     }
 
     /// Returns the limits beyond which a queue drops its oldest messages.
-    fn limits_for_oldest(&self, session: &Session) -> QueueLimits {
+    fn drop_oldest_limits(&self, session: &Session) -> QueueLimits {
         let capacity = self.capacity();
         let limits = capacity.limits_of(session).with_backlog();
         // If the client makes progress, nothing is dropped: its publishers wait instead.

@@ -144,7 +144,7 @@ impl Origin {
         }
     }
 
-    pub(crate) fn change(
+    pub(crate) fn store_change(
         self,
         publisher: SessionId,
         reason: ReasonCode,

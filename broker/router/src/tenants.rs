@@ -29,41 +29,41 @@ pub struct Tenants {
 /// Figures of one tenant on this node.
 #[derive(Debug, Default)]
 pub struct TenantAccount {
-    pub connections: Figure,
+    pub connections: UsageCounter,
     /// Sessions that were created as persistent ones.
-    pub sessions: Figure,
+    pub sessions: UsageCounter,
     /// Size of the queues of `sessions`, and of the tenant's messages in declared queues and their dead letters.
-    pub queued_bytes: Figure,
+    pub queued_bytes: UsageCounter,
     /// Size of the tenant's messages in streams.
-    pub stream_bytes: Figure,
+    pub stream_bytes: UsageCounter,
     /// Size of the queues of clean sessions, as far as they exceed 64 KiB each.
-    pub buffered_bytes: Figure,
+    pub buffered_bytes: UsageCounter,
     /// Number and size of the retained states of the tenant's clients.
-    pub states: Figure,
-    pub state_bytes: Figure,
+    pub states: UsageCounter,
+    pub state_bytes: UsageCounter,
     /// Value of `max_stored_bytes`, or 0.
-    quota: Figure,
+    quota: UsageCounter,
     /// Whether the tenant is exempt from the disk budget, because all quotas fit into the budget.
     is_protected: AtomicBool,
     /// Whether the tenant is still within its quota if its messages that wait for other nodes are included.
     is_protected_in_transit: AtomicBool,
-    pub retained_messages: Figure,
-    pub retained_bytes: Figure,
+    pub retained_messages: UsageCounter,
+    pub retained_bytes: UsageCounter,
     /// Number and size of the retained messages that have expired, but stay until all nodes have them.
-    pub(crate) expired_messages: Figure,
-    pub(crate) expired_bytes: Figure,
-    pub received: Figure,
-    pub received_bytes: Figure,
-    pub sent: Figure,
-    pub sent_bytes: Figure,
+    pub(crate) expired_messages: UsageCounter,
+    pub(crate) expired_bytes: UsageCounter,
+    pub received: UsageCounter,
+    pub received_bytes: UsageCounter,
+    pub sent: UsageCounter,
+    pub sent_bytes: UsageCounter,
     /// Number of times that a client had to wait for a rate limit.
-    pub throttled: Figure,
-    pub refused_connections: Figure,
-    pub refused_messages: Figure,
+    pub throttled: UsageCounter,
+    pub refused_connections: UsageCounter,
+    pub refused_messages: UsageCounter,
     /// Latest report of each other session store, with its expiry.
     reports: Mutex<BTreeMap<u16, (Monotonic, TenantUsage)>>,
     /// Sums of `reports`, in the order of the fields of [`TenantUsage`].
-    remote: [Figure; 3],
+    remote: [UsageCounter; 3],
 }
 
 /// Resources of a tenant that add up over the nodes of a cluster.
@@ -76,7 +76,7 @@ pub struct TenantUsage {
 
 /// Number that all threads can change.
 #[derive(Debug, Default)]
-pub struct Figure(AtomicU64);
+pub struct UsageCounter(AtomicU64);
 
 impl Tenants {
     /// Returns the account of a tenant, and creates it if necessary.
@@ -210,7 +210,7 @@ impl TenantAccount {
 
     /// Returns the usage on all other nodes.
     pub fn remote(&self) -> TenantUsage {
-        let [connections, sessions, queued_bytes] = self.remote.each_ref().map(Figure::get);
+        let [connections, sessions, queued_bytes] = self.remote.each_ref().map(UsageCounter::get);
         TenantUsage {
             connections,
             sessions,
@@ -261,7 +261,7 @@ impl TenantAccount {
     }
 }
 
-impl Figure {
+impl UsageCounter {
     pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }

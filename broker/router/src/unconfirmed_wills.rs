@@ -43,7 +43,7 @@ impl UnconfirmedWills {
     pub fn delete_after(self: &Arc<Self>, session: SessionId, qos: Qos, acks: Arc<PendingAcks>) {
         self.sessions.lock().insert(session, (qos, acks.clone()));
         let wills = self.clone();
-        let deletion = Waker::from(Arc::new(Deletion { wills, session }));
+        let deletion = Waker::from(Arc::new(WillDeletionWaker { wills, session }));
         if !acks.wake_on_complete(&deletion) {
             deletion.wake();
         }
@@ -83,12 +83,12 @@ impl UnconfirmedWills {
     }
 }
 
-struct Deletion {
+struct WillDeletionWaker {
     wills: Arc<UnconfirmedWills>,
     session: SessionId,
 }
 
-impl Wake for Deletion {
+impl Wake for WillDeletionWaker {
     fn wake(self: Arc<Self>) {
         let session = self.session;
         let mut sessions = self.wills.sessions.lock();

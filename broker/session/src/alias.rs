@@ -56,7 +56,7 @@ pub struct OutgoingAliases {
     maximum: u16,
     uses: u32,
     /// Hashes of recent topics without an alias. Such a topic gets an alias with its next message.
-    candidates: [u64; CANDIDATES],
+    candidates: [u64; CANDIDATE_TOPIC_COUNT],
 }
 
 #[derive(Debug)]
@@ -76,7 +76,7 @@ pub struct OutgoingAlias {
 
 /// Maximum number of topic aliases for messages to one peer. Limited, because each PUBLISH searches all of them.
 const MAX_ALIASES: u16 = 64;
-const CANDIDATES: usize = 64;
+const CANDIDATE_TOPIC_COUNT: usize = 64;
 
 impl OutgoingAliases {
     /// Creates an empty table of topic aliases, or returns `None` if the peer accepts no aliases.
@@ -86,7 +86,7 @@ impl OutgoingAliases {
                 slots: Vec::new(),
                 maximum: topic_alias_maximum.min(MAX_ALIASES),
                 uses: 0,
-                candidates: [0; CANDIDATES],
+                candidates: [0; CANDIDATE_TOPIC_COUNT],
             })
         })
     }
@@ -111,7 +111,7 @@ impl OutgoingAliases {
             return alias(at, true);
         }
         let is_free = self.slots.len() < self.maximum.into();
-        let candidate = &mut self.candidates[hash as usize % CANDIDATES];
+        let candidate = &mut self.candidates[hash as usize % CANDIDATE_TOPIC_COUNT];
         if !is_free && *candidate != hash {
             *candidate = hash;
             return None;

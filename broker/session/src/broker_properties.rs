@@ -10,23 +10,23 @@ use crate::Message;
 pub const BRIDGE_PROPERTY: &str = "dunlin-bridge";
 
 /// User Property with the source of a retained message. It occurs with the client ID, then with the user name or an
-/// empty string, and then with [`UNCHECKED`] or an empty string. Messages of Dunlin 0.2 lack the third one.
+/// empty string, and then with [`UNCHECKED_SOURCE_MARK`] or an empty string. Messages of Dunlin 0.2 lack the third one.
 const SOURCE_PROPERTY: &str = "dunlin-source";
 /// Marks a source that could publish to all topics, because its listener had no rules.
-const UNCHECKED: &str = "*";
+const UNCHECKED_SOURCE_MARK: &str = "*";
 
 /// First bytes of the encoded User Property [`BRIDGE_PROPERTY`]: identifier 0x26 and name. The value follows them.
-const BRIDGE: &[u8] = b"\x26\x00\x0ddunlin-bridge";
-const SOURCE: &[u8] = b"\x26\x00\x0ddunlin-source";
+const ENCODED_BRIDGE_PREFIX: &[u8] = b"\x26\x00\x0ddunlin-bridge";
+const ENCODED_SOURCE_PREFIX: &[u8] = b"\x26\x00\x0ddunlin-source";
 
 /// Returns the encoded properties that the peer may see, which depends on whether it is a `bridge`.
 #[inline]
 pub(crate) fn visible_properties(properties: &[u8], bridge: bool) -> &[u8] {
-    let properties = strip_leading(SOURCE, properties);
+    let properties = strip_leading(ENCODED_SOURCE_PREFIX, properties);
     if bridge {
         properties
     } else {
-        strip_leading(BRIDGE, properties)
+        strip_leading(ENCODED_BRIDGE_PREFIX, properties)
     }
 }
 
@@ -49,7 +49,11 @@ impl Message {
         let mut properties = PropertiesBuf::new();
         // The third property is always written. Otherwise, a publisher could send a property with the same name, which
         // would take its place.
-        let mark = if is_checked { "" } else { UNCHECKED };
+        let mark = if is_checked {
+            ""
+        } else {
+            UNCHECKED_SOURCE_MARK
+        };
         for name in [client_id, username.unwrap_or_default(), mark] {
             // `push` can't fail, because a client ID or user name from a CONNECT packet is always short enough.
             let _ = properties.push(Property::UserProperty(SOURCE_PROPERTY, name));
@@ -69,7 +73,9 @@ impl Message {
     pub fn has_unchecked_source(&self) -> bool {
         let properties = self.properties().user_properties();
         let mut values = properties.take_while(|(name, _)| *name == SOURCE_PROPERTY);
-        values.nth(2).is_some_and(|(_, mark)| mark == UNCHECKED)
+        values
+            .nth(2)
+            .is_some_and(|(_, mark)| mark == UNCHECKED_SOURCE_MARK)
     }
 }
 

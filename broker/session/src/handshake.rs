@@ -251,7 +251,7 @@ impl Negotiated {
     pub fn accept(self, now: Now, accepted: AcceptOptions, out: &mut Vec<u8>) -> Server {
         let data = accepted.authentication_data.as_deref();
         self.write_connack(accepted.state.is_some(), data, out);
-        self.session(now, accepted.state.unwrap_or_default())
+        self.into_server(now, accepted.state.unwrap_or_default())
     }
 
     fn write_connack(&self, session_present: bool, data: Option<&[u8]>, out: &mut Vec<u8>) {
@@ -273,7 +273,7 @@ impl Negotiated {
         write_packet(&Packet::Connack(connack), self.version, out);
     }
 
-    fn session(self, now: Now, state: SessionState) -> Server {
+    fn into_server(self, now: Now, state: SessionState) -> Server {
         let mut outbound = state.outbound;
         let window = self.receive_maximum.min(self.options.maximum_inflight);
         outbound.start_connection(window, self.options.maximum_inflight_bytes);

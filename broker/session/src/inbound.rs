@@ -37,13 +37,13 @@ struct ReceivedIds {
 
 #[derive(Debug, Default)]
 struct DeferredAcks {
-    pubacks: VecDeque<Open>,
-    pubrecs: VecDeque<Open>,
+    pubacks: VecDeque<UnacknowledgedPublish>,
+    pubrecs: VecDeque<UnacknowledgedPublish>,
     next_handle: u64,
 }
 
 #[derive(Debug)]
-struct Open {
+struct UnacknowledgedPublish {
     handle: DeferredAck,
     packet_id: PacketId,
     reason: Option<ReasonCode>,
@@ -138,11 +138,13 @@ impl Inbound {
         let deferred = self.deferred.get_or_insert_default();
         let handle = DeferredAck(deferred.next_handle);
         deferred.next_handle += 1;
-        deferred.queue(acknowledgement.kind).push_back(Open {
-            handle,
-            packet_id: acknowledgement.packet_id,
-            reason: None,
-        });
+        deferred
+            .queue(acknowledgement.kind)
+            .push_back(UnacknowledgedPublish {
+                handle,
+                packet_id: acknowledgement.packet_id,
+                reason: None,
+            });
         handle
     }
 
@@ -312,7 +314,7 @@ impl Inbound {
 }
 
 impl DeferredAcks {
-    fn queue(&mut self, kind: AckKind) -> &mut VecDeque<Open> {
+    fn queue(&mut self, kind: AckKind) -> &mut VecDeque<UnacknowledgedPublish> {
         match kind {
             AckKind::Puback => &mut self.pubacks,
             _ => &mut self.pubrecs,

@@ -39,7 +39,7 @@ struct Header {
     payload_start: u32,
     topic_length: u16,
     qos: Qos,
-    /// Bit set of the flags [`RETAIN`], [`HELD`], [`BURST`], [`BURST_HAS_PROPERTIES`], [`EXPIRES`] and
+    /// Bit set of the flags [`RETAIN`], [`HELD_UNTIL_DURABLE`], [`BURST`], [`BURST_HAS_PROPERTIES`], [`EXPIRES`] and
     /// [`HAS_PROPERTIES`].
     flags: AtomicU8,
 }
@@ -51,7 +51,7 @@ const HEADER_BYTES: usize = size_of::<Header>() + 2 * size_of::<usize>();
 const MAX_INLINE_PAYLOAD_BYTES: usize = 64 * 1024;
 
 const RETAIN: u8 = 1;
-const HELD: u8 = 2;
+const HELD_UNTIL_DURABLE: u8 = 2;
 /// The value contains several messages. Instead of a payload, it has their number and the total length of their payloads
 /// in two bytes each, and then their packets.
 const BURST: u8 = 4;
@@ -253,29 +253,29 @@ impl Message {
 
     /// Returns the RETAIN flag of the publication.
     pub fn retain(&self) -> bool {
-        self.has(RETAIN)
+        self.has_any_flag(RETAIN)
     }
 
     /// Returns whether no subscriber may see the message before its publication is committed to the store.
     pub fn is_held_until_durable(&self) -> bool {
-        self.has(HELD)
+        self.has_any_flag(HELD_UNTIL_DURABLE)
     }
 
     /// Withholds the message from subscribers until its publication is committed. Call it before the message is queued.
     pub fn hold_until_durable(&self) {
         let flags = &self.0.header.header.flags;
-        flags.fetch_or(HELD, Ordering::Relaxed);
+        flags.fetch_or(HELD_UNTIL_DURABLE, Ordering::Relaxed);
     }
 
     /// Returns whether any of these flags is set.
-    fn has(&self, flags: u8) -> bool {
+    fn has_any_flag(&self, flags: u8) -> bool {
         self.0.header.header.flags.load(Ordering::Relaxed) & flags != 0
     }
 
     /// Returns the time after which the message is no longer delivered, or `None` if it doesn't expire.
     #[inline]
     pub fn expires(&self) -> Option<WallTime> {
-        if !self.has(EXPIRES) {
+        if !self.has_any_flag(EXPIRES) {
             return None;
         }
         let bytes = self.0.slice[self.forwarded_end()..].first_chunk()?;
@@ -295,7 +295,7 @@ impl Message {
 
     /// Returns the encoded properties that are forwarded to subscribers unchanged.
     pub fn forwarded(&self) -> &[u8] {
-        if !self.has(HAS_PROPERTIES) {
+        if !self.has_any_flag(HAS_PROPERTIES) {
             return &[];
         }
         let parts = self.0.slice[self.topic_length()..].split_first_chunk();
@@ -322,7 +322,7 @@ impl Message {
     /// Returns the application payload.
     #[inline]
     pub fn payload(&self) -> &[u8] {
-        debug_assert!(!self.has(BURST), "a burst has no single payload");
+        debug_assert!(!self.has_any_flag(BURST), "a burst has no single payload");
         match &self.0.header.header.shared_payload {
             None => &self.0.slice[self.payload_start()..],
             Some(payload) => payload,
@@ -334,7 +334,7 @@ impl Message {
     #[inline(always)]
     pub(crate) fn as_plain(&self) -> Option<(&[u8], &[u8])> {
         let header = &self.0.header.header;
-        if header.shared_payload.is_some() || self.has(HAS_PROPERTIES | EXPIRES | BURST) {
+        if header.shared_payload.is_some() || self.has_any_flag(HAS_PROPERTIES | EXPIRES | BURST) {
             return None;
         }
         let (head, payload) = self.0.slice.split_at_checked(self.payload_start())?;
@@ -352,17 +352,17 @@ impl Message {
     /// Returns the memory use of the message, in bytes. A burst counts like its separate messages.
     #[inline(always)]
     pub fn memory_bytes(&self) -> usize {
-        if self.has(HAS_PROPERTIES | EXPIRES | BURST)
+        if self.has_any_flag(HAS_PROPERTIES | EXPIRES | BURST)
             || self.0.header.header.shared_payload.is_some()
         {
-            return self.memory_bytes_of_any();
+            return self.memory_bytes_slow_path();
         }
         HEADER_BYTES + self.0.slice.len()
     }
 
     /// Returns the memory use of any message, including bursts and those with properties, an expiry or a shared payload.
     #[inline(never)]
-    fn memory_bytes_of_any(&self) -> usize {
+    fn memory_bytes_slow_path(&self) -> usize {
         self.memory_bytes_of_burst()
             .unwrap_or_else(|| HEADER_BYTES + self.content_bytes() + self.provenance().len())
     }
@@ -372,7 +372,7 @@ impl Message {
     }
 
     fn expiry_length(&self) -> usize {
-        if self.has(EXPIRES) {
+        if self.has_any_flag(EXPIRES) {
             size_of::<u64>()
         } else {
             0

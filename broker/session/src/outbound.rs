@@ -247,7 +247,7 @@ impl Outbound {
         out: &mut Vec<u8>,
     ) -> SendOutcome {
         let Some(mut publish) = plain_publish(&delivery, &context) else {
-            return self.send_any(delivery, context, out);
+            return self.send_slow_path(delivery, context, out);
         };
         let is_acknowledged = delivery.qos != Qos::AtMostOnce;
         publish.packet_id = is_acknowledged.then(|| self.inflight.reserve_packet_id());
@@ -261,7 +261,7 @@ impl Outbound {
 
     /// Sends a message for which [`plain_publish`] isn't enough.
     #[inline(never)]
-    fn send_any(
+    fn send_slow_path(
         &mut self,
         delivery: Delivery,
         mut context: SendContext<'_>,

@@ -11,7 +11,7 @@ pub const PROVENANCE_PROPERTY: &str = "dunlin-provenance";
 /// Maximum bytes of a client ID or user name in a provenance. Longer ones are omitted, because each message has a copy.
 const MAX_NAME_BYTES: usize = 512;
 /// Bytes that precede the names in an encoded provenance.
-const FIXED_BYTES: usize = 18;
+const HEADER_BYTES: usize = 18;
 /// Upper bound of the bytes that the properties of a provenance add to a PUBLISH.
 pub(crate) const MAX_PROPERTIES_BYTES: usize = 128 + 2 * MAX_NAME_BYTES;
 
@@ -31,7 +31,7 @@ pub struct Provenance<'a> {
 
 impl<'a> Provenance<'a> {
     /// Maximum bytes of an encoded provenance.
-    pub const MAX_BYTES: usize = FIXED_BYTES + 2 * MAX_NAME_BYTES;
+    pub const MAX_BYTES: usize = HEADER_BYTES + 2 * MAX_NAME_BYTES;
 
     /// Appends the encoded provenance, as messages, the store and frames between nodes contain it. The time, the serial
     /// number and the length of the client ID are big-endian numbers of 8, 8 and 2 bytes. The client ID and the user name
@@ -45,7 +45,7 @@ impl<'a> Provenance<'a> {
                 ""
             }
         });
-        let mut fixed = [0; FIXED_BYTES];
+        let mut fixed = [0; HEADER_BYTES];
         fixed[..8].copy_from_slice(&self.accepted_ms.to_be_bytes());
         fixed[8..16].copy_from_slice(&self.serial.to_be_bytes());
         fixed[16..].copy_from_slice(&(client_id.len() as u16).to_be_bytes());
@@ -86,7 +86,7 @@ pub struct ProvenanceProperties<'a> {
 
 impl<'a> ProvenanceProperties<'a> {
     /// Number of User Properties that contain the values.
-    const COUNT: usize = 3;
+    const PROPERTY_COUNT: usize = 3;
 
     /// Returns the encoded properties, followed by `others`.
     pub(crate) fn prepend_to(&self, others: &[u8]) -> Vec<u8> {
@@ -125,7 +125,7 @@ impl<'a> ProvenanceProperties<'a> {
         let qos = Qos::from_u8(qos.parse().ok()?)?;
         let (mut others, mut skipped) = (PropertiesBuf::new(), 0);
         for property in properties.iter() {
-            if skipped < Self::COUNT && matches!(property, Property::UserProperty(..)) {
+            if skipped < Self::PROPERTY_COUNT && matches!(property, Property::UserProperty(..)) {
                 skipped += 1;
             } else {
                 others.push(property).ok()?;
@@ -164,7 +164,7 @@ mod tests {
         assert_eq!(encoded(PROVENANCE), expected);
         assert_eq!(Provenance::decode(expected), Some(PROVENANCE));
         assert_eq!(PROVENANCE.id(), "0000019b12345678ff00000000000002");
-        for end in 0..FIXED_BYTES + 4 {
+        for end in 0..HEADER_BYTES + 4 {
             assert_eq!(Provenance::decode(&expected[..end]), None);
         }
     }

@@ -10,7 +10,7 @@ use crate::provenance::MAX_PROPERTIES_BYTES;
 use crate::{Delivery, Identifiers, Provenance, ProvenanceProperties};
 
 /// Upper bound of the bytes of a PUBLISH for its fixed header, packet ID, property length, expiry and topic alias.
-const MAX_OTHER_BYTES: usize = 32;
+const MAX_OVERHEAD_BYTES: usize = 32;
 
 /// Properties of the peer that determine how messages are encoded for it.
 #[derive(Debug)]
@@ -42,10 +42,10 @@ pub(crate) enum PacketFit {
 impl PacketFit {
     #[inline(always)]
     pub fn of(delivery: &Delivery, context: &SendContext<'_>) -> Self {
-        let maximum = largest_packet(context.maximum_packet_size);
+        let maximum = max_packet_bytes(context.maximum_packet_size);
         let identifiers = delivery.identifiers.as_slice();
         let maximum_length = delivery.message.content_bytes()
-            + MAX_OTHER_BYTES
+            + MAX_OVERHEAD_BYTES
             + 5 * identifiers.len()
             + usize::from(context.shares_provenance) * MAX_PROPERTIES_BYTES;
         if maximum_length <= maximum {
@@ -53,7 +53,7 @@ impl PacketFit {
         }
         let packet_id = Some(PacketId::MIN).filter(|_| delivery.qos != Qos::AtMostOnce);
         let forwarded = forwarded(delivery, context);
-        let length = parts(
+        let length = publish_parts(
             delivery,
             &forwarded,
             delivery.message.payload(),
@@ -73,12 +73,12 @@ impl PacketFit {
 /// Returns the maximum number of bytes of a packet to the peer. The peer's Maximum Packet Size may exceed what MQTT can
 /// encode.
 #[inline]
-fn largest_packet(maximum_packet_size: u32) -> usize {
+fn max_packet_bytes(maximum_packet_size: u32) -> usize {
     MAX_PACKET_SIZE.min(maximum_packet_size as usize)
 }
 
 #[inline(always)]
-fn parts<'d>(
+fn publish_parts<'d>(
     delivery: &'d Delivery,
     forwarded: &'d [u8],
     payload: &'d [u8],
@@ -134,8 +134,8 @@ pub(crate) fn plain_publish<'d>(
         && context.mount_point_bytes == 0
         && !context.omits_payload
         && !context.shares_provenance
-        && topic.len() + payload.len() + MAX_OTHER_BYTES
-            <= largest_packet(context.maximum_packet_size);
+        && topic.len() + payload.len() + MAX_OVERHEAD_BYTES
+            <= max_packet_bytes(context.maximum_packet_size);
     is_plain.then_some(PublishParts {
         qos: delivery.qos,
         retain: delivery.retain,
@@ -180,7 +180,7 @@ pub(crate) fn write_publish_head(
         .filter(|_| size == PacketFit::WithAlias);
     let alias = aliases.and_then(|aliases| aliases.for_topic(delivery.message.topic_bytes()));
     let forwarded = forwarded(delivery, context);
-    let mut parts = parts(delivery, &forwarded, payload, packet_id, dup, context);
+    let mut parts = publish_parts(delivery, &forwarded, payload, packet_id, dup, context);
     if let Some(alias) = alias {
         parts.topic_alias = Some(alias.alias);
         if alias.known {
@@ -202,7 +202,7 @@ mod tests {
 
     #[test]
     fn no_packet_is_larger_than_mqtt_can_encode() {
-        assert_eq!(largest_packet(100), 100);
-        assert_eq!(largest_packet(u32::MAX), 268_435_460);
+        assert_eq!(max_packet_bytes(100), 100);
+        assert_eq!(max_packet_bytes(u32::MAX), 268_435_460);
     }
 }

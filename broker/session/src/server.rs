@@ -131,12 +131,12 @@ impl Server {
 
     /// Sends SUBACK with one reason code per topic filter, in the same order [MQTT-3.8.4-6].
     pub fn send_suback(&self, packet_id: PacketId, reasons: &ReasonCodesBuf, out: &mut Vec<u8>) {
-        self.response(Packet::Suback, packet_id, reasons, out);
+        self.send_suback_or_unsuback(Packet::Suback, packet_id, reasons, out);
     }
 
     /// Sends UNSUBACK.
     pub fn send_unsuback(&self, packet_id: PacketId, reasons: &ReasonCodesBuf, out: &mut Vec<u8>) {
-        self.response(Packet::Unsuback, packet_id, reasons, out);
+        self.send_suback_or_unsuback(Packet::Unsuback, packet_id, reasons, out);
     }
 
     /// Returns the number of QoS 1 and 2 messages that may be delivered now. 0 while messages of an earlier connection
@@ -261,7 +261,7 @@ impl Server {
     /// The AUTH packet exceeds the client's Maximum Packet Size [MQTT-3.1.2-24].
     pub fn challenge(&mut self, data: &[u8], out: &mut Vec<u8>) -> Result<(), Failure> {
         self.auth_step = AuthStep::Client;
-        self.authenticate(ReasonCode::ContinueAuthentication, data, out)
+        self.send_auth(ReasonCode::ContinueAuthentication, data, out)
     }
 
     /// Confirms a successful re-authentication.
@@ -274,15 +274,10 @@ impl Server {
         out: &mut Vec<u8>,
     ) -> Result<(), Failure> {
         self.auth_step = AuthStep::Idle;
-        self.authenticate(ReasonCode::Success, data, out)
+        self.send_auth(ReasonCode::Success, data, out)
     }
 
-    fn authenticate(
-        &self,
-        reason: ReasonCode,
-        data: &[u8],
-        out: &mut Vec<u8>,
-    ) -> Result<(), Failure> {
+    fn send_auth(&self, reason: ReasonCode, data: &[u8], out: &mut Vec<u8>) -> Result<(), Failure> {
         write_auth_within(self.maximum_packet_size, self.method(), reason, data, out)
     }
 
@@ -420,7 +415,7 @@ impl Server {
         (&mut self.outbound, context)
     }
 
-    fn response<'p>(
+    fn send_suback_or_unsuback<'p>(
         &self,
         packet: impl FnOnce(Suback<'p>) -> Packet<'p>,
         packet_id: PacketId,

@@ -16,13 +16,16 @@ pub const REQUEST: NonZeroU32 = NonZeroU32::new(2).unwrap();
 /// Number of bits of the time in each identifier. The two bits above them tell the parts apart.
 const PART_BITS: u32 = 26;
 const PART_MASK: u32 = (1 << PART_BITS) - 1;
-const LOW: NonZeroU32 = NonZeroU32::new(1 << PART_BITS).unwrap();
-const HIGH: NonZeroU32 = NonZeroU32::new(2 << PART_BITS).unwrap();
+const LOW_PART_TAG: NonZeroU32 = NonZeroU32::new(1 << PART_BITS).unwrap();
+const HIGH_PART_TAG: NonZeroU32 = NonZeroU32::new(2 << PART_BITS).unwrap();
 
 /// Encodes a time in milliseconds since 1970.
 pub fn encode(ms: u64) -> Identifiers {
     let part = |bits: u64| bits as u32 & PART_MASK;
-    let parts = [HIGH | part(ms >> PART_BITS), LOW | part(ms)];
+    let parts = [
+        HIGH_PART_TAG | part(ms >> PART_BITS),
+        LOW_PART_TAG | part(ms),
+    ];
     Identifiers::Many(ThinArc::from_header_and_slice((), &parts))
 }
 
@@ -33,7 +36,7 @@ pub fn decode(identifiers: impl IntoIterator<Item = u32>) -> Option<u64> {
         let identifier = identifiers.next()?;
         (identifier & !PART_MASK == tag.get()).then_some(u64::from(identifier & PART_MASK))
     };
-    Some(part(HIGH)? << PART_BITS | part(LOW)?)
+    Some(part(HIGH_PART_TAG)? << PART_BITS | part(LOW_PART_TAG)?)
 }
 
 #[cfg(test)]
@@ -60,7 +63,7 @@ mod tests {
 
     #[test]
     fn identifiers_from_earlier_versions_are_no_time() {
-        for identifiers in [&[][..], &[2], &[2, 2], &[HIGH.get()]] {
+        for identifiers in [&[][..], &[2], &[2, 2], &[HIGH_PART_TAG.get()]] {
             assert_eq!(decode(identifiers.iter().copied()), None);
         }
     }

@@ -18,16 +18,16 @@ use crate::subscriptions::groups::Group;
 use crate::subscriptions::subscriber::SessionTarget;
 
 /// Maximum number of messages that move at once.
-const MAX_MOVED: usize = 256;
+const MAX_MOVED_MESSAGES: usize = 256;
 /// Time for which an offline member keeps its unacknowledged messages, because it may just be reconnecting.
-const RECONNECT_TIME: Duration = Duration::from_secs(1);
+const RECONNECT_GRACE_PERIOD: Duration = Duration::from_secs(1);
 /// Maximum time for which a message that was sent to another node is remembered, so that it isn't sent again if it comes
 /// back.
-const EXPORT_MEMORY: Duration = Duration::from_secs(2);
+const EXPORTED_ID_LIFETIME: Duration = Duration::from_secs(2);
 
 /// State of a member's messages, from the least to the most active.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Outcome {
+pub(super) enum MoveOutcome {
     /// No message can move.
     Done,
     /// Messages may move later.
@@ -40,18 +40,18 @@ pub(super) enum Outcome {
 
 /// IDs of the messages that were recently sent to other nodes. A message returns if no member there may read it.
 #[derive(Default)]
-pub(super) struct Exported {
-    // Bounded by the messages that move within `EXPORT_MEMORY`.
+pub(super) struct ExportedIds {
+    // Bounded by the messages that move within `EXPORTED_ID_LIFETIME`.
     ids: HashSet<(u64, u64)>,
     forget_at: Monotonic,
 }
 
-impl Exported {
+impl ExportedIds {
     /// Returns `false` if the message was already sent.
     fn add(&mut self, delivery: &Delivery, now: Monotonic) -> bool {
         if now >= self.forget_at {
             self.ids = HashSet::new();
-            self.forget_at = now + EXPORT_MEMORY;
+            self.forget_at = now + EXPORTED_ID_LIFETIME;
         }
         let Some(provenance) = Provenance::decode(delivery.message.provenance()) else {
             return true;
@@ -61,34 +61,34 @@ impl Exported {
 }
 
 /// Move of messages within one shared subscription.
-pub(super) struct Move<'a> {
+pub(super) struct MessageMove<'a> {
     pub router: &'a Router,
     pub dispatch: &'a mut Dispatch,
     pub group: &'a Arc<Group>,
     /// Members on this node that can take messages. If there are none, messages go to other nodes.
     pub idle: Vec<SessionTarget>,
-    pub exported: &'a mut Exported,
+    pub exported: &'a mut ExportedIds,
 }
 
-impl Move<'_> {
+impl MessageMove<'_> {
     /// Moves the oldest messages of a member.
-    pub fn take_from(&mut self, donor: &Arc<Session>) -> Outcome {
+    pub fn take_from(&mut self, donor: &Arc<Session>) -> MoveOutcome {
         let is_offline = !donor.is_connected();
         if self.idle.is_empty()
             && self.group.strategy().is_sticky()
             && self.group.counts().connected > 0
         {
-            return Outcome::Waiting;
+            return MoveOutcome::Waiting;
         }
-        let mut outcome = Outcome::Done;
+        let mut outcome = MoveOutcome::Done;
         if self.router.pending_messages(&donor.client_id) > donor.queue_len() {
             outcome = self.take_unacknowledged(donor);
         }
         // A connected member keeps half of its messages, so that two busy members don't swap them back and forth.
         let limit = if is_offline {
-            MAX_MOVED
+            MAX_MOVED_MESSAGES
         } else {
-            donor.queue_len().div_ceil(2).min(MAX_MOVED)
+            donor.queue_len().div_ceil(2).min(MAX_MOVED_MESSAGES)
         };
         outcome = outcome.max(self.take_unsent(donor, limit));
 
@@ -102,20 +102,20 @@ impl Move<'_> {
             .memory()
             .read_ahead_bytes;
         if donor.needs_load(read_ahead_bytes) {
-            outcome = outcome.max(Outcome::Waiting);
+            outcome = outcome.max(MoveOutcome::Waiting);
         }
         outcome
     }
 
     /// Moves QoS 1 messages that an offline member has not acknowledged, as MQTT 5 permits in section 4.8.2.
-    fn take_unacknowledged(&mut self, donor: &Arc<Session>) -> Outcome {
+    fn take_unacknowledged(&mut self, donor: &Arc<Session>) -> MoveOutcome {
         let router = self.router;
         let now = self.router.now();
-        if now.wall - donor.client_info().since < RECONNECT_TIME {
-            return Outcome::Waiting;
+        if now.wall - donor.client_info().since < RECONNECT_GRACE_PERIOD {
+            return MoveOutcome::Waiting;
         }
         let Some(mut detached) = router.sessions.hold_session(donor) else {
-            return Outcome::Done;
+            return MoveOutcome::Done;
         };
         let group = Some(self.group.number());
         let moved = detached.state.outbound.remove_deliveries(|delivery| {
@@ -141,7 +141,7 @@ impl Move<'_> {
         outcome
     }
 
-    fn take_unsent(&mut self, donor: &Arc<Session>, limit: usize) -> Outcome {
+    fn take_unsent(&mut self, donor: &Arc<Session>, limit: usize) -> MoveOutcome {
         let session = donor.id;
         let now = self.router.now().monotonic;
         let taken = donor.take_shared(self.group.number(), limit).into_iter();
@@ -210,7 +210,7 @@ impl Move<'_> {
     }
 
     /// Records the new deliveries together with the `removal` of the old ones.
-    fn finish(&mut self, moved: usize, removal: Vec<Change<'static>>) -> Outcome {
+    fn finish(&mut self, moved: usize, removal: Vec<Change<'static>>) -> MoveOutcome {
         let fan_out = self.dispatch.fan_out();
         fan_out.record_reassigned(self.router, removal);
         fan_out.reassign_returned(self.router);
@@ -220,9 +220,9 @@ impl Move<'_> {
         drop(self.dispatch.take_pending_acks());
         self.dispatch.flush();
         match moved {
-            0 => Outcome::Done,
-            _ if self.idle.is_empty() => Outcome::Exported,
-            _ => Outcome::Moved,
+            0 => MoveOutcome::Done,
+            _ if self.idle.is_empty() => MoveOutcome::Exported,
+            _ => MoveOutcome::Moved,
         }
     }
 }

@@ -12,7 +12,7 @@ use crate::router::Router;
 use crate::stored_originals::ORIGINALS_QUEUE;
 
 /// Maximum number of messages that leave the queue of originals at once.
-const MAX_PASSED_ON: usize = 1024;
+const MAX_REASSIGNED_PER_STEP: usize = 1024;
 /// Interval between attempts while no member accepts a message.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// Number of unsuccessful attempts after which the waiting messages are dropped. The attempts take five minutes.
@@ -30,7 +30,7 @@ pub(super) struct UnassignedMessages {
 
 impl UnassignedMessages {
     /// Offers the waiting messages to the members on all nodes.
-    pub fn pass_on(&mut self, router: &Router, dispatch: &mut Dispatch, now: Monotonic) {
+    pub fn offer_to_members(&mut self, router: &Router, dispatch: &mut Dispatch, now: Monotonic) {
         let Some(queue) = router.node_queue(ORIGINALS_QUEUE) else {
             return;
         };
@@ -45,7 +45,7 @@ impl UnassignedMessages {
         let fan_out = dispatch.fan_out();
         let mut removal = Vec::new();
         messages.retain(|delivery| {
-            if removal.len() == MAX_PASSED_ON {
+            if removal.len() == MAX_REASSIGNED_PER_STEP {
                 return true;
             }
             let is_placed = match delivery.identifiers.as_slice().first() {

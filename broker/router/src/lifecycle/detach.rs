@@ -22,7 +22,7 @@ use crate::sessions::session::Session;
 
 /// Maximum number of offline sessions whose expiry or delayed will is handled in one call of
 /// [`Router::run_due_timers`]. After a long downtime, all sessions may be due.
-const MAX_DUE_PER_CALL: usize = 256;
+const MAX_DUE_SESSIONS_PER_CALL: usize = 256;
 /// Interval between checks whether an expired session can end, because other nodes have confirmed its will.
 const WILL_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -228,7 +228,7 @@ impl Router {
             return has_leftovers;
         }
         let is_searching = self.drop_expired_step(now, dispatch);
-        for _ in 0..MAX_DUE_PER_CALL {
+        for _ in 0..MAX_DUE_SESSIONS_PER_CALL {
             let Some(session) = self.sessions.directory.next_due(now.monotonic) else {
                 return is_searching || has_leftovers;
             };

@@ -21,9 +21,9 @@ use crate::sessions::session::Session;
 use crate::will_access::WillOwner;
 
 /// Maximum length of a queue whose messages are freed by the thread that ends its session.
-const MAX_FREED_AT_ONCE: usize = 256;
+const MAX_MESSAGES_FREED_AT_ONCE: usize = 256;
 /// Number of messages of ended sessions that one step of the cleanup frees.
-const FREED_PER_STEP: usize = 8192;
+const MESSAGES_FREED_PER_STEP: usize = 8192;
 
 impl Dispatch {
     /// Publishes the will of a session. In a cluster, the will of a session that isn't stored is left to the cluster,
@@ -55,7 +55,7 @@ impl Dispatch {
             // The will must be in all queues now, because the next record may delete it from the store.
             self.complete_now(&mut published);
         } else if !published.is_complete() {
-            self.limit_backlog();
+            self.limit_pending_fan_outs();
         }
         if needs_confirmation {
             let acks = match will.qos {
@@ -181,11 +181,11 @@ impl Dispatch {
             let counters = self.counters();
             counters.add(Counter::DroppedSessionEnded, deferred as u64);
         }
-        if may_defer && queue.len() > MAX_FREED_AT_ONCE {
+        if may_defer && queue.len() > MAX_MESSAGES_FREED_AT_ONCE {
             self.discard_later(&mut queue);
         }
         let removal = if has_other_members {
-            expire(
+            orphaned_backlog_changes(
                 session.id,
                 unacknowledged.iter().chain(&queue),
                 router.now(),
@@ -226,7 +226,7 @@ impl Dispatch {
 
 /// Returns the changes that keep an ended session in the store as an [`OrphanedBacklog`], without the messages that go
 /// to other members at once.
-fn expire<'d>(
+fn orphaned_backlog_changes<'d>(
     session: SessionId,
     in_memory: impl Iterator<Item = &'d Delivery>,
     now: Now,
@@ -248,9 +248,13 @@ fn expire<'d>(
 /// Removes some subscriptions and messages that ended sessions have left, and frees a part of an unused index. Returns
 /// whether more may be left.
 pub(super) fn clean_up_step(router: &Router, now: Now) -> bool {
-    let has_filters = router.subscriptions.remove_leftovers();
-    let freed = router.sessions.discarded.take(FREED_PER_STEP).len();
-    let has_messages = freed == FREED_PER_STEP;
+    let has_filters = router.subscriptions.remove_ended_subscriptions();
+    let freed = router
+        .sessions
+        .discarded
+        .take(MESSAGES_FREED_PER_STEP)
+        .len();
+    let has_messages = freed == MESSAGES_FREED_PER_STEP;
     let is_memory_short = router.memory_pressure() > MemoryPressure::Normal;
     let sorted = &router.subscriptions.sorted;
     let is_freeing_index = sorted.free_step(now.monotonic, is_memory_short);

@@ -102,7 +102,7 @@ impl Presence<'_> {
 
     fn state_of(&self, client_id: &str) -> Option<Message> {
         self.0
-            .retained_message(TopicName::new(&topics::state(client_id)).ok()?)
+            .retained_message(TopicName::new(&topics::state_topic(client_id)).ok()?)
     }
 
     fn set_online(&self, session: &Session, state: Message) {
@@ -116,7 +116,7 @@ impl Presence<'_> {
 }
 
 /// Disconnect that is ready to be published.
-enum Ending {
+enum PreparedDisconnect {
     /// Messages of a broker without a cluster. They share one log, so they become durable in this order.
     Local(Vec<Message>),
     /// Encoded record, from which the cluster makes the messages.
@@ -157,11 +157,11 @@ impl Dispatch {
         let client_id = &session.client_id;
         let state = router.presence.online.lock().get(client_id).cloned();
         // Rules call plugins, so they run without the lock on `online`, which every worker needs for every connect.
-        let ending = state.and_then(|state| self.prepare_ending(session.id, &state, reason));
+        let ending = state.and_then(|state| self.prepare_disconnect(session.id, &state, reason));
         let mut online = router.presence.online.lock();
         let was_online = online.remove(client_id).is_some();
         if was_online && let Some(ending) = ending {
-            self.end_presence(client_id, session.id, ending);
+            self.publish_prepared_disconnect(client_id, session.id, ending);
         }
     }
 
@@ -179,9 +179,9 @@ impl Dispatch {
                 .cluster()
                 .is_some_and(|cluster| cluster.has_due_disconnect(client_id))
             && let Some(state) = Presence(&router).state_of(client_id).filter(is_online)
-            && let Some(ending) = self.prepare_ending(SessionId::SERVER, &state, NODE_DOWN)
+            && let Some(ending) = self.prepare_disconnect(SessionId::SERVER, &state, NODE_DOWN)
         {
-            self.end_presence(client_id, SessionId::SERVER, ending);
+            self.publish_prepared_disconnect(client_id, SessionId::SERVER, ending);
         }
     }
 
@@ -235,16 +235,16 @@ impl Dispatch {
     }
 
     /// Prepares the disconnect of the connection that an online `state` describes.
-    fn prepare_ending(
+    fn prepare_disconnect(
         &mut self,
         publisher: SessionId,
         state: &Message,
         reason: &str,
-    ) -> Option<Ending> {
+    ) -> Option<PreparedDisconnect> {
         let record = PresenceRecord::decode(state.payload())?;
         let mut record = record.ended(reason, self.router().system_ms());
         if self.router().cluster().is_some() {
-            return Some(Ending::ByCluster(record.encode()));
+            return Some(PreparedDisconnect::ByCluster(record.encode()));
         }
         let mut messages = Vec::new();
         if std::mem::take(&mut record.is_connect_pending) {
@@ -253,15 +253,20 @@ impl Dispatch {
         let (disconnect, state) = self.event_messages(&record, publisher);
         messages.extend(disconnect);
         messages.push(state);
-        Some(Ending::Local(messages))
+        Some(PreparedDisconnect::Local(messages))
     }
 
-    fn end_presence(&mut self, client_id: &Arc<str>, publisher: SessionId, ending: Ending) {
+    fn publish_prepared_disconnect(
+        &mut self,
+        client_id: &Arc<str>,
+        publisher: SessionId,
+        ending: PreparedDisconnect,
+    ) {
         match ending {
-            Ending::Local(messages) => {
+            PreparedDisconnect::Local(messages) => {
                 self.publish_in_order(&messages, Origin::Untracked);
             }
-            Ending::ByCluster(record) => {
+            PreparedDisconnect::ByCluster(record) => {
                 // Another thread publishes the event, and must not overtake the client's messages.
                 self.flush_mailboxes();
                 let acks = self.request_all_acks();
@@ -293,7 +298,7 @@ impl Dispatch {
             qos: Qos::AtLeastOnce,
             retain: false,
             expires: None,
-            topic: &topics::event(&record.node, &client_id, record.connected),
+            topic: &topics::event_topic(&record.node, &client_id, record.connected),
             forwarded: &[],
             provenance: &[],
             payload: &record.encode(),
@@ -302,7 +307,7 @@ impl Dispatch {
             retain: true,
             expires: (!record.connected)
                 .then(|| MessageParts::expires_at(lifetime, router.now().wall)),
-            topic: &topics::state(&client_id),
+            topic: &topics::state_topic(&client_id),
             ..event
         };
         // With the client as publisher, queues and shared subscriptions can keep its events in order.

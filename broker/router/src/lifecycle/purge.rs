@@ -23,7 +23,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// client has already received stay in flight. Returns `None` if the session is moving to another node.
 pub async fn purge(session: &Arc<Session>, dispatch: &RefCell<Dispatch>) -> Option<usize> {
     let router = dispatch.borrow().router().clone();
-    let mut held = hold(&router, session).await;
+    let mut held = take_session_state(&router, session).await;
     let mut purged = None;
     if let Some((queued, deferred)) = session.take_all() {
         router.queues.capacity.record_removed(session, &queued);
@@ -53,7 +53,10 @@ pub async fn purge(session: &Arc<Session>, dispatch: &RefCell<Dispatch>) -> Opti
 
 /// Takes the state of an offline session. A bridge or webhook is disconnected first, because the messages that it keeps
 /// retrying are in flight.
-async fn hold(router: &Router, session: &Arc<Session>) -> Option<Box<DetachedSession>> {
+async fn take_session_state(
+    router: &Router,
+    session: &Arc<Session>,
+) -> Option<Box<DetachedSession>> {
     let is_closing = if session.owner() == QueueOwner::Bridge {
         session.disconnect(ReasonCode::AdministrativeAction, "the queue is purged")
     } else {

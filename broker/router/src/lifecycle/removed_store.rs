@@ -32,7 +32,7 @@ type Deadlines = BTreeMap<NonZeroU32, Instant>;
 /// to members in other stores, and all others are dropped. The routes to the removed store must be gone.
 pub async fn drain_node_queue(queue: &Arc<Session>, dispatch: &RefCell<Dispatch>) {
     let router = dispatch.borrow().router().clone();
-    let Some(mut detached) = hold(queue, dispatch).await else {
+    let Some(mut detached) = take_queue_state(queue, dispatch).await else {
         return;
     };
     let mut unplaced = 0;
@@ -40,7 +40,7 @@ pub async fn drain_node_queue(queue: &Arc<Session>, dispatch: &RefCell<Dispatch>
     loop {
         // The size of the backlog is checked before the step, because its messages can move into memory at any time.
         let has_backlog = queue.deferred().messages > 0;
-        let step = Step::run(
+        let step = DrainStep::run(
             queue,
             &mut detached,
             &mut deadlines,
@@ -70,7 +70,10 @@ pub async fn drain_node_queue(queue: &Arc<Session>, dispatch: &RefCell<Dispatch>
 }
 
 /// Takes the state of a queue from its connection. Returns `None` if the queue has ended.
-async fn hold(queue: &Session, dispatch: &RefCell<Dispatch>) -> Option<Box<DetachedSession>> {
+async fn take_queue_state(
+    queue: &Session,
+    dispatch: &RefCell<Dispatch>,
+) -> Option<Box<DetachedSession>> {
     let router = dispatch.borrow().router().clone();
     while !queue.has_ended() {
         if let Some(detached) = router.sessions.hold_session(queue) {
@@ -84,13 +87,13 @@ async fn hold(queue: &Session, dispatch: &RefCell<Dispatch>) -> Option<Box<Detac
 
 /// Result of one attempt to remove all messages that a queue has in memory.
 #[derive(Default)]
-struct Step {
+struct DrainStep {
     has_kept: bool,
     /// Number of messages for shared subscriptions that were dropped.
     unplaced: u64,
 }
 
-impl Step {
+impl DrainStep {
     /// Tries to remove all messages that the queue has in memory. A message that no member accepts stays until the
     /// deadline of its shared subscription.
     fn run(
@@ -102,7 +105,7 @@ impl Step {
         let router = dispatch.router().clone();
         let groups = router.subscriptions.groups.by_identifier();
         let fan_out = dispatch.fan_out();
-        let mut step = Step::default();
+        let mut step = DrainStep::default();
         let mut dropped = 0;
         let now = Instant::now();
         let mut leaves = |delivery: &Delivery| {
@@ -131,7 +134,7 @@ impl Step {
             if delivery.stored && delivery.qos == Qos::ExactlyOnce {
                 removal.push(Change::PubrecReceived { session, packet_id });
             } else if delivery.stored {
-                removal.push(dequeued(session, &delivery));
+                removal.push(dequeue_change(session, &delivery));
             }
         }
         let mut kept = VecDeque::new();
@@ -139,7 +142,7 @@ impl Step {
             if !leaves(&delivery) {
                 kept.push_back(delivery);
             } else if delivery.stored {
-                removal.push(dequeued(session, &delivery));
+                removal.push(dequeue_change(session, &delivery));
             }
         }
         queue.put_back(kept.into_iter());
@@ -164,7 +167,7 @@ fn group_of(delivery: &Delivery) -> Option<NonZeroU32> {
     }
 }
 
-fn dequeued(session: SessionId, delivery: &Delivery) -> Change<'static> {
+fn dequeue_change(session: SessionId, delivery: &Delivery) -> Change<'static> {
     let entry = EntryKey::from_delivery(delivery);
     Change::Dequeued { session, entry }
 }

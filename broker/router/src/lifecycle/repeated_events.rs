@@ -57,7 +57,7 @@ impl<'r> RepeatFilter<'r> {
         self.router
             .cluster()
             .is_some_and(|cluster| cluster.is_ready())
-            && TopicName::new(&topics::state(client_id))
+            && TopicName::new(&topics::state_topic(client_id))
                 .is_ok_and(|topic| !self.router.retained.lock().is_announced_online(topic))
     }
 

@@ -6,46 +6,50 @@ use dunlin_topic::tenant;
 
 /// Filters that match all states. Clients of tenants can publish on topics that match the second one, too.
 pub const STATE_FILTERS: [&str; 2] = ["$SYS/clients/+/state", "$tenant/+/clients/+/state"];
-const EVENTS: &str = "$SYS/brokers/";
-const STATES: &str = "$SYS/clients/";
+const EVENT_TOPIC_PREFIX: &str = "$SYS/brokers/";
+const STATE_TOPIC_PREFIX: &str = "$SYS/clients/";
 /// Maximum bytes of a client ID in a topic. A checksum stands for the rest of a longer one.
 const MAX_ID_BYTES: usize = 1024;
 
-pub fn event(node: &str, client_id: &str, is_connected: bool) -> String {
+pub fn event_topic(node: &str, client_id: &str, is_connected: bool) -> String {
     let kind = if is_connected {
         "connected"
     } else {
         "disconnected"
     };
-    of_client(client_id, |id| {
-        format!("{EVENTS}{}/clients/{id}/{kind}", level(node))
+    client_topic(client_id, |id| {
+        format!(
+            "{EVENT_TOPIC_PREFIX}{}/clients/{id}/{kind}",
+            encode_topic_level(node)
+        )
     })
 }
 
-pub fn state(client_id: &str) -> String {
-    of_client(client_id, |id| format!("{STATES}{id}/state"))
+pub fn state_topic(client_id: &str) -> String {
+    client_topic(client_id, |id| format!("{STATE_TOPIC_PREFIX}{id}/state"))
 }
 
 pub fn is_state(topic: &str) -> bool {
-    tenant::local(topic).starts_with(STATES)
+    tenant::local(topic).starts_with(STATE_TOPIC_PREFIX)
 }
 
 /// Returns whether a topic is that of an event or a state.
 #[inline]
 pub fn is_presence(topic: &str) -> bool {
-    topic.starts_with('$') && (is_state(topic) || tenant::local(topic).starts_with(EVENTS))
+    topic.starts_with('$')
+        && (is_state(topic) || tenant::local(topic).starts_with(EVENT_TOPIC_PREFIX))
 }
 
-fn of_client(client_id: &str, topic: impl FnOnce(String) -> String) -> String {
+fn client_topic(client_id: &str, topic: impl FnOnce(String) -> String) -> String {
     match tenant::split(client_id) {
-        Some((name, id)) => tenant::topic(name, &topic(level(id))),
-        None => topic(level(client_id)),
+        Some((name, id)) => tenant::topic(name, &topic(encode_topic_level(id))),
+        None => topic(encode_topic_level(client_id)),
     }
 }
 
 /// Percent-encodes the characters that would end a topic level or make a subscriber close its connection (MQTT 5, section
 /// 1.5.4).
-fn level(name: &str) -> String {
+fn encode_topic_level(name: &str) -> String {
     let (kept, rest) = name.split_at(name.floor_char_boundary(MAX_ID_BYTES));
     let mut level = String::with_capacity(kept.len());
     for character in kept.chars() {
@@ -73,14 +77,14 @@ mod tests {
     #[test]
     fn every_client_id_is_one_level() {
         assert_eq!(
-            state("a/+#%\n\u{ffff}é"),
+            state_topic("a/+#%\n\u{ffff}é"),
             "$SYS/clients/a%2F%2B%23%25%0A%EF%BF%BFé/state"
         );
         assert_eq!(
-            event("n", "$tenant/a/b", true),
+            event_topic("n", "$tenant/a/b", true),
             "$tenant/a:$SYS/brokers/n/clients/b/connected"
         );
-        let [one, other] = ["1", "2"].map(|end| state(&("/".repeat(65_534) + end)));
+        let [one, other] = ["1", "2"].map(|end| state_topic(&("/".repeat(65_534) + end)));
         assert!(one != other && one.len() < 4096);
     }
 }

@@ -9,50 +9,52 @@ use crate::ports::Commit;
 
 /// Pause in microseconds after which a publisher's next message starts a new series. It is several times as long as the
 /// wait for a shared commit, so that this wait can't make a busy publisher look idle.
-const MIN_PAUSE_US: u32 = 16_000;
+const MIN_SERIES_GAP_US: u32 = 16_000;
 
 /// Length in microseconds of the start of a series. Messages within this time, such as the values of one measurement, can
 /// wait for a shared commit.
-const MAX_REPORT_US: u32 = 1_000;
+const SHARED_COMMIT_WINDOW_US: u32 = 1_000;
 
 /// Number of publishers that a thread remembers, as a power of two.
-const SLOTS_LOG: u32 = 11;
+const SLOT_COUNT_LOG2: u32 = 11;
 
 /// Recent publishers of stored messages on one thread.
 #[derive(Default)]
-pub(crate) struct CommitPace {
+pub(crate) struct PublisherActivity {
     /// Node whose messages are being published. It is combined with the publisher's ID, because publishers on different
     /// nodes can have equal IDs.
     pub source: u64,
     /// Latest series for each hash of a publisher. Empty until the first message.
-    slots: Vec<Series>,
+    slots: Vec<MessageSeries>,
     /// Latest commit that a busy publisher waits for. Cleared when the store is asked to expedite it.
     pub urgent: Option<Commit>,
 }
 
 /// Messages of one publisher without a pause. The times are microseconds, and wrap around.
 #[derive(Clone, Copy, Default)]
-struct Series {
+struct MessageSeries {
     publisher: u64,
     first_us: u32,
     last_us: u32,
 }
 
-impl CommitPace {
+impl PublisherActivity {
     /// Notes a message whose acknowledgement waits for `commit`.
     pub fn add(&mut self, publisher: SessionId, commit: Commit, now_us: u64) {
-        self.slots.resize(1 << SLOTS_LOG, Series::default());
+        self.slots
+            .resize(1 << SLOT_COUNT_LOG2, MessageSeries::default());
         let publisher = publisher.get() ^ self.source.reverse_bits();
         let now_us = now_us as u32;
         // Fibonacci hashing gives consecutive IDs different slots.
-        let slot = publisher.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (u64::BITS - SLOTS_LOG);
+        let slot = publisher.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (u64::BITS - SLOT_COUNT_LOG2);
         let series = &mut self.slots[slot as usize];
-        if series.publisher != publisher || now_us.wrapping_sub(series.last_us) >= MIN_PAUSE_US {
+        if series.publisher != publisher || now_us.wrapping_sub(series.last_us) >= MIN_SERIES_GAP_US
+        {
             series.publisher = publisher;
             series.first_us = now_us;
         }
         series.last_us = now_us;
-        if now_us.wrapping_sub(series.first_us) >= MAX_REPORT_US {
+        if now_us.wrapping_sub(series.first_us) >= SHARED_COMMIT_WINDOW_US {
             self.urgent = Some(commit);
         }
     }
@@ -62,14 +64,14 @@ impl CommitPace {
 mod tests {
     use super::*;
 
-    fn is_urgent(pace: &mut CommitPace, publisher: u64, now_us: u64) -> bool {
+    fn is_urgent(pace: &mut PublisherActivity, publisher: u64, now_us: u64) -> bool {
         pace.add(SessionId::new(0, publisher), Commit(7), now_us);
         pace.urgent.take() == Some(Commit(7))
     }
 
     #[test]
     fn the_messages_of_one_report_can_wait() {
-        let pace = &mut CommitPace::default();
+        let pace = &mut PublisherActivity::default();
         for now_us in [0, 100, 900, 50_000, 50_001, 1_000_000] {
             assert!(!is_urgent(pace, 1, now_us), "{now_us}");
         }
@@ -77,7 +79,10 @@ mod tests {
 
     #[test]
     fn a_client_that_waits_for_each_puback_is_recognized_among_devices() {
-        let (pace, start_us) = (&mut CommitPace::default(), u64::from(u32::MAX) - 10_000);
+        let (pace, start_us) = (
+            &mut PublisherActivity::default(),
+            u64::from(u32::MAX) - 10_000,
+        );
         for round in 0..100 {
             let now_us = start_us + round * 4_000;
             assert_eq!(is_urgent(pace, 1, now_us), round > 0);
@@ -87,7 +92,7 @@ mod tests {
 
     #[test]
     fn publishers_of_different_nodes_are_different() {
-        let pace = &mut CommitPace::default();
+        let pace = &mut PublisherActivity::default();
         for node in 1..5 {
             pace.source = node;
             assert!(!is_urgent(pace, 1, node * 2_000));

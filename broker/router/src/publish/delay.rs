@@ -16,7 +16,7 @@ use crate::ports::{PendingAcks, ReadDecision, ReadRequest};
 use crate::publication::Origin;
 use crate::queues::limits::{QueueLimits, WhenFull};
 use crate::queues::overflow::WaitLevel;
-use crate::retained::values::is_own;
+use crate::retained::values::is_local_sys_message;
 use crate::router::Router;
 use crate::router::waiting::FullQueue;
 use crate::sessions::access;
@@ -108,7 +108,7 @@ impl FanOut {
         let mut found = None;
         if let Some(remote) = &plan.remote {
             let publisher = plan.message.publisher;
-            if may_refuse(plan) && queues.refused.contain(plan.topic) {
+            if may_refuse(plan) && queues.refused.matches_topic(plan.topic) {
                 return Some(NotAdmitted::Refuse);
             }
             if level.is_some_and(|level| queues.paused.wait_until(publisher, level, None).is_some())
@@ -310,12 +310,12 @@ fn verdict(
     decide(Case {
         can_wait: level.is_some(),
         can_be_refused: may_refuse(plan),
-        ..capacity.case_of_full(session, limits, plan.message.qos)
+        ..capacity.full_queue_case(session, limits, plan.message.qos)
     })
 }
 
 /// Returns whether a message may be refused. Messages from other nodes may not, because their publishers would not learn
 /// of it. Neither may the broker's own `$SYS` messages, because they contain the alarms about full queues.
 fn may_refuse(plan: &Plan<'_>) -> bool {
-    !plan.is_from_node && !is_own(plan.message)
+    !plan.is_from_node && !is_local_sys_message(plan.message)
 }

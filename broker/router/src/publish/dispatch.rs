@@ -22,7 +22,7 @@ use crate::ports::{Commit, OfflineDestination, PendingAcks};
 use crate::publication::{Origin, Publication, Published, Sender};
 use crate::queues::overflow::WaitLevel;
 use crate::retained::scan::{ScanOutcome, ScanTurn};
-use crate::retained::values::is_own;
+use crate::retained::values::is_local_sys_message;
 use crate::router::Router;
 use crate::sessions::session::Session;
 use crate::subscriptions::groups::{FIRST_GROUP_KEY, Group};
@@ -125,7 +125,7 @@ impl Dispatch {
     /// [`Dispatch::retry`] later.
     pub fn publish(&mut self, publication: Publication<'_>) -> Result<Published, Message> {
         // The cached time may be old, because callers that aren't connections may not flush for a long time.
-        self.acceptor.forget_time();
+        self.acceptor.clear_cached_time();
         let published = self.publish_for(&publication, &Sender::default());
         published.map_err(|delayed| delayed.message)
     }
@@ -149,7 +149,7 @@ impl Dispatch {
         let mut parts = publication.parts();
         if !publication.origin.is_node() {
             let expiry = &router.settings().message_expiry;
-            if expiry.is_set() && !is_own(&parts) {
+            if expiry.is_set() && !is_local_sys_message(&parts) {
                 parts.expires = expiry.of(&parts, acceptor.wall());
             }
             parts.provenance = acceptor.accept(sender.client_id, sender.user_name);
@@ -172,7 +172,7 @@ impl Dispatch {
             Some(NotAdmitted::Wait(obstacle)) => Some(obstacle),
             Some(NotAdmitted::Refuse) => return Ok(Published::refused()),
         };
-        if !plan.needs_message() && !matches!(obstacle, Some(Obstacle::Queue(_))) {
+        if !plan.needs_owned_message() && !matches!(obstacle, Some(Obstacle::Queue(_))) {
             fan_out.refuse_retained(router, &plan);
             return Ok(fan_out.execute_remotely(router, &plan, publication.origin));
         }
@@ -240,8 +240,8 @@ impl Dispatch {
 
     /// Finishes the oldest large fan-out if too many are waiting. Must be called after a message with very many
     /// recipients, if its publisher doesn't wait for the result.
-    pub(crate) fn limit_backlog(&mut self) {
-        self.fan_out.limit_backlog(&self.router);
+    pub(crate) fn limit_pending_fan_outs(&mut self) {
+        self.fan_out.limit_pending_fan_outs(&self.router);
     }
 
     /// Queues retained messages for a session's new subscriptions, as many as fit. Only the session's own connection
@@ -316,7 +316,7 @@ impl Dispatch {
         client_id: &str,
         user_name: &str,
     ) -> Message {
-        self.acceptor.forget_time();
+        self.acceptor.clear_cached_time();
         let provenance = self.acceptor.accept(client_id, user_name);
         Message::new(
             MessageParts {
@@ -432,13 +432,13 @@ impl Dispatch {
     /// the messages of these connections share one batch. Other threads forward and commit immediately.
     pub fn flush(&mut self) {
         let queues = &self.router.queues;
-        self.acceptor.forget_time();
+        self.acceptor.clear_cached_time();
         self.fan_out.scanned = 0;
         self.fan_out.plugin_time.reset();
         self.fan_out.outbox.wake_workers(queues);
         let thread = self.fan_out.outbox.thread;
         if thread == self.router.settings().workers {
-            self.end_round();
+            self.flush_forwarder_and_commit();
         } else if self.fan_out.pace.urgent.is_some()
             || self
                 .fan_out
@@ -451,7 +451,7 @@ impl Dispatch {
     }
 
     /// Sends the collected messages to other nodes, and starts their commit if a publisher needs it at once.
-    fn end_round(&mut self) {
+    fn flush_forwarder_and_commit(&mut self) {
         if let Some(forwarder) = &mut self.fan_out.forwarder {
             forwarder.flush();
         }
@@ -468,7 +468,7 @@ impl Dispatch {
         let woken = queues.poll_woken(outbox.thread, context.waker());
         if woken.is_ready() {
             queues.deliver_to(outbox.thread);
-            self.end_round();
+            self.flush_forwarder_and_commit();
         }
         woken
     }

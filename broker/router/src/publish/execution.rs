@@ -71,7 +71,7 @@ impl FanOut {
         self.reassign_returned(router);
         self.send(router, &plan, Some(message), origin, &mut published);
         if plan.is_sliced && self.outbox.thread == router.settings().workers {
-            self.limit_backlog(router);
+            self.limit_pending_fan_outs(router);
         }
         published
     }
@@ -88,7 +88,7 @@ impl FanOut {
     ) -> Published {
         let mut published = Published::default();
         if origin.is_tracked() && router.store.is_durable() {
-            let change = origin.change(plan.message.publisher, published.reason());
+            let change = origin.store_change(plan.message.publisher, published.reason());
             if let Some(change) = change {
                 published.commit = router.store.record(&[change], Urgency::Now);
             }

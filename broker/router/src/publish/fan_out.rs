@@ -11,7 +11,7 @@ use dunlin_session::{Arrival, Delivery, Message, SessionId};
 
 use crate::ports::{Forwarder, OfflineDestination, PluginTime, Urgency};
 use crate::publication::{Origin, Published};
-use crate::publish::commit_pace::CommitPace;
+use crate::publish::commit_pace::PublisherActivity;
 use crate::queues::outbox::Outbox;
 use crate::retained::values::is_retained_durably;
 use crate::router::Router;
@@ -31,7 +31,7 @@ pub(crate) struct FanOut {
     pub scanned: usize,
     /// Time that plugins have needed for the permissions of subscribers since the last flush.
     pub plugin_time: PluginTime,
-    pub(super) pace: CommitPace,
+    pub(super) pace: PublisherActivity,
     /// Deliveries from shared subscriptions whose chosen member's session ended before they were queued. They go to
     /// other members.
     pub(super) to_reassign: Vec<Delivery>,
@@ -61,7 +61,7 @@ impl FanOut {
             is_for_peers: false,
             scanned: 0,
             plugin_time,
-            pace: CommitPace::default(),
+            pace: PublisherActivity::default(),
             to_reassign: Vec::new(),
             reassigned: Vec::new(),
             for_remote_members: Vec::new(),
@@ -120,7 +120,9 @@ impl FanOut {
 
     /// Returns whether the access rules let a delivery enter the session's queue.
     fn admit(&mut self, router: &Router, session: &Session, delivery: &mut Delivery) -> bool {
-        if access::discards(session, delivery) && !router.queues.capacity.limits.keep_qos_0 {
+        if access::is_qos_0_for_offline_client(session, delivery)
+            && !router.queues.capacity.limits.keep_qos_0
+        {
             // The check can be skipped, because the queue will refuse the message. If the client connects in the
             // meantime, the message is checked on delivery.
             delivery.unchecked = true;
@@ -196,7 +198,7 @@ impl FanOut {
         } else {
             RetainedChange::Untouched
         };
-        let origin_change = origin.change(message.publisher(), published.reason());
+        let origin_change = origin.store_change(message.publisher(), published.reason());
         let queued = &*self.outbox.stored;
         let topic = message.topic();
         let change = match (retained, queued) {

@@ -11,7 +11,7 @@ use crate::router::Router;
 use crate::sessions::access;
 use crate::sessions::session::Session;
 use crate::stored_originals::{ORIGINALS_QUEUE, may_keep_original};
-use crate::subscriptions::groups::{Group, MAX_TRIES};
+use crate::subscriptions::groups::{Group, MAX_FALLBACK_MEMBERS};
 use crate::subscriptions::subscriber::SessionTarget;
 
 /// Offer of one message to the members of a shared subscription on this node.
@@ -139,11 +139,11 @@ impl MemberChoice<'_> {
                 Some((ReadDecision::Undecided, delivery)) => undecided.push((member, delivery)),
                 Some((_, delivery)) => {
                     if self.queue(member, delivery) {
-                        self.group.end_turn(member.session.id);
+                        self.group.continue_round_robin_after(member.session.id);
                         return Choice::Accepted;
                     }
                     full += 1;
-                    if full == MAX_TRIES {
+                    if full == MAX_FALLBACK_MEMBERS {
                         break;
                     }
                 }
@@ -152,7 +152,7 @@ impl MemberChoice<'_> {
         }
         undecided.retain(|(member, _)| Some(member.session.id) > denied_by);
         undecided.sort_by_key(|(member, _)| member.session.id);
-        for (member, delivery) in undecided.into_iter().take(MAX_TRIES) {
+        for (member, delivery) in undecided.into_iter().take(MAX_FALLBACK_MEMBERS) {
             if self.queue(member, delivery) {
                 return Choice::Accepted;
             }

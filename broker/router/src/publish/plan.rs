@@ -13,7 +13,7 @@ use crate::ports::{Forwarder, LocalMembers, PlanRequest, RemotePlan};
 use crate::publication::Origin;
 use crate::retained::limits::RetainedLimit;
 use crate::retained::store::TopicLock;
-use crate::retained::values::is_own;
+use crate::retained::values::is_local_sys_message;
 use crate::router::Router;
 use crate::sessions::session::Session;
 use crate::store_log::StoreLog;
@@ -167,9 +167,11 @@ impl<'m> Plan<'m> {
             is_preview,
         });
         if group.is_none() {
-            remote
-                .groups
-                .retain(|delivery| !self.replaced.contain(&delivery.subscription, self.topic));
+            remote.groups.retain(|delivery| {
+                !self
+                    .replaced
+                    .is_replaced(&delivery.subscription, self.topic)
+            });
         }
         // Every other node gets a retained message, with or without subscribers.
         self.remote = Some(remote).filter(|remote| !remote.is_empty() || self.retained.is_change());
@@ -184,7 +186,7 @@ impl<'m> Plan<'m> {
         group: &Group,
         origin: Origin,
     ) {
-        if is_own(self.message) {
+        if is_local_sys_message(self.message) {
             return;
         }
         let remote = forwarder.plan(PlanRequest {
@@ -204,7 +206,7 @@ impl<'m> Plan<'m> {
     /// Returns whether the message may go to other nodes. The server's own `$SYS` messages and messages from other
     /// nodes stay on this node.
     fn may_leave_node(&self, origin: Origin) -> bool {
-        !is_own(self.message) && !origin.is_node()
+        !is_local_sys_message(self.message) && !origin.is_node()
     }
 
     /// Returns whether the message must wait, because it has to be stored and the store has a backlog of uncommitted
@@ -215,13 +217,15 @@ impl<'m> Plan<'m> {
         let is_retained = self.retained.is_change();
         (message.qos != Qos::AtMostOnce || is_retained)
             && store.is_busy()
-            && (is_retained && !is_own(message) || origin.is_tracked() || self.is_for_stored())
+            && (is_retained && !is_local_sys_message(message)
+                || origin.is_tracked()
+                || self.has_stored_recipient())
     }
 
     /// Returns whether any of the matching subscribers has a session that is stored on disk. Assumes so if not
     /// all are listed.
     #[cold]
-    fn is_for_stored(&self) -> bool {
+    fn has_stored_recipient(&self) -> bool {
         self.matches.unlisted > 0
             || self.matches.iter().any(|target| match target {
                 Target::Session(target) => target.session.is_stored(),
@@ -240,7 +244,7 @@ impl<'m> Plan<'m> {
 
     /// Returns whether the message must be copied out of its packet, because this node delivers, retains or queues it.
     #[inline]
-    pub fn needs_message(&self) -> bool {
+    pub fn needs_owned_message(&self) -> bool {
         let mut remote = self.remote.iter();
         !self.matches.is_empty()
             || self.retained.is_change()
@@ -274,10 +278,10 @@ impl<'m> Plan<'m> {
         for target in exact.iter().chain(wildcard) {
             let local = match target {
                 Target::Session(target) => {
-                    self.session(&target.session, || DeliveryOptions::new(target, message))
+                    self.session_delivery(&target.session, || DeliveryOptions::new(target, message))
                 }
-                Target::Group(group) => self.group(group),
-                Target::Observer(observer) => self.observer(observer),
+                Target::Group(group) => self.group_delivery(group),
+                Target::Observer(observer) => self.observer_delivery(observer),
             };
             if let Some(local) = local {
                 visit(local);
@@ -297,15 +301,15 @@ impl<'m> Plan<'m> {
         all.sort_by_key(|target| target.key());
         for targets_of_session in all.chunk_by(|one, other| one.key() == other.key()) {
             let local = match targets_of_session[0] {
-                Target::Session(first) => self.session(&first.session, || {
+                Target::Session(first) => self.session_delivery(&first.session, || {
                     let targets = targets_of_session.iter().filter_map(|target| match target {
                         Target::Session(target) => Some(target),
                         Target::Group(_) | Target::Observer(_) => None,
                     });
                     DeliveryOptions::merge(targets, message)
                 }),
-                Target::Group(group) => self.group(group),
-                Target::Observer(observer) => self.observer(observer),
+                Target::Group(group) => self.group_delivery(group),
+                Target::Observer(observer) => self.observer_delivery(observer),
             };
             if let Some(local) = local {
                 visit(local);
@@ -315,7 +319,7 @@ impl<'m> Plan<'m> {
 
     /// Returns the delivery to a session with matching subscriptions, or `None` if the message is only for others.
     #[inline]
-    fn session(
+    fn session_delivery(
         &self,
         session: &'m Arc<Session>,
         options: impl FnOnce() -> Option<DeliveryOptions>,
@@ -342,13 +346,13 @@ impl<'m> Plan<'m> {
 
     /// Returns the delivery to a member of a shared subscription on this node, or `None` if no member here gets the
     /// message.
-    fn group(&self, group: &'m Arc<Group>) -> Option<LocalDelivery<'m>> {
+    fn group_delivery(&self, group: &'m Arc<Group>) -> Option<LocalDelivery<'m>> {
         let is_local = match self.recipients {
             Recipients::All | Recipients::Shared => {
                 let mut remote = self.remote.iter().flat_map(|remote| &remote.groups);
                 !self.is_from_node
                     && !remote.any(|delivery| *delivery.subscription == *group.subscription())
-                    && !self.replaced.contain(group.subscription(), self.topic)
+                    && !self.replaced.is_replaced(group.subscription(), self.topic)
             }
             Recipients::GroupMember(identifier) => group.identifier() == identifier,
             _ => false,
@@ -358,7 +362,7 @@ impl<'m> Plan<'m> {
 
     /// Returns the delivery to an observer, or `None` if this is a second copy of the message, which another node has
     /// sent only for some of the sessions.
-    fn observer(&self, observer: &'m Arc<Observer>) -> Option<LocalDelivery<'m>> {
+    fn observer_delivery(&self, observer: &'m Arc<Observer>) -> Option<LocalDelivery<'m>> {
         let is_first = matches!(self.recipients, Recipients::All | Recipients::Unshared);
         is_first.then_some(LocalDelivery::Observer(observer))
     }

@@ -38,7 +38,7 @@ impl FanOut {
             let message = &delivery.message;
             let published = &mut Published::default();
             let may_wait = !has_available_remote_member(router, &group);
-            let mut members = self.members(router, &group, message, false, published);
+            let mut members = self.member_choice(router, &group, message, false, published);
             members.location = location;
             let choice = match members.search(may_wait, Some(session.id)) {
                 // The caller reports the message as denied.
@@ -93,7 +93,7 @@ impl FanOut {
         let location = MessageLocation::of(router, delivery);
         let is_moved = match member {
             Some(member) => {
-                let mut members = self.members(router, group, message, false, published);
+                let mut members = self.member_choice(router, group, message, false, published);
                 members.location = location;
                 members.hand_to(member)
             }
@@ -122,7 +122,7 @@ impl FanOut {
         let mut is_placed = false;
         if let Some(group) = local {
             let published = &mut Published::default();
-            let mut members = self.members(router, group, message, false, published);
+            let mut members = self.member_choice(router, group, message, false, published);
             members.location = MessageLocation::Store;
             let choice = members.offer(|| !has_available_remote_member(router, group));
             is_placed = matches!(choice, Choice::Accepted);

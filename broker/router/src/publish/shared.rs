@@ -40,7 +40,7 @@ impl FanOut {
         // An offline member doesn't get the message if a connected member on another node can take it. This rule doesn't
         // apply if another node has already chosen this node for the message.
         let may_wait = || is_from_node || !has_available_remote_member(router, group);
-        let mut members = self.members(router, group, message, is_from_node, published);
+        let mut members = self.member_choice(router, group, message, is_from_node, published);
         members.location = location;
         let mut choice = members.offer(may_wait);
         if matches!(choice, Choice::Full) && !has_remote_member(router, group) {
@@ -61,7 +61,7 @@ impl FanOut {
         let mut published = Published::default();
         let mut is_accepted = false;
         if let Some(group) = group {
-            let mut members = self.members(router, group, message, true, &mut published);
+            let mut members = self.member_choice(router, group, message, true, &mut published);
             members.may_overflow = true;
             let choice = members.offer(|| false);
             is_accepted = matches!(choice, Choice::Accepted);
@@ -101,7 +101,7 @@ impl FanOut {
     }
 
     #[inline]
-    pub(super) fn members<'a>(
+    pub(super) fn member_choice<'a>(
         &'a mut self,
         router: &'a Router,
         group: &'a Group,

@@ -16,14 +16,14 @@ use super::plan::Plan;
 use crate::large_fan_outs::{LargeFanOut, Phase};
 use crate::ports::Urgency;
 use crate::publication::{Origin, Published};
-use crate::queues::pacing::Pacing;
+use crate::queues::pacing::FanOutPacing;
 use crate::router::Router;
 use crate::subscriptions::groups::FIRST_GROUP_KEY;
 
 /// Number of sessions in a slice. If all are connected, their worker needs about 2 ms to write to their sockets.
 const SLICE_SESSIONS: usize = 256;
 /// Number of unfinished large fan-outs above which publishers that don't wait must help to finish them.
-const MAX_BACKLOG: usize = 256;
+const MAX_PENDING_FAN_OUTS: usize = 256;
 
 /// Result of [`Dispatch::run_slice`](crate::Dispatch::run_slice).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,7 +78,7 @@ impl FanOut {
             encoded,
             reserved: reserved.into(),
             node_queues,
-            pacing: Pacing::default(),
+            pacing: FanOutPacing::default(),
             published: std::mem::replace(published, Published::incomplete(remaining)),
             result,
         });
@@ -94,7 +94,7 @@ impl FanOut {
         };
         if router.is_shutting_down() {
             // Workers that have stopped never catch up.
-            self.advance_alone(router, &mut oldest);
+            self.advance_and_flush_mailboxes(router, &mut oldest);
         } else if fan_out.pacing.must_wait(&router.queues) {
             return SliceOutcome::Wait;
         } else {
@@ -111,25 +111,25 @@ impl FanOut {
         mut is_needed: impl FnMut() -> bool,
     ) {
         while is_needed() {
-            self.advance_alone(router, &mut router.large_fan_outs.lock_oldest());
+            self.advance_and_flush_mailboxes(router, &mut router.large_fan_outs.lock_oldest());
         }
     }
 
     /// Finishes the oldest large fan-out at once if too many are waiting. This limits the fan-outs whose publishers don't
     /// wait for the result: wills, messages from other nodes, and messages of the server itself.
     #[cold]
-    pub(super) fn limit_backlog(&mut self, router: &Router) {
+    pub(super) fn limit_pending_fan_outs(&mut self, router: &Router) {
         let backlog = &router.large_fan_outs;
-        if backlog.len() > MAX_BACKLOG {
+        if backlog.len() > MAX_PENDING_FAN_OUTS {
             let mut oldest = backlog.lock_oldest();
             while oldest.is_some() {
-                self.advance_alone(router, &mut oldest);
+                self.advance_and_flush_mailboxes(router, &mut oldest);
             }
         }
     }
 
     /// Runs a slice without relying on other workers to empty their mailboxes.
-    fn advance_alone(&mut self, router: &Router, oldest: &mut Option<LargeFanOut>) {
+    fn advance_and_flush_mailboxes(&mut self, router: &Router, oldest: &mut Option<LargeFanOut>) {
         self.advance(router, oldest);
         router.queues.deliver_from(self.outbox.thread);
     }
@@ -140,7 +140,7 @@ impl FanOut {
         };
         let next = match fan_out.phase {
             Phase::Offer { after } => Some(self.offer_slice(router, fan_out, after)),
-            Phase::Record => Some(self.record_all(router, fan_out)),
+            Phase::Record => Some(self.record_fan_out(router, fan_out)),
             Phase::Apply { from } => Some(apply_slice(router, fan_out, from)),
             Phase::Release => self.release_slice(router, fan_out),
         };
@@ -210,7 +210,7 @@ impl FanOut {
         fan_out.deferred_feeds.append(&mut outbox.deferred_feeds);
     }
 
-    fn record_all(&mut self, router: &Router, fan_out: &mut LargeFanOut) -> Phase {
+    fn record_fan_out(&mut self, router: &Router, fan_out: &mut LargeFanOut) -> Phase {
         let message = &fan_out.message;
         let is_from_node = fan_out.is_from_node;
         let nodes = fan_out.node_queues.drain(..);
@@ -224,7 +224,7 @@ impl FanOut {
         let published = &mut fan_out.published;
         let origin = fan_out
             .origin
-            .change(message.publisher(), published.reason());
+            .store_change(message.publisher(), published.reason());
         let urgency = match message.qos() {
             Qos::AtMostOnce => Urgency::Later,
             _ => Urgency::Now,

@@ -14,12 +14,12 @@ use dunlin_codec::Qos;
 use dunlin_time::Clock;
 
 use super::backlogs::Backlogs;
-use super::dropped::OwnDrops;
+use super::dropped::DropCountsByClientId;
 use super::expiry::ExpirySearch;
 use super::limits::{LiftedLimits, QueueLimits, WhenFull};
 use super::node_limits::NodeLimits;
 use super::overflow::Overflow;
-use super::own_limits::OwnLimits;
+use super::own_limits::LimitsByClientId;
 use super::refusing::RefusingQueues;
 use crate::memory::{CurrentPressure, MemoryPressure};
 use crate::ports::PluginTime;
@@ -29,14 +29,14 @@ use crate::store_log::StoreLog;
 use crate::tenants::Tenants;
 
 /// Limit for the queue of a clean session while memory is short.
-const MAX_BYTES_WHEN_SHORT: usize = 512 * 1024;
+const MAX_BYTES_UNDER_MEMORY_PRESSURE: usize = 512 * 1024;
 
 /// Limits of all queues, and the memory pressure of the process.
 pub(crate) struct Capacity {
     pub limits: QueueLimits,
     pub pressure: CurrentPressure,
-    pub own_drops: OwnDrops,
-    pub own_limits: OwnLimits,
+    pub own_drops: DropCountsByClientId,
+    pub own_limits: LimitsByClientId,
     pub overflow: Overflow,
     pub backlogs: Backlogs,
     pub refusing: RefusingQueues,
@@ -56,8 +56,8 @@ impl Capacity {
         Capacity {
             limits: settings.queue,
             pressure: CurrentPressure::default(),
-            own_drops: OwnDrops::default(),
-            own_limits: OwnLimits::default(),
+            own_drops: DropCountsByClientId::default(),
+            own_limits: LimitsByClientId::default(),
             overflow: Overflow::new(settings, clock),
             backlogs: Backlogs::new(),
             refusing: RefusingQueues::default(),
@@ -102,7 +102,7 @@ impl Capacity {
         if !session.is_stored() {
             limits.bytes = limits.bytes.min(session.restricted_bytes());
             if self.pressure.get() >= MemoryPressure::High && !session.is_persistent() {
-                limits.bytes = limits.bytes.min(MAX_BYTES_WHEN_SHORT);
+                limits.bytes = limits.bytes.min(MAX_BYTES_UNDER_MEMORY_PRESSURE);
             }
         } else if session.owner().is_feed() || session.is_protected() {
             let is_closed =

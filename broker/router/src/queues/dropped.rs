@@ -14,12 +14,12 @@ use crate::sessions::session::{BRIDGE_CLIENT_ID_PREFIX, QueueOwner, Session};
 /// Number of messages that each remote system, declared queue and stream has dropped. Sessions have no such counter,
 /// to keep them small.
 #[derive(Default)]
-pub struct OwnDrops {
+pub struct DropCountsByClientId {
     // Bounded by the number of names in the configuration. No other lock is taken while it is held.
     counts: Mutex<BTreeMap<Arc<str>, u64>>,
 }
 
-impl OwnDrops {
+impl DropCountsByClientId {
     /// Counts dropped messages if the session belongs to a bridge, webhook, declared queue or stream.
     pub fn add(&self, session: &Session, messages: u64) {
         if !matches!(session.owner(), QueueOwner::Client | QueueOwner::Node) {

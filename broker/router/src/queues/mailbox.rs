@@ -125,12 +125,14 @@ impl Queues {
             }
         }
         // Only the receiving worker writes the counter.
-        receiver.polls.store(self.polls(to) + 1, Ordering::Relaxed);
+        receiver
+            .polls
+            .store(self.poll_count(to) + 1, Ordering::Relaxed);
         Poll::Ready(())
     }
 
     /// Returns how often worker `to` has reacted to [`Queues::wake`].
-    pub fn polls(&self, to: u16) -> u64 {
+    pub fn poll_count(&self, to: u16) -> u64 {
         self.receivers[to as usize].polls.load(Ordering::Relaxed)
     }
 

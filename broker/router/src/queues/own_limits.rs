@@ -9,12 +9,12 @@ use super::limits::QueueLimits;
 /// Queue limits by client ID. They are kept outside the sessions, so that sessions stay small and limits can be set
 /// before their session exists.
 #[derive(Default)]
-pub struct OwnLimits {
+pub struct LimitsByClientId {
     // Bounded by the number of names in the configuration. No other lock is taken while it is held.
     by_client_id: RwLock<BTreeMap<Box<str>, QueueLimits>>,
 }
 
-impl OwnLimits {
+impl LimitsByClientId {
     /// Sets or removes the limits of the session with this client ID.
     pub fn set(&self, client_id: &str, limits: Option<QueueLimits>) {
         let mut all = self.by_client_id.write();

@@ -8,24 +8,24 @@ const MAX_SLICES_AHEAD: u8 = 3;
 
 /// Progress of the workers that got deliveries from a large fan-out.
 #[derive(Debug, Default)]
-pub(crate) struct Pacing(Vec<Lag>);
+pub(crate) struct FanOutPacing(Vec<WorkerLag>);
 
 #[derive(Debug)]
-struct Lag {
+struct WorkerLag {
     worker: u16,
-    /// Result of [`Queues::polls`] before the first slice that `slices` counts.
+    /// Result of [`Queues::poll_count`] before the first slice that `slices` counts.
     polls: u64,
     slices: u8,
 }
 
-impl Pacing {
+impl FanOutPacing {
     /// Counts a slice with deliveries for `worker`. Call it before the worker is woken.
     pub fn add_slice(&mut self, queues: &Queues, worker: u16) {
         match self.0.iter_mut().find(|lag| lag.worker == worker) {
             Some(lag) => lag.slices = lag.slices.saturating_add(1),
-            None => self.0.push(Lag {
+            None => self.0.push(WorkerLag {
                 worker,
-                polls: queues.polls(worker),
+                polls: queues.poll_count(worker),
                 slices: 1,
             }),
         }
@@ -33,7 +33,8 @@ impl Pacing {
 
     /// Returns whether the next slice must wait until a worker has caught up.
     pub fn must_wait(&mut self, queues: &Queues) -> bool {
-        self.0.retain(|lag| queues.polls(lag.worker) == lag.polls);
+        self.0
+            .retain(|lag| queues.poll_count(lag.worker) == lag.polls);
         self.0.iter().any(|lag| lag.slices >= MAX_SLICES_AHEAD)
     }
 }

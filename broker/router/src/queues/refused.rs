@@ -40,12 +40,12 @@ impl RefusedFilters {
     }
 
     #[inline]
-    pub fn contain(&self, topic: TopicName<'_>) -> bool {
-        self.has_any.load(Ordering::Relaxed) && self.search(topic)
+    pub fn matches_topic(&self, topic: TopicName<'_>) -> bool {
+        self.has_any.load(Ordering::Relaxed) && self.matches_topic_slow_path(topic)
     }
 
     #[cold]
-    fn search(&self, topic: TopicName<'_>) -> bool {
+    fn matches_topic_slow_path(&self, topic: TopicName<'_>) -> bool {
         let now = self.clock.now().monotonic;
         let is_listed = self
             .topics

@@ -69,7 +69,7 @@ impl Retained {
             let Some(topic) = topic_name(message.topic()) else {
                 continue;
             };
-            let change = retained.set_copy(topic, message);
+            let change = retained.set_without_delivery(topic, message);
             if change != RetainedChange::Untouched {
                 newer.push(message.clone());
             }

@@ -28,7 +28,7 @@ pub const RETAINED_TOPICS_PER_STEP: usize = 32;
 
 /// Retained messages fill a queue to its limits divided by this number. Publishers wait for a queue that is more than
 /// half full, so retained messages must leave room below that mark.
-const QUEUE_DIVISOR: usize = 4;
+const QUEUE_LIMIT_DIVISOR: usize = 4;
 
 /// Limits for queueing a retained message. Messages of any size are accepted while the queue is less than a quarter
 /// full, because a large one might never find the queue empty.
@@ -59,7 +59,7 @@ pub(crate) struct ScanTurn<'a> {
 
 /// Returns whether the session's client published a message, in this session or in an earlier one [MQTT-3.8.3-3].
 /// Messages from earlier sessions are recognized only if they contain the client ID of their publisher.
-fn is_own(message: &Message, session: &Session) -> bool {
+fn is_published_by(message: &Message, session: &Session) -> bool {
     let source = message.source().map(|(client_id, _)| client_id);
     message.publisher() == session.id || source == Some(&*session.client_id)
 }
@@ -78,7 +78,7 @@ impl Retained {
             let Some(mut scan) = session.subscriptions.lock().next_scan() else {
                 return ScanOutcome::Done;
             };
-            let outcome = match quota(session, limits) {
+            let outcome = match free_retained_slots(session, limits) {
                 _ if *turn.scanned >= until || turn.plugin_time.should_yield() => {
                     Some(ScanOutcome::More)
                 }
@@ -120,11 +120,11 @@ impl Retained {
         let matched = step.matches.len();
         for (_, message) in step.matches {
             let is_expired = message.expires().is_some_and(|at| at <= turn.wall);
-            let is_own = scan.flags.no_local() && is_own(&message, session);
+            let is_own = scan.flags.no_local() && is_published_by(&message, session);
             if is_expired || is_own {
                 continue;
             }
-            if quota(session, limits) == 0 || turn.plugin_time.should_yield() {
+            if free_retained_slots(session, limits) == 0 || turn.plugin_time.should_yield() {
                 let topic = TopicName::new_bounded(message.topic(), usize::MAX);
                 scan.from = topic.ok().map(Cursor::at);
                 break;
@@ -183,12 +183,12 @@ impl Retained {
 }
 
 /// Returns how many retained messages may still be queued for a session until its queue is a quarter full.
-fn quota(session: &Session, limits: &QueueLimits) -> usize {
+fn free_retained_slots(session: &Session, limits: &QueueLimits) -> usize {
     let (queued, bytes) = session.queue_usage();
-    if bytes > limits.bytes / QUEUE_DIVISOR {
+    if bytes > limits.bytes / QUEUE_LIMIT_DIVISOR {
         0
     } else {
-        (limits.messages / QUEUE_DIVISOR)
+        (limits.messages / QUEUE_LIMIT_DIVISOR)
             .max(1)
             .saturating_sub(queued)
     }

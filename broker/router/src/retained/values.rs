@@ -24,7 +24,7 @@ use crate::settings::RetainedLimits;
 use crate::tenants::{TenantAccount, Tenants};
 
 /// Maximum number of retained topics that are visited before the lock is released.
-pub(crate) const NAMES_PER_STEP: usize = 1000;
+pub(crate) const MAX_TOPICS_PER_LOCK: usize = 1000;
 
 /// Number of different stamps that retained messages can get within a millisecond.
 const STAMPS_PER_MILLISECOND: u64 = 1 << 10;
@@ -50,7 +50,7 @@ pub(crate) struct RetainedMessages {
     /// Number and bytes of the retained presence states of clients. The limits apply to the states separately, so that
     /// they don't take the space of other retained messages.
     states: (usize, usize),
-    /// State topics of the clients that went offline according to a [copy](Self::set_copy), which the subscribers on this
+    /// State topics of the clients that went offline according to a [copy](Self::set_without_delivery), which the subscribers on this
     /// node have not received. A subset of `values`.
     unannounced: BTreeSet<Box<str>>,
     /// Topics of tenants' expired messages that no longer count towards a quota. The messages stay until all nodes have
@@ -100,7 +100,7 @@ impl RetainedMessages {
     }
 
     /// Returns the number of retained messages whose topics start with `$`.
-    pub fn system_len(&self) -> usize {
+    pub fn dollar_topic_count(&self) -> usize {
         self.system_count
     }
 
@@ -128,7 +128,7 @@ impl RetainedMessages {
         message: &MessageParts<'_>,
         accepts_new_topics: bool,
     ) -> Result<(), RetainedLimit> {
-        if message.payload.is_empty() || is_own(message) {
+        if message.payload.is_empty() || is_local_sys_message(message) {
             return Ok(());
         }
         let (count, used_bytes) = self.states;
@@ -240,7 +240,7 @@ impl RetainedMessages {
             self.tombstones.insert(tombstone_entry(message));
         } else if topic.as_str().starts_with('$') {
             self.system_count += 1;
-            self.own_count += usize::from(is_own(&message.parts()));
+            self.own_count += usize::from(is_local_sys_message(&message.parts()));
             if topics::is_state(topic.as_str()) {
                 self.states = (self.states.0 + 1, self.states.1 + message.memory_bytes());
                 if let Some(account) = self.tenants.owner_of(topic.as_str()) {
@@ -257,7 +257,11 @@ impl RetainedMessages {
     }
 
     /// Like [`set`](Self::set), for a message that the subscribers on this node don't get.
-    pub fn set_copy(&mut self, topic: TopicName<'_>, message: &Message) -> RetainedChange {
+    pub fn set_without_delivery(
+        &mut self,
+        topic: TopicName<'_>,
+        message: &Message,
+    ) -> RetainedChange {
         let was_online = topics::is_state(topic.as_str()) && self.is_announced_online(topic);
         let change = self.set(topic, message);
         if was_online
@@ -296,7 +300,7 @@ impl RetainedMessages {
             self.tombstones.remove(&tombstone_entry(message));
         } else if topic.as_str().starts_with('$') {
             self.system_count -= 1;
-            self.own_count -= usize::from(is_own(&message.parts()));
+            self.own_count -= usize::from(is_local_sys_message(&message.parts()));
             if topics::is_state(topic.as_str()) {
                 self.states = (self.states.0 - 1, self.states.1 - message.memory_bytes());
                 self.unannounced.remove(topic.as_str());
@@ -400,7 +404,7 @@ impl RetainedMessages {
         from: Option<&Cursor>,
         mut removed: impl FnMut(&str),
     ) -> Option<Cursor> {
-        let step = self.values.list(from, NAMES_PER_STEP);
+        let step = self.values.list(from, MAX_TOPICS_PER_LOCK);
         for (name, RetainedEntry { message, .. }) in step.matches {
             let is_synchronized = self
                 .synchronized_until
@@ -439,7 +443,7 @@ impl RetainedMessages {
     /// `removed`. Returns whether there are more to remove.
     pub fn purge_tombstones(&mut self, until: u64, mut removed: impl FnMut(&str)) -> bool {
         self.synchronized_until = Some(until);
-        for _ in 0..NAMES_PER_STEP {
+        for _ in 0..MAX_TOPICS_PER_LOCK {
             let first = self.tombstones.first();
             let Some((_, topic)) = first.filter(|(stamp, _)| *stamp <= until).cloned() else {
                 return false;
@@ -455,7 +459,7 @@ impl RetainedMessages {
 
 /// Returns whether the message is one of the server's own `$SYS` messages. These describe the running process, so they
 /// stay on this node and aren't retained after a restart.
-pub(crate) fn is_own(message: &MessageParts<'_>) -> bool {
+pub(crate) fn is_local_sys_message(message: &MessageParts<'_>) -> bool {
     message.publisher == SessionId::SERVER
         && message.topic.starts_with("$SYS/")
         && !topics::is_presence(message.topic)
@@ -463,7 +467,7 @@ pub(crate) fn is_own(message: &MessageParts<'_>) -> bool {
 
 /// Returns whether a message has the RETAIN flag and stays retained after a restart.
 pub(crate) fn is_retained_durably(message: &Message) -> bool {
-    message.retain() && !is_own(&message.parts())
+    message.retain() && !is_local_sys_message(&message.parts())
 }
 
 /// Returns the wanted messages of a page, without tombstones.

@@ -10,7 +10,7 @@ impl Router {
         let workers = 0..self.settings.workers;
         let before: Vec<_> = workers
             .clone()
-            .map(|worker| self.queues.polls(worker))
+            .map(|worker| self.queues.poll_count(worker))
             .collect();
         for worker in workers.clone() {
             self.queues.wake(worker);
@@ -22,7 +22,7 @@ impl Router {
             workers
                 .clone()
                 .zip(&before)
-                .any(|(worker, polls)| self.queues.polls(worker) == *polls)
+                .any(|(worker, polls)| self.queues.poll_count(worker) == *polls)
         };
         while is_behind() || self.large_fan_outs.len() > 0 {
             tokio::time::sleep(Duration::from_millis(1)).await;

@@ -7,7 +7,7 @@ use dunlin_topic::{Cursor, ScanPage, TopicFilter, TopicName};
 use super::Router;
 use crate::retained::limits::RetainedLimit;
 use crate::retained::merge::MergedRetained;
-use crate::retained::values::NAMES_PER_STEP;
+use crate::retained::values::MAX_TOPICS_PER_LOCK;
 use crate::retained::withholding::WithholdCheck;
 
 impl Router {
@@ -22,7 +22,7 @@ impl Router {
     /// start with `$`.
     pub fn retained_counts(&self) -> (usize, usize) {
         let retained = self.retained.lock();
-        let system = retained.system_len();
+        let system = retained.dollar_topic_count();
         (retained.len() - system, system)
     }
 
@@ -33,7 +33,7 @@ impl Router {
         filter: TopicFilter<'_>,
         from: Option<&Cursor>,
     ) -> ScanPage<Message> {
-        self.retained.lock().scan(filter, from, NAMES_PER_STEP)
+        self.retained.lock().scan(filter, from, MAX_TOPICS_PER_LOCK)
     }
 
     /// Returns the retained message of a topic.

@@ -74,7 +74,7 @@ const MAY_HAVE_DENIED: u8 = 4;
 /// Bit of [`Session::access_flags`]: a client is connected. Can be read without the lock of the queue.
 const CONNECTED: u8 = 8;
 
-/// Records whether a client is connected to the session, for [`discards`].
+/// Records whether a client is connected to the session, for [`is_qos_0_for_offline_client`].
 pub(super) fn set_connected(session: &Session, is_connected: bool) {
     if is_connected {
         session.access_flags.fetch_or(CONNECTED, Ordering::Relaxed);
@@ -93,7 +93,7 @@ pub(crate) fn needs_check(session: &Session, is_unchecked: bool) -> bool {
 }
 
 /// Returns whether a delivery has QoS 0 and its client is offline, so that it is usually dropped without a check.
-pub(crate) fn discards(session: &Session, delivery: &Delivery) -> bool {
+pub(crate) fn is_qos_0_for_offline_client(session: &Session, delivery: &Delivery) -> bool {
     delivery.qos == Qos::AtMostOnce && !is_connected(session)
 }
 

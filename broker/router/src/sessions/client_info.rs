@@ -57,7 +57,7 @@ const RELAYED: u32 = 1 << 31;
 const LOCAL: u32 = 1 << 30;
 const CONNECTION_REVOKED: u32 = 1 << 29;
 const SESSION_REVOKED: u32 = 1 << 28;
-const LOGIN: u32 = SESSION_REVOKED - 1;
+const LOGIN_MASK: u32 = SESSION_REVOKED - 1;
 
 impl PackedClientInfo {
     pub fn revocation(&self) -> Option<Revocation> {
@@ -84,7 +84,7 @@ impl From<ClientInfo> for PackedClientInfo {
             ip: info.address.map(|(ip, _)| ip),
             port: info.address.map_or(0, |(_, port)| port),
             version: info.version,
-            bits: (info.login & LOGIN) | flags | revocation,
+            bits: (info.login & LOGIN_MASK) | flags | revocation,
         }
     }
 }
@@ -98,7 +98,7 @@ impl From<PackedClientInfo> for ClientInfo {
             version: packed.version,
             is_relayed: packed.bits & RELAYED != 0,
             is_local: packed.bits & LOCAL != 0,
-            login: packed.bits & LOGIN,
+            login: packed.bits & LOGIN_MASK,
             user: packed.user,
             listener: packed.listener,
         }

@@ -44,7 +44,7 @@ impl Inbox {
     }
 
     /// Returns the number of deferred messages that are purged.
-    pub(super) fn purged(&self) -> usize {
+    pub(super) fn purged_count(&self) -> usize {
         let deferred = self
             .cold_state
             .as_ref()
@@ -71,7 +71,7 @@ impl Inbox {
     /// Returns whether a new message of size `bytes` goes into the backlog. `max_bytes` is the most that the queue may
     /// have in memory, including this message.
     #[inline]
-    pub(super) fn defers(&self, bytes: usize, max_bytes: usize) -> bool {
+    pub(super) fn must_defer(&self, bytes: usize, max_bytes: usize) -> bool {
         // The first message stays in memory unless `max_bytes` is 0, so that a client that keeps up needs no backlog for
         // large messages.
         let is_long = self.bytes + bytes > max_bytes && (self.bytes > 0 || max_bytes == 0);

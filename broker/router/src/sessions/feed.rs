@@ -46,7 +46,7 @@ impl Session {
     pub(crate) fn defer_all(&self) -> Option<Vec<Delivery>> {
         let mut inbox = self.inbox.lock();
         let is_settled =
-            inbox.reserved as usize == inbox.deferred().messages && inbox.purged() == 0;
+            inbox.reserved as usize == inbox.deferred().messages && inbox.purged_count() == 0;
         if !is_settled || inbox.phase != Phase::Open {
             return None;
         }

@@ -12,7 +12,7 @@ use dunlin_time::Monotonic;
 use super::control::Control;
 use super::traffic::TrafficMeter;
 use crate::queues::limits::QueueLimits;
-use crate::tenants::{Figure, TenantAccount};
+use crate::tenants::{TenantAccount, UsageCounter};
 
 #[derive(Default)]
 pub(super) struct Inbox {
@@ -237,7 +237,7 @@ impl Inbox {
     /// Returns the tenant's counter and the amount to charge to it for `bytes` more bytes, if the queue already has
     /// `preceding` bytes in memory. `None` if nothing is charged.
     #[inline]
-    fn charge(&self, preceding: usize, bytes: usize) -> Option<(&Figure, u64)> {
+    fn charge(&self, preceding: usize, bytes: usize) -> Option<(&UsageCounter, u64)> {
         let state = self.cold_state.as_ref()?;
         let account = state.account.as_ref()?;
         if !state.is_clean {

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 const MAX_ITEMS: usize = 8_000_000;
 
 /// Items that wait for cleanup, oldest first.
-pub(crate) struct Leftovers<T> {
+pub(crate) struct CleanupQueue<T> {
     // No other lock is taken while this one is held.
     batches: Mutex<Batches<T>>,
 }
@@ -19,9 +19,9 @@ struct Batches<T> {
     items: usize,
 }
 
-impl<T> Leftovers<T> {
+impl<T> CleanupQueue<T> {
     pub fn new() -> Self {
-        Leftovers {
+        CleanupQueue {
             batches: Mutex::new(Batches {
                 list: VecDeque::new(),
                 items: 0,
@@ -69,7 +69,7 @@ mod tests {
 
     #[test]
     fn items_are_taken_in_order_and_free_their_space() {
-        let leftovers = Leftovers::new();
+        let leftovers = CleanupQueue::new();
         assert!(leftovers.push(0..2).is_ok());
         assert!(leftovers.push(2..MAX_ITEMS).is_ok());
         assert!(leftovers.push(0..3).is_err());

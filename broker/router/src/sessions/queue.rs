@@ -11,7 +11,7 @@ use parking_lot::MutexGuard;
 
 use super::access;
 use super::inbox::{FREE_BUFFER_BYTES, Inbox, Phase};
-use super::session::{NEVER, Session};
+use super::session::{NO_EXPIRY, Session};
 use crate::queues::backlogs::QueueMemory;
 use crate::queues::limits::QueueLimits;
 
@@ -77,7 +77,7 @@ impl QueueSpace<'_> {
         inbox.add(bytes);
         inbox.queue.extend(deliveries);
         let waker = inbox.take_delivery_waker();
-        let pushed = session.pushed(&inbox, limits);
+        let pushed = session.outcome_after_push(&inbox, limits);
         drop(inbox);
         if let Some(waker) = waker {
             waker.wake();
@@ -132,7 +132,7 @@ impl Session {
         inbox.add(delivery.memory_bytes());
         self.note_expiry(&delivery);
         let waker = inbox.push(delivery);
-        let pushed = self.pushed(&inbox, limits);
+        let pushed = self.outcome_after_push(&inbox, limits);
         drop(inbox);
         if let Some(waker) = waker {
             waker.wake();
@@ -175,7 +175,7 @@ impl Session {
             } else {
                 memory.offline_bytes
             };
-            inbox.defers(delivery.memory_bytes(), max_bytes)
+            inbox.must_defer(delivery.memory_bytes(), max_bytes)
         });
         if is_deferred {
             if limits.closes(inbox.deferred()) || inbox.reserved >= MAX_DEFERRED {
@@ -191,7 +191,7 @@ impl Session {
             inbox.add(delivery.memory_bytes());
             inbox.reserved += delivery.message.count() as u32;
         }
-        (self.pushed(&inbox, limits), is_deferred)
+        (self.outcome_after_push(&inbox, limits), is_deferred)
     }
 
     /// Adds a delivery to the queue, in the space that [`Session::reserve`] has reserved. Returns the delivery if the
@@ -261,7 +261,7 @@ impl Session {
             self.restriction.store(0, Ordering::Relaxed);
         }
         if is_empty && self.next_expiry().is_some() {
-            self.next_expiry.store(NEVER, Ordering::Relaxed);
+            self.next_expiry.store(NO_EXPIRY, Ordering::Relaxed);
         }
         if !inbox.has_control() && (is_empty || taken == 0) {
             inbox.wants_deliveries = limit > 0;
@@ -323,7 +323,7 @@ impl Session {
     }
 
     #[inline]
-    fn pushed(&self, inbox: &Inbox, limits: &QueueLimits) -> PushOutcome {
+    fn outcome_after_push(&self, inbox: &Inbox, limits: &QueueLimits) -> PushOutcome {
         debug_assert!(
             inbox.is_within(limits),
             "a session's queue must not grow beyond its limits"
@@ -421,7 +421,7 @@ impl Session {
         if inbox.phase == Phase::Ended {
             return Vec::new();
         }
-        let purged_count = inbox.purged().min(deliveries.len());
+        let purged_count = inbox.purged_count().min(deliveries.len());
         let purged = Vec::from_iter(deliveries.drain(..purged_count));
         inbox.release_deferred(amount);
         let dropped = amount.messages.saturating_sub(deliveries.len());

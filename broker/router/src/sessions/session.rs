@@ -81,7 +81,7 @@ pub(super) const LAGGING: u8 = 2;
 /// Bit of [`Session::flags`]: the session has ended. Its subscriptions may still be in the topic index.
 const ENDED: u8 = 1;
 /// Bit of [`Session::flags`]: the session is or was a member of a shared subscription.
-const SHARING: u8 = 2;
+const GROUP_MEMBER: u8 = 2;
 /// Bit of [`Session::flags`] for [`Session::is_stalled`].
 const STALLED: u8 = 4;
 /// Bit of [`Session::flags`]: the session belongs to a tenant within its quota, so the disk budget doesn't limit it.
@@ -98,7 +98,7 @@ pub(crate) enum FullReason {
 }
 
 /// Value of [`Session::next_expiry`] if no queued message expires.
-pub(super) const NEVER: u64 = u64::MAX;
+pub(super) const NO_EXPIRY: u64 = u64::MAX;
 
 /// Session of a client, from its first CONNECT to its end. Holds the message queue, which survives reconnects.
 pub struct Session {
@@ -112,7 +112,7 @@ pub struct Session {
     /// their publishers only after they are stored.
     stored: bool,
     owner: QueueOwner,
-    /// Bit set of [`ENDED`], [`SHARING`], [`STALLED`], [`PROTECTED`], [`PERSISTENT`] and [`FullReason`].
+    /// Bit set of [`ENDED`], [`GROUP_MEMBER`], [`STALLED`], [`PROTECTED`], [`PERSISTENT`] and [`FullReason`].
     flags: AtomicU8,
     /// Binary logarithm of a reduced limit for the bytes in the queue, or 0 for none. Set if the clean sessions of the
     /// session's tenant need much memory, and cleared when the queue has drained.
@@ -127,7 +127,7 @@ pub struct Session {
     pub(super) will_bytes: AtomicU32,
     /// Mount point of the current or last client: see [`mount_points`](super::mount_points).
     pub(super) mount_point: AtomicU32,
-    /// Earliest expiry of a queued message, in milliseconds of [`dunlin_time::WallTime`], or [`NEVER`]. May be too
+    /// Earliest expiry of a queued message, in milliseconds of [`dunlin_time::WallTime`], or [`NO_EXPIRY`]. May be too
     /// early.
     // Changed only while `inbox` is locked.
     pub(super) next_expiry: AtomicU64,
@@ -154,7 +154,7 @@ impl Session {
             mount_point: AtomicU32::new(UNKNOWN_MOUNT_POINT),
             flags: AtomicU8::new(if stored { PERSISTENT } else { 0 }),
             restriction: AtomicU8::new(0),
-            next_expiry: AtomicU64::new(NEVER),
+            next_expiry: AtomicU64::new(NO_EXPIRY),
             inbox: Mutex::default(),
             client_info: Mutex::default(),
             subscriptions: Mutex::default(),
@@ -335,7 +335,7 @@ impl Session {
     /// it can belong to a message that has already left the queue.
     pub(crate) fn next_expiry(&self) -> Option<WallTime> {
         let expires = self.next_expiry.load(Ordering::Relaxed);
-        (expires != NEVER).then_some(WallTime(expires))
+        (expires != NO_EXPIRY).then_some(WallTime(expires))
     }
 
     /// Updates the earliest expiry for a delivery that is added to the queue.
@@ -359,8 +359,8 @@ impl Session {
     }
 
     /// Notes that the session joins a shared subscription, so that [`Session::is_stalled`] is needed.
-    pub(crate) fn set_sharing(&self) {
-        self.flags.fetch_or(SHARING, Ordering::Relaxed);
+    pub(crate) fn mark_as_group_member(&self) {
+        self.flags.fetch_or(GROUP_MEMBER, Ordering::Relaxed);
     }
 
     /// Returns whether the client, as a member of a shared subscription, has run out of send quota and not caught up since.
@@ -373,11 +373,11 @@ impl Session {
     #[inline]
     pub(super) fn set_stalled(&self, is_stalled: bool) -> bool {
         let other = if is_stalled {
-            SHARING
+            GROUP_MEMBER
         } else {
-            SHARING | STALLED
+            GROUP_MEMBER | STALLED
         };
-        let changes = self.flags.load(Ordering::Relaxed) & (SHARING | STALLED) == other;
+        let changes = self.flags.load(Ordering::Relaxed) & (GROUP_MEMBER | STALLED) == other;
         if changes {
             self.flags.fetch_xor(STALLED, Ordering::Relaxed);
         }

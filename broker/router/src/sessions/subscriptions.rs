@@ -11,9 +11,9 @@ use super::filter_index::FilterIndex;
 use crate::ports::ReadAccess;
 
 /// Number of topic filters from which a change uses a [`FilterIndex`] instead of keeping them sorted.
-const MIN_INDEXED: usize = 1024;
+const MIN_FILTERS_FOR_INDEX: usize = 1024;
 /// Number of topic filters at which the index is dropped and they are sorted again.
-const SORT_AT: usize = 256;
+const DROP_INDEX_AT_FILTERS: usize = 256;
 
 /// Subscriptions of a session.
 #[derive(Default)]
@@ -101,7 +101,7 @@ impl SessionSubscriptions {
         };
         if existed && let Some(state) = &mut self.cold_state {
             state.has_stale = true;
-            if self.filters.len() <= SORT_AT && state.index.is_some() {
+            if self.filters.len() <= DROP_INDEX_AT_FILTERS && state.index.is_some() {
                 state.index = None;
                 self.filters.sort_unstable();
                 self.filters.shrink_to_fit();
@@ -116,7 +116,7 @@ impl SessionSubscriptions {
 
     /// Returns the index with the topic filters, and creates it if there are many. Returns `None` if they are sorted.
     fn index_for_change(&mut self) -> Option<(&mut FilterIndex, &mut Vec<SubscriptionBuf>)> {
-        if self.filters.len() >= MIN_INDEXED && self.index().is_none() {
+        if self.filters.len() >= MIN_FILTERS_FOR_INDEX && self.index().is_none() {
             let index = Box::new(FilterIndex::new(&self.filters));
             self.cold_state.get_or_insert_default().index = Some(index);
         }

@@ -12,7 +12,7 @@ use dunlin_time::Clock;
 
 use super::detached::DetachedSession;
 use super::directory::{Directory, DirectoryEntry, SessionOwner};
-use super::leftovers::Leftovers;
+use super::leftovers::CleanupQueue;
 use super::memory_limit::SessionMemory;
 use super::session::{NODE_CLIENT_ID_PREFIX, Session};
 use crate::ports::Urgency;
@@ -25,7 +25,7 @@ pub(crate) struct SessionTable {
     pub tenants: Arc<Tenants>,
     pub memory: Arc<SessionMemory>,
     /// Messages from the long queues of ended sessions, whose memory isn't freed yet.
-    pub discarded: Leftovers<Delivery>,
+    pub discarded: CleanupQueue<Delivery>,
     pub(super) store: StoreLog,
     pub(super) maximum_sessions: usize,
     clock: Clock,
@@ -43,7 +43,7 @@ impl SessionTable {
         SessionTable {
             directory: Directory::new(clock.now().monotonic, memory.clone()),
             memory,
-            discarded: Leftovers::new(),
+            discarded: CleanupQueue::new(),
             tenants: Arc::default(),
             store,
             maximum_sessions: settings.maximum_sessions,

@@ -13,7 +13,7 @@ use dunlin_time::WallTime;
 use parking_lot::MutexGuard;
 
 use super::inbox::{Inbox, Phase};
-use super::session::{NEVER, Session};
+use super::session::{NO_EXPIRY, Session};
 use crate::queues::limits::QueueLimits;
 
 impl Session {
@@ -27,7 +27,7 @@ impl Session {
         let next = expiries.filter(|at| *at > now).min();
         let next = next.map(|at| at.max(now + EXPIRY_CHECK_INTERVAL));
         self.next_expiry
-            .store(next.map_or(NEVER, |at| at.0), Ordering::Relaxed);
+            .store(next.map_or(NO_EXPIRY, |at| at.0), Ordering::Relaxed);
         let is_expired =
             |delivery: &Delivery| delivery.message.expires().is_some_and(|at| at <= now);
         self.remove_matching(inbox, is_expired)
@@ -106,7 +106,7 @@ impl Session {
     pub(crate) fn excess(&self, limits: &QueueLimits) -> Amount {
         let inbox = self.inbox.lock();
         let mut excess = inbox.excess(limits, Amount::default());
-        excess.messages = excess.messages.max(inbox.purged());
+        excess.messages = excess.messages.max(inbox.purged_count());
         excess
     }
 

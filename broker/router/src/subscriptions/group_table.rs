@@ -75,7 +75,7 @@ impl Groups {
         target: SessionTarget,
         on_first: impl FnOnce(&Arc<Group>),
     ) {
-        target.session.set_sharing();
+        target.session.mark_as_group_member();
         let mut groups = self.groups.lock();
         if let Some(group) = groups.by_subscription.get(subscription) {
             return group.insert(target);

@@ -65,9 +65,9 @@ pub fn group_identifier(subscription: &str) -> NonZeroU32 {
 }
 
 /// Maximum number of further members that are offered a message if the first chosen one doesn't accept it.
-pub(crate) const MAX_TRIES: usize = 8;
+pub(crate) const MAX_FALLBACK_MEMBERS: usize = 8;
 /// Maximum number of stalled members that one message skips.
-const MAX_SKIPPED: usize = 32;
+const MAX_SKIPPED_MEMBERS: usize = 32;
 
 impl Group {
     /// Creates a shared subscription without members.
@@ -179,7 +179,7 @@ impl Group {
     }
 
     /// Continues the round-robin order after a member that got a message out of turn.
-    pub(crate) fn end_turn(&self, session: SessionId) {
+    pub(crate) fn continue_round_robin_after(&self, session: SessionId) {
         let members = &mut *self.members.lock();
         for set in [
             &mut members.connected,
@@ -265,14 +265,20 @@ impl Group {
 
     /// Returns the members to offer a message to if the one chosen by [`Group::next_member`] doesn't accept it, or none
     /// was chosen. These are connected members, or offline ones if no member is connected and the message `may_wait`
-    /// for them. Returns at most `MAX_TRIES` members, so that large groups with full queues stay cheap.
+    /// for them. Returns at most `MAX_FALLBACK_MEMBERS` members, so that large groups with full queues stay cheap.
     pub(crate) fn fallback_members(&self, may_wait: bool) -> Vec<SessionTarget> {
         let members = &mut *self.members.lock();
         let connected = members.connected.iter_from_next();
         let connected = connected.chain(members.limited.iter_from_next());
-        let mut others: Vec<_> = connected.take(MAX_TRIES).cloned().collect();
+        let mut others: Vec<_> = connected.take(MAX_FALLBACK_MEMBERS).cloned().collect();
         if others.is_empty() && may_wait {
-            others.extend(members.offline.iter_from_next().take(MAX_TRIES).cloned());
+            others.extend(
+                members
+                    .offline
+                    .iter_from_next()
+                    .take(MAX_FALLBACK_MEMBERS)
+                    .cloned(),
+            );
             others.sort_by_key(|member| member.flags.needs_access_check());
             members.offline.advance();
         }
@@ -331,7 +337,7 @@ impl RoundRobin {
         let is_ready = |member: &&SessionTarget| !member.session.is_stalled();
         let ready = self
             .iter_from_next()
-            .take(MAX_SKIPPED)
+            .take(MAX_SKIPPED_MEMBERS)
             .find(is_ready)
             .cloned();
         let chosen = ready.unwrap_or(next);

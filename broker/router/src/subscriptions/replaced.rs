@@ -24,11 +24,11 @@ impl ReplacedGroups {
 
     /// Returns whether a queue takes the messages with a topic in place of the shared subscription `$share/name/filter`.
     #[inline]
-    pub fn contain(&self, subscription: &str, topic: TopicName<'_>) -> bool {
-        self.has_any.load(Ordering::Acquire) && self.search(subscription, topic)
+    pub fn is_replaced(&self, subscription: &str, topic: TopicName<'_>) -> bool {
+        self.has_any.load(Ordering::Acquire) && self.is_replaced_slow_path(subscription, topic)
     }
 
-    fn search(&self, subscription: &str, topic: TopicName<'_>) -> bool {
+    fn is_replaced_slow_path(&self, subscription: &str, topic: TopicName<'_>) -> bool {
         let all = self.filters.load();
         let filters = subscription
             .split('/')

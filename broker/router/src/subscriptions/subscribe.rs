@@ -15,7 +15,7 @@ use super::sorted::SortedSubscriptions;
 use super::subscriber::{Niche, SessionTarget};
 use super::target::Target;
 use crate::ports::{Barrier, Cluster, LocalInterest, RemoteMembers};
-use crate::sessions::leftovers::Leftovers;
+use crate::sessions::leftovers::CleanupQueue;
 use crate::sessions::memory_limit::{SessionMemory, filter_bytes};
 use crate::sessions::session::Session;
 use crate::sessions::subscriptions::{RetainedScan, SessionSubscriptions};
@@ -52,9 +52,9 @@ pub enum SubscribeOutcome {
 const AVERAGE_FILTER_BYTES: usize = 128;
 
 /// Maximum number of subscriptions that are removed from the topic index by the thread that ends their session.
-const MAX_REMOVED_AT_ONCE: usize = 16;
+const MAX_SUBSCRIPTIONS_REMOVED_AT_ONCE: usize = 16;
 /// Number of subscriptions of ended sessions that one step of the cleanup removes.
-const REMOVED_PER_STEP: usize = 512;
+const SUBSCRIPTIONS_REMOVED_PER_STEP: usize = 512;
 
 /// All subscriptions on this node.
 pub(crate) struct Subscriptions {
@@ -63,7 +63,7 @@ pub(crate) struct Subscriptions {
     pub replaced: ReplacedGroups,
     pub sorted: SortedSubscriptions,
     /// Subscriptions of ended sessions that are still in the topic index.
-    leftovers: Leftovers<(Arc<Session>, SubscriptionBuf)>,
+    leftovers: CleanupQueue<(Arc<Session>, SubscriptionBuf)>,
     /// Interface to the other nodes; unset outside a cluster. Set at most once, before the first
     /// [`Dispatch`](crate::Dispatch) is created.
     cluster: OnceLock<Arc<dyn Cluster>>,
@@ -79,7 +79,7 @@ impl Subscriptions {
             groups: Groups::new(settings.share_strategy),
             replaced: ReplacedGroups::default(),
             sorted: SortedSubscriptions::new(),
-            leftovers: Leftovers::new(),
+            leftovers: CleanupQueue::new(),
             cluster: OnceLock::new(),
             memory,
             store,
@@ -268,7 +268,7 @@ impl Subscriptions {
 
     /// Removes all subscriptions of a session that ends, and returns its shared subscriptions. If `may_defer` is set and
     /// the session has many non-shared subscriptions, these stay in the topic index without effect until
-    /// [`Subscriptions::remove_leftovers`] removes them.
+    /// [`Subscriptions::remove_ended_subscriptions`] removes them.
     pub fn unsubscribe_all(
         &self,
         session: &Arc<Session>,
@@ -286,7 +286,7 @@ impl Subscriptions {
             self.remove_target(session, &shared);
         }
         session.set_ended();
-        let defers = may_defer && all.len() > MAX_REMOVED_AT_ONCE;
+        let defers = may_defer && all.len() > MAX_SUBSCRIPTIONS_REMOVED_AT_ONCE;
         let session = session.clone();
         let others = all.into_iter().map(move |filter| (session.clone(), filter));
         let remaining = if defers {
@@ -301,12 +301,12 @@ impl Subscriptions {
     }
 
     /// Removes some subscriptions of ended sessions from the topic index. Returns whether more may be left.
-    pub fn remove_leftovers(&self) -> bool {
-        let leftovers = self.leftovers.take(REMOVED_PER_STEP);
+    pub fn remove_ended_subscriptions(&self) -> bool {
+        let leftovers = self.leftovers.take(SUBSCRIPTIONS_REMOVED_PER_STEP);
         for (session, subscription) in &leftovers {
             self.remove_target(session, subscription);
         }
-        leftovers.len() == REMOVED_PER_STEP
+        leftovers.len() == SUBSCRIPTIONS_REMOVED_PER_STEP
     }
 
     fn remove_target(&self, session: &Arc<Session>, subscription: &SubscriptionBuf) {

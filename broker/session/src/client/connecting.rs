@@ -139,8 +139,8 @@ impl Connecting {
     ) -> Result<ConnectResponse<'p>, Failure> {
         packet.check_sender(Sender::Server, self.version)?;
         match packet {
-            Packet::Connack(connack) => self.connack(now, connack, out),
-            Packet::Auth(auth) => self.auth(&auth),
+            Packet::Connack(connack) => self.receive_connack(now, connack, out),
+            Packet::Auth(auth) => self.receive_auth(&auth),
             _ => Err(Failure::protocol(
                 "the server's first packet is neither CONNACK nor AUTH [MQTT-3.2.0-1]",
             )),
@@ -160,7 +160,7 @@ impl Connecting {
         self.state
     }
 
-    fn auth<'p>(&self, auth: &Auth<'p>) -> Result<ConnectResponse<'p>, Failure> {
+    fn receive_auth<'p>(&self, auth: &Auth<'p>) -> Result<ConnectResponse<'p>, Failure> {
         let method = auth.properties.authentication_method();
         if auth.reason != ReasonCode::ContinueAuthentication
             || method.is_none()
@@ -174,7 +174,7 @@ impl Connecting {
         Ok(ConnectResponse::Challenge(data))
     }
 
-    fn connack<'p>(
+    fn receive_connack<'p>(
         &mut self,
         now: Now,
         connack: Connack<'p>,
@@ -202,7 +202,7 @@ impl Connecting {
         let discarded_state = self.state.take().or(self.discarded_state.take());
         let mut discarded: Vec<_> = discarded_state
             .map_or_else(Vec::new, |state| state.outbound.into_deliveries().collect());
-        let mut client = self.client(&connack, kept.unwrap_or_default());
+        let mut client = self.build_client(&connack, kept.unwrap_or_default());
         discarded.extend(client.resume(now.wall, out));
         client.note_sent(now, 0, out);
         Ok(ConnectResponse::Connected(Box::new(Connected {
@@ -212,7 +212,7 @@ impl Connecting {
         })))
     }
 
-    fn client(&self, connack: &Connack<'_>, state: SessionState) -> Client {
+    fn build_client(&self, connack: &Connack<'_>, state: SessionState) -> Client {
         let properties = connack.properties;
         let receive_maximum = properties.receive_maximum().map_or(u16::MAX, |n| n.get());
         let keep_alive = properties.server_keep_alive().unwrap_or(self.keep_alive);

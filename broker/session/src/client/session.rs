@@ -68,7 +68,7 @@ impl Client {
         packet.check_sender(Sender::Server, self.version)?;
         self.pinged = None;
         let before = out.len();
-        let event = self.event(now.wall, packet, out)?;
+        let event = self.handle_packet(now.wall, packet, out)?;
         self.note_sent(now, before, out);
         Ok(event)
     }
@@ -284,7 +284,7 @@ impl Client {
         }
     }
 
-    fn event<'p>(
+    fn handle_packet<'p>(
         &mut self,
         wall: WallTime,
         packet: Packet<'p>,
@@ -337,7 +337,7 @@ impl Client {
                 return Ok(Event::Unsubscribed(ack));
             }
             Packet::Disconnect(disconnect) => return Ok(Event::Disconnected(disconnect)),
-            Packet::Auth(auth) => return self.auth(auth),
+            Packet::Auth(auth) => return self.receive_auth(auth),
             Packet::Connack(_) => {
                 return Err(Failure::protocol("a second CONNACK [MQTT-3.2.0-2]"));
             }
@@ -412,7 +412,7 @@ impl Client {
         true
     }
 
-    fn auth<'p>(&mut self, auth: Auth<'p>) -> Result<Event<'p>, Failure> {
+    fn receive_auth<'p>(&mut self, auth: Auth<'p>) -> Result<Event<'p>, Failure> {
         let method = auth.properties.authentication_method();
         let expected = self.authentication.as_mut().filter(|exchange| {
             exchange.open && (method == Some(&*exchange.method) || is_bare_success(&auth))

@@ -23,7 +23,7 @@ impl Client {
         out: &mut Vec<u8>,
     ) -> Result<PacketId, SendError> {
         let filters = filters.as_filters();
-        self.request(now, true, filters.iter().count(), out, |packet_id| {
+        self.send_request(now, true, filters.iter().count(), out, |packet_id| {
             Packet::Subscribe(Subscribe {
                 packet_id,
                 properties: properties.as_properties(),
@@ -45,7 +45,7 @@ impl Client {
         out: &mut Vec<u8>,
     ) -> Result<PacketId, SendError> {
         let filters = filters.as_filters();
-        self.request(now, false, filters.iter().count(), out, |packet_id| {
+        self.send_request(now, false, filters.iter().count(), out, |packet_id| {
             Packet::Unsubscribe(Unsubscribe {
                 packet_id,
                 properties: properties.as_properties(),
@@ -54,7 +54,7 @@ impl Client {
         })
     }
 
-    fn request<'a>(
+    fn send_request<'a>(
         &mut self,
         now: Now,
         is_subscribe: bool,

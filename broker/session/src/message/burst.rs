@@ -45,7 +45,7 @@ impl Message {
     /// Returns the messages of a value that [`Message::from_burst`] has created, or `None` for a single message.
     #[inline]
     pub fn burst(&self) -> Option<Burst<'_>> {
-        if !self.has(BURST) {
+        if !self.has_any_flag(BURST) {
             return None;
         }
         let (sizes, packets) = self.0.slice[self.topic_length()..].split_first_chunk::<4>()?;
@@ -54,7 +54,7 @@ impl Message {
             qos: Qos::AtMostOnce,
             count: u16::from_le_bytes([sizes[0], sizes[1]]).into(),
             payload_bytes: u16::from_le_bytes([sizes[2], sizes[3]]).into(),
-            has_properties: self.has(BURST_HAS_PROPERTIES),
+            has_properties: self.has_any_flag(BURST_HAS_PROPERTIES),
         })
     }
 

@@ -122,7 +122,7 @@ impl InflightMessages {
         }
         // `reserve` can skip almost all IDs for each message, so there may be more cycles of IDs than messages.
         if last - first > 2 * PACKET_ID_COUNT {
-            return self.find_other(sequence);
+            return self.find_by_linear_search(sequence);
         }
         while sequence >= first {
             let at = self
@@ -146,7 +146,7 @@ impl InflightMessages {
             .map_or(u64::MAX, |entry| entry.sequence);
         let mut sequence = self.sequence + 1;
         while sequence.saturating_sub(oldest) >= PACKET_ID_COUNT
-            && self.find_other(sequence).is_some()
+            && self.find_by_linear_search(sequence).is_some()
         {
             sequence += 1;
         }
@@ -154,7 +154,7 @@ impl InflightMessages {
     }
 
     #[cold]
-    fn find_other(&self, sequence: u64) -> Option<usize> {
+    fn find_by_linear_search(&self, sequence: u64) -> Option<usize> {
         self.messages
             .iter()
             .position(|entry| packet_id(entry.sequence) == packet_id(sequence))

@@ -13,7 +13,7 @@ use dunlin_codec::{AckKind, PacketId, Qos, ReasonCode, Version, encode_ack};
 use super::Outbound;
 
 /// Maximum number of packet IDs that are released in one step.
-const RELEASE_STEP: usize = 32;
+const MAX_RELEASED_IDS_PER_STEP: usize = 32;
 
 impl Outbound {
     /// Assumes that the peer may hold any packet ID. Has no effect if this is already assumed for some IDs.
@@ -47,21 +47,21 @@ impl Outbound {
     #[inline]
     pub(crate) fn prepare_qos_2(&mut self, version: Version, out: &mut Vec<u8>) -> bool {
         self.unknown_ids == 0
-            || self.inflight.next_packet_id().get() <= self.known_ids()
+            || self.inflight.next_packet_id().get() <= self.highest_known_id()
             || self.choose_known_id(version, out)
     }
 
     /// Returns the highest known packet ID. Up to this ID, the peer holds no IDs except those of inflight messages.
-    fn known_ids(&self) -> u16 {
+    fn highest_known_id(&self) -> u16 {
         u16::MAX - self.unknown_ids
     }
 
     #[cold]
     fn choose_known_id(&mut self, version: Version, out: &mut Vec<u8>) -> bool {
-        if self.known_ids() == 0 && !self.release_first_id(version, out) {
+        if self.highest_known_id() == 0 && !self.release_first_id(version, out) {
             return false;
         }
-        let mut is_used = vec![false; self.known_ids().into()];
+        let mut is_used = vec![false; self.highest_known_id().into()];
         for entry in &self.inflight.messages {
             if let Some(is_used) = is_used.get_mut(usize::from(entry.packet_id().get() - 1)) {
                 *is_used = true;
@@ -91,8 +91,8 @@ impl Outbound {
 
     /// Sends PUBREL for the lowest unknown packet IDs.
     fn release_ids(&mut self, version: Version, out: &mut Vec<u8>) {
-        let ids = (self.known_ids()..u16::MAX).filter_map(|known| PacketId::new(known + 1));
-        for id in ids.take(self.send_quota().min(RELEASE_STEP)) {
+        let ids = (self.highest_known_id()..u16::MAX).filter_map(|known| PacketId::new(known + 1));
+        for id in ids.take(self.send_quota().min(MAX_RELEASED_IDS_PER_STEP)) {
             let entry = self.inflight.find(id).map(|at| &self.inflight.messages[at]);
             match entry.map(|entry| entry.delivery.as_ref().map(|it| it.qos)) {
                 // PUBACK doesn't free an ID that the peer holds for QoS 2, so the ID is released afterwards.

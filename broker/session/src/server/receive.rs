@@ -85,10 +85,10 @@ impl Server {
                 let incoming = self.receive_publish(now, publish, None, out)?;
                 Ok(incoming.map_or(ClientRequest::Nothing, ClientRequest::Publish))
             }
-            Packet::Puback(ack) => self.progress(now, AckKind::Puback, ack, out),
-            Packet::Pubrec(ack) => self.progress(now, AckKind::Pubrec, ack, out),
-            Packet::Pubrel(ack) => self.progress(now, AckKind::Pubrel, ack, out),
-            Packet::Pubcomp(ack) => self.progress(now, AckKind::Pubcomp, ack, out),
+            Packet::Puback(ack) => self.receive_ack_packet(now, AckKind::Puback, ack, out),
+            Packet::Pubrec(ack) => self.receive_ack_packet(now, AckKind::Pubrec, ack, out),
+            Packet::Pubrel(ack) => self.receive_ack_packet(now, AckKind::Pubrel, ack, out),
+            Packet::Pubcomp(ack) => self.receive_ack_packet(now, AckKind::Pubcomp, ack, out),
             Packet::Subscribe(subscribe) => {
                 self.check_response_size(subscribe.filters.iter().count())?;
                 Ok(ClientRequest::Subscribe(subscribe))
@@ -102,7 +102,7 @@ impl Server {
                 Ok(ClientRequest::Nothing)
             }
             Packet::Disconnect(disconnect) => self.receive_disconnect(disconnect),
-            Packet::Auth(auth) => self.auth(auth),
+            Packet::Auth(auth) => self.receive_auth(auth),
             Packet::Connect(_) => Err(Failure::protocol("a second CONNECT [MQTT-3.1.0-2]")),
             Packet::Connack(_) | Packet::Suback(_) | Packet::Unsuback(_) | Packet::Pingresp => {
                 Err(Failure::protocol("a packet that only a server may send"))
@@ -220,7 +220,7 @@ impl Server {
         }))
     }
 
-    fn progress<'p>(
+    fn receive_ack_packet<'p>(
         &mut self,
         now: Now,
         kind: AckKind,
@@ -264,8 +264,8 @@ impl Server {
     /// before it has any effect. The response contains a reason code per filter.
     fn check_response_size(&self, filters: usize) -> Result<(), Failure> {
         /// Upper bound of a response's size without its reason codes.
-        const MAX_OTHER_BYTES: usize = 16;
-        if filters + MAX_OTHER_BYTES <= self.maximum_packet_size as usize {
+        const MAX_OVERHEAD_BYTES: usize = 16;
+        if filters + MAX_OVERHEAD_BYTES <= self.maximum_packet_size as usize {
             return Ok(());
         }
         let reasons: ReasonCodesBuf = repeat_n(ReasonCode::Success, filters).collect();
@@ -302,7 +302,7 @@ impl Server {
         }))
     }
 
-    fn auth<'p>(&mut self, auth: Auth<'p>) -> Result<ClientRequest<'p>, Failure> {
+    fn receive_auth<'p>(&mut self, auth: Auth<'p>) -> Result<ClientRequest<'p>, Failure> {
         let method = auth.properties.authentication_method();
         if self.authentication_method.is_none() || method != self.method() {
             return Err(Failure::protocol(

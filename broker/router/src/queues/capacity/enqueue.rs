@@ -9,7 +9,7 @@ use dunlin_metrics::WorkerCounters;
 use dunlin_session::{Delivery, SessionId};
 
 use super::Capacity;
-use crate::admission::{Case, Pace, Verdict, decide};
+use crate::admission::{Case, SubscriberProgress, Verdict, decide};
 use crate::queues::limits::{QueueLimits, WhenFull};
 use crate::sessions::queue::PushOutcome;
 use crate::sessions::session::{QueueOwner, Session};
@@ -122,11 +122,11 @@ impl Capacity {
         let mut case = Case {
             can_wait: false,
             can_be_refused: false,
-            ..self.case_of_full(session, limits, qos)
+            ..self.full_queue_case(session, limits, qos)
         };
         // The server's own messages don't use the overflow: nothing would slow their publishers down, and the result
         // tells them of full queues.
-        if case.pace == Pace::Progressing
+        if case.pace == SubscriberProgress::Progressing
             && delivery.message.publisher() != SessionId::SERVER
             && decide(case) == Verdict::Accept
             && let Some(outcome) = add_beyond(extended())
@@ -134,7 +134,7 @@ impl Capacity {
             return outcome;
         }
         // A queue whose overflow is used up too counts as stalled.
-        case.pace = Pace::Stalled;
+        case.pace = SubscriberProgress::Stalled;
         let outcome = match decide(case) {
             Verdict::Accept => {
                 if session.owner() != QueueOwner::Node {

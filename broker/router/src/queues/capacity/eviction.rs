@@ -82,7 +82,7 @@ impl Capacity {
         let Some(first) = dropped.front() else {
             return false;
         };
-        self.report_many(
+        self.report_dropped_messages(
             session,
             Some(first.message.topic()),
             dropped.len(),

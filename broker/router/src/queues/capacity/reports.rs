@@ -11,11 +11,11 @@ impl Capacity {
     /// Reports a message that was dropped because a session's queue is full or memory is short.
     #[cold]
     pub fn report_dropped(&self, session: &Session, topic: &str, counters: &WorkerCounters) {
-        self.report_many(session, Some(topic), 1, counters);
+        self.report_dropped_messages(session, Some(topic), 1, counters);
     }
 
     /// Like [`Capacity::report_dropped`] for one or more messages. `topic` is that of the first, if it is known.
-    pub fn report_many(
+    pub fn report_dropped_messages(
         &self,
         session: &Session,
         topic: Option<&str>,
@@ -31,11 +31,11 @@ impl Capacity {
             Shortage::Queue if session.restricted_bytes() < usize::MAX => Shortage::Tenant,
             shortage => shortage,
         };
-        self.report_for(shortage, session, topic, messages, counters);
+        self.report_dropped_with_cause(shortage, session, topic, messages, counters);
     }
 
-    /// Like [`Capacity::report_many`], if the caller knows the cause.
-    pub fn report_for(
+    /// Like [`Capacity::report_dropped_messages`], if the caller knows the cause.
+    pub fn report_dropped_with_cause(
         &self,
         shortage: Shortage,
         session: &Session,

@@ -6,14 +6,14 @@ use dunlin_codec::Qos;
 use dunlin_session::Delivery;
 
 use super::Capacity;
-use crate::admission::{Case, Pace, Shortage, Verdict, decide};
+use crate::admission::{Case, Shortage, SubscriberProgress, Verdict, decide};
 use crate::memory::MemoryPressure;
 use crate::queues::limits::QueueLimits;
 use crate::sessions::session::{FullReason, QueueOwner, Session};
 
 /// Number of queued messages and bytes below which a connected client counts as keeping up while the process is over
 /// its memory budget.
-const SHORT_QUEUE: (usize, usize) = (1024, 256 * 1024);
+const KEEPING_UP_THRESHOLD: (usize, usize) = (1024, 256 * 1024);
 
 impl Capacity {
     /// See [`Router::verdict`](crate::Router::verdict).
@@ -26,14 +26,14 @@ impl Capacity {
         if !limits.are_reached(session.usage()) {
             return None;
         }
-        let verdict = decide(self.case_of_full(session, &limits, qos));
+        let verdict = decide(self.full_queue_case(session, &limits, qos));
         Some((verdict, self.shortage_of(session)))
     }
 
     /// Returns the case of a client's message for the full queue of a session.
-    pub fn case_of_full(&self, session: &Session, limits: &QueueLimits, qos: Qos) -> Case {
+    pub fn full_queue_case(&self, session: &Session, limits: &QueueLimits, qos: Qos) -> Case {
         Case {
-            pace: Pace::of(self.overflow.makes_progress(session)),
+            pace: SubscriberProgress::of(self.overflow.makes_progress(session)),
             when_full: limits.when_full,
             // The queue's own limit and its share of the disk budget lead to the same verdicts, so `Shortage::Queue`
             // stands for both.
@@ -82,7 +82,7 @@ impl Capacity {
     /// queue is set to refuse messages when full. Unless memory is exhausted, it is also allowed if the client is
     /// connected and keeps up, so that the message soon leaves the queue.
     #[cold]
-    pub fn accepts_when_short(
+    pub fn accepts_over_memory_budget(
         &self,
         session: &Session,
         delivery: &Delivery,
@@ -90,12 +90,16 @@ impl Capacity {
     ) -> bool {
         let keeps_up = || {
             let (messages, bytes) = session.queue_usage();
-            session.is_connected() && messages < SHORT_QUEUE.0 && bytes < SHORT_QUEUE.1
+            session.is_connected()
+                && messages < KEEPING_UP_THRESHOLD.0
+                && bytes < KEEPING_UP_THRESHOLD.1
         };
         let case = Case {
             can_be_refused: !is_from_node,
             can_be_stored: self.may_defer(session, delivery.qos),
-            pace: Pace::of(self.pressure.get() < MemoryPressure::Exhausted && keeps_up()),
+            pace: SubscriberProgress::of(
+                self.pressure.get() < MemoryPressure::Exhausted && keeps_up(),
+            ),
             when_full: self.limits_of(session).when_full,
             ..Case::of_client(Shortage::Memory, delivery.qos != Qos::AtMostOnce)
         };
