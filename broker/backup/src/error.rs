@@ -32,9 +32,9 @@ pub enum FileError {
 /// Reason why stores cannot be merged.
 #[derive(Debug, thiserror::Error)]
 pub enum MergeError {
-    /// The name of a store, and the client ID of a session in it.
+    /// The offsets of a session don't match its messages. Contains the name of the store and the client ID.
     #[error(
-        "the store of {0} is damaged: the offsets of {1} don't match its messages; use another backup"
+        "the store of {0} is damaged: the offsets of session {1} don't match its messages; use another backup"
     )]
     InvalidOffsets(String, String),
     #[error("cannot read the store of {0}: {1}")]

@@ -49,7 +49,7 @@ pub struct Merge<'a> {
     /// The new store continues the clock of the first one, to which the times of the saved bans refer.
     pub sources: &'a [Source],
     pub locations: &'a Locations,
-    /// Sessions to keep. Every part has all retained messages.
+    /// Part of the sessions that the new store gets. It gets all retained messages, whichever part this is.
     pub part: Part,
     /// Whether to keep the records of deleted retained messages, because nodes with older data may still join.
     pub keeps_tombstones: bool,
@@ -68,9 +68,9 @@ pub struct MergeSummary {
     pub undeliverable: usize,
     /// Number of queued messages that are left out, because they are damaged.
     pub damaged: usize,
-    /// Tenants that have sessions or retained messages, in any part.
+    /// Tenants that have sessions or retained messages in the sources, even outside the restored [`Part`].
     pub tenants: BTreeSet<String>,
-    /// Tenants that have messages in queues outside the tenants, in any part.
+    /// Tenants with messages in the queues of sessions that belong to no tenant, even outside the restored [`Part`].
     pub tenants_in_queues: BTreeSet<String>,
     /// Whether a declared queue or stream takes messages of tenants.
     pub has_tenant_feeds: bool,
@@ -172,7 +172,8 @@ impl Merge<'_> {
                 );
                 entry.message = copy;
             }
-            // Even a source that counts as current may have missed messages, if its node was cut off from the others.
+            // Even a source that counts as current may have missed messages, if its node was cut off from the cluster.
+            // New messages therefore skip the offsets that the missed ones may have had.
             if let Some(progress) = &mut record.progress
                 && let Some(stored) = progress.offsets
             {
@@ -188,7 +189,8 @@ impl Merge<'_> {
             }
             record.append(session.delivered);
             if self.sources[session.source].is_outdated {
-                // The client may use these packet IDs for new messages by now.
+                // The packet IDs of incoming QoS 2 messages are forgotten, because the client may use them for new
+                // messages by now.
                 record.received.clear();
                 record.has_lost_packet_ids = true;
             }

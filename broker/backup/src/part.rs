@@ -18,9 +18,7 @@ pub struct Part {
 
 /// Text that is not a [`Part`].
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "expected the number of the part and the number of all parts, from 1/3 to 3/3 for three nodes"
-)]
+#[error("expected PART/TOTAL, such as 1/3, 2/3 or 3/3 to split a backup among three nodes")]
 pub struct InvalidPart;
 
 impl Part {
@@ -42,8 +40,8 @@ impl Part {
 
     /// Returns whether a client's session belongs to this part. All sessions of the backup have consecutive IDs.
     pub(crate) fn contains(self, session: SessionId, client_id: &str) -> bool {
-        // These sessions are in the first part, because the first node of a cluster starts its bridges at once. The new
-        // sessions of the bridges would replace those in other parts.
+        // The sessions of bridges, queues and streams are in the first part, because the first node of a cluster starts
+        // its bridges at once. The new sessions of the bridges would replace those in other parts.
         if client_id.starts_with(BRIDGE_CLIENT_ID_PREFIX) || is_feed_client_id(client_id) {
             return self.is_first();
         }

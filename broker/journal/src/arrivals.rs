@@ -15,7 +15,7 @@ use std::time::Duration;
 use dunlin_session::{Message, Provenance};
 use dunlin_time::{ClockReading, WallTime};
 
-/// Maximum number of spans, and of recent ranges. Beyond it, similar ones are joined.
+/// Maximum length of [`Arrivals::spans`] and [`Arrivals::recent`]. Beyond it, similar entries are merged.
 pub(crate) const MAX_SPANS: usize = 32;
 
 /// Difference up to which two clocks agree, in milliseconds.
@@ -59,7 +59,8 @@ pub struct AgeLimit {
 }
 
 impl Arrivals {
-    /// Begins to note arrivals. The acceptance times of existing messages count as times of the system clock in `now`.
+    /// Starts to record arrival times. The acceptance times of existing messages are interpreted with the system clock
+    /// reading in `now`.
     pub fn new(now: ClockReading) -> Self {
         let existing = Span {
             accepted: AcceptanceRange {
@@ -148,8 +149,8 @@ impl Arrivals {
 
     fn join_spans(&mut self) {
         self.spans.sort_by_key(|span| span.shift_ms);
-        // Shifts are grouped into fixed intervals. If each were compared with its neighbour, small differences could add
-        // up.
+        // Shifts are grouped into fixed intervals. If each were compared with its neighbour, small differences could
+        // add up.
         let class = |span: &Span| span.shift_ms.div_euclid(TOLERANCE_MS.into());
         self.spans.dedup_by(|next, span| {
             let is_similar = class(next) == class(span);

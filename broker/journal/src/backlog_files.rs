@@ -32,7 +32,7 @@ pub struct BacklogFiles {
 pub(crate) struct FilePin(Arc<OnceLock<BTreeSet<u64>>>);
 
 impl FilePin {
-    /// Keeps only these files, which had pages when the pin was created.
+    /// Limits the pin to `files`, which must be files that had pages when the pin was created.
     pub fn narrow(&self, files: BTreeSet<u64>) {
         self.0.get_or_init(|| files);
     }
@@ -68,7 +68,7 @@ impl BacklogFiles {
         self.used_from(0)
     }
 
-    /// Like [`BacklogFiles::used`], from the file with this number on.
+    /// Returns the files with pages from the number `first` on, and the number of bytes that these pages use.
     pub fn used_from(&self, first: u64) -> impl Iterator<Item = (u64, u64)> {
         let used = self
             .by_number

@@ -42,7 +42,8 @@ pub struct FeedIndex {
 struct IndexedPage {
     /// Position that follows the page.
     end: u64,
-    /// Greatest [`Page::accepted_ms`] of this page and all earlier ones. Unlike the pages' own times, it never decreases.
+    /// Greatest [`Page::accepted_ms`] of this page and all earlier ones. Unlike the pages' own times, it never
+    /// decreases.
     latest_ms: u64,
 }
 
@@ -111,8 +112,8 @@ impl FeedIndex {
         self.pages[page].end
     }
 
-    /// Returns a range that contains the positions of a page's messages, and of no other message. The range of the first
-    /// page starts at 0.
+    /// Returns a range that contains the positions of a page's messages, and of no other message. The range of the
+    /// first page starts at 0.
     pub fn page_range(&self, page: usize) -> Range<u64> {
         let previous = page.checked_sub(1);
         let start = previous.map_or(0, |previous| self.page_end(previous));
@@ -143,8 +144,8 @@ impl FeedIndex {
         position
     }
 
-    /// Updates the index before the pages in `replaced` are replaced with `new`. `last_taken` is the position of the last
-    /// message that moves from the tail into `new`.
+    /// Updates the index before the pages in `replaced` are replaced with `new`. `last_taken` is the position of the
+    /// last message that moves from the tail into `new`.
     pub(crate) fn replace_pages(
         &mut self,
         pages: &PageList,
@@ -177,7 +178,8 @@ impl FeedIndex {
         }
     }
 
-    /// Updates the times after a change of the page with this index. Only streams need them.
+    /// Updates [`IndexedPage::latest_ms`] after the page with the index `changed` has changed. Only streams search by
+    /// time.
     pub(crate) fn update_times(&mut self, pages: &PageList, changed: usize) {
         let previous = changed.checked_sub(1);
         let mut latest_ms = previous.map_or(0, |at| self.pages[at].latest_ms);
@@ -200,7 +202,7 @@ impl FeedIndex {
         }
     }
 
-    /// Sets the receiver of changes, and gives it the current sizes.
+    /// Sets the meter that is notified when the bytes of a tenant change, and reports the current sizes to it.
     pub(crate) fn set_meter(&mut self, meter: Arc<dyn TenantMeter>) {
         for (name, bytes) in &self.tenants {
             meter.add(&self.client_id, name, *bytes as i64);

@@ -10,12 +10,12 @@
 
 use std::ops::Range;
 
-/// Times that a correct clock can show, in microseconds since 1970: the years from 2001 to 2160. Higher offsets are left
-/// for the gaps that wrong clocks cause, up to 2^53, where JavaScript loses precision.
+/// Times that a correct clock can show, in microseconds since 1970: the years from 2001 to 2160. Higher offsets are
+/// left for the gaps that wrong clocks cause, up to 2^53, where JavaScript loses precision.
 const PLAUSIBLE_TIMES_US: Range<u64> = 1_000_000_000_000_000..6_000_000_000_000_000;
 
-/// Minimum length of a gap if the clock is wrong. A stream with 100,000 messages per second needs four months to use that
-/// many offsets.
+/// Minimum length of a gap if the clock is wrong. A stream with 100,000 messages per second needs four months to use
+/// that many offsets.
 const MIN_STEP: u64 = 1 << 40;
 
 /// Number of bits in the variable part of a gap's length if the clock is wrong.
@@ -24,7 +24,8 @@ const STEP_BITS: u32 = 43;
 /// Number of gaps that are kept in front of the oldest message, to count the messages that a late reader has missed.
 const MAX_PASSED_GAPS: usize = 16;
 
-/// Converts between the numbers of a stream's messages and their offsets. Both are the same up to the first gap.
+/// Converts between the numbers of a stream's messages and their offsets. Number and offset are equal up to the first
+/// gap.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Gaps(pub(crate) Vec<Gap>);
 
@@ -62,8 +63,8 @@ impl Gaps {
         next.map_or(number, |next| number.min(next.number))
     }
 
-    /// Adds a gap after the `stored` numbers, which skips the offsets of later messages that may have been lost. `now_ms`
-    /// is the system time.
+    /// Adds a gap after the `stored` numbers, which skips the offsets of later messages that may have been lost.
+    /// `now_ms` is the system time.
     pub fn skip_lost(&mut self, stored: Range<u64>, now_ms: u64) {
         let number = stored.end;
         let offset = unused_offset(self.offset_of(number), now_ms);
@@ -97,7 +98,7 @@ impl Gaps {
 
 /// Returns an offset that no lost message of a stream can have had. `end` is the offset after the last known message.
 pub fn unused_offset(end: u64, now_ms: u64) -> u64 {
-    // A stream takes less than one message per microsecond, so its offsets never overtake the time.
+    // A stream receives less than one message per microsecond, so its offsets stay below the time in microseconds.
     let now_us = now_ms.saturating_mul(1000);
     if PLAUSIBLE_TIMES_US.contains(&now_us) && now_us > end {
         return now_us;

@@ -45,8 +45,8 @@ impl<'s> History<'s> {
         })
     }
 
-    /// Returns the part with the message at `offset`, or with the oldest message if the requested one is gone. An excerpt
-    /// from memory ends once it has reached `max_bytes`.
+    /// Returns the part with the message at `offset`, or with the oldest message if the requested one is gone. An
+    /// excerpt from memory ends once it has reached `max_bytes`.
     pub fn part(&self, offset: u64, max_bytes: usize) -> HistoryPart {
         let Offsets { first, end, .. } = self.offsets;
         let offset = offset.max(first);

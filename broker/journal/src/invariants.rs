@@ -9,8 +9,8 @@ use crate::{Change, ProgressChange, RecordError, SessionRecord};
 /// Limit for message IDs and offsets. No store reaches it, and counting on from it cannot overflow.
 const MAX_NUMBER: u64 = u64::MAX / 2;
 
-/// Checks that a change can be applied. `find` returns a session, or `None` if the session has ended or is only recorded
-/// later in the log.
+/// Checks that a change can be applied. `find` returns a session, or `None` if the session has ended or is only
+/// recorded later in the log.
 pub(crate) fn check<'s>(
     change: &Change<'_>,
     find: impl Fn(&SessionId) -> Option<&'s SessionRecord>,
@@ -67,7 +67,7 @@ pub(crate) fn assert_consistent<'s>(
             }
         }
         Change::TailLoaded { session, messages } => {
-            // A declared queue skips messages that its consumers can't take.
+            // The order isn't checked for a declared queue, which skips messages that its consumers can't receive yet.
             let in_order = find(session).filter(|record| record.arrivals().is_none());
             let pages = in_order.map_or(0, page_count);
             assert_eq!(pages, 0, "the tail overtakes a page");

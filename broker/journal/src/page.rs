@@ -23,8 +23,8 @@ pub struct Page {
     pub messages: u32,
     /// Memory that the deliveries of these messages need, which counts towards the limit of the queue.
     pub memory_bytes: u32,
-    /// The page's share of the file, in bytes. The size of a message that several pages contain is divided equally among
-    /// them.
+    /// The page's share of the file, in bytes. The size of a message that several pages contain is divided equally
+    /// among them.
     pub file_bytes: u32,
     /// Time at which the first message was accepted, in milliseconds since 1970, or 0 if it is unknown.
     pub accepted_ms: u64,
@@ -42,7 +42,8 @@ pub struct PageDetails {
     pub tenants: Vec<(Box<str>, u32)>,
 }
 
-/// A page that was loaded into a queue. Its file has the content of the messages until compaction writes them to the log.
+/// A page that was loaded into a queue. Its file has the content of the messages until compaction writes them to the
+/// log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LoadedPage {
     pub page: Page,
@@ -99,8 +100,8 @@ impl Page {
             .map_or(&[], |details| &details.tenants)
     }
 
-    /// Divides the page without changing its file. The first result has the taken messages and the damaged ones, and the
-    /// second has the others. `content` is the result of [`Page::read`].
+    /// Divides the page without changing its file. The first result has the taken messages and the damaged ones, and
+    /// the second has the others. `content` is the result of [`Page::read`].
     pub fn split(&self, content: &[Option<PageEntry>], is_taken: &[bool]) -> (Page, Option<Page>) {
         debug_assert!(content.len() == self.messages as usize && is_taken.len() == content.len());
         let stays = |at: usize| !is_taken[at] && content[at].is_some();
@@ -110,7 +111,7 @@ impl Page {
         let mut rest = self.part(content, stays);
         let mut taken = self.part(content, |at| !stays(at));
         debug_assert!(taken.messages > 0, "a page needs a message");
-        // The size of damaged messages is only known from the whole page.
+        // The size of damaged messages is unknown, so the size of this part is derived from that of the whole page.
         taken.memory_bytes = self.memory_bytes.saturating_sub(rest.memory_bytes);
         let share = u64::from(self.file_bytes) * u64::from(rest.memory_bytes);
         rest.file_bytes = (share / u64::from(self.memory_bytes.max(rest.memory_bytes))) as u32;

@@ -14,7 +14,8 @@ pub struct PageEntry {
 }
 
 impl PageEntry {
-    /// Returns the same as [`Delivery::memory_bytes`](dunlin_session::Delivery::memory_bytes).
+    /// Returns the memory that the delivery of this message needs, like
+    /// [`Delivery::memory_bytes`](dunlin_session::Delivery::memory_bytes).
     pub fn memory_bytes(&self) -> usize {
         self.message.memory_bytes() + self.entry.identifiers.memory_bytes()
     }

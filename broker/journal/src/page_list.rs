@@ -11,8 +11,8 @@ const CHUNK_PAGES: usize = 512;
 
 /// Pages of a backlog, oldest first.
 ///
-/// The list consists of chunks, which its clones share until one of them changes. Work on a whole list can therefore take a
-/// clone under the locks of the store, and continue without them.
+/// The list consists of chunks, which its clones share until one of them changes. Work on a whole list can therefore
+/// take a clone under the locks of the store, and continue without them.
 #[derive(Clone, Debug, Default)]
 pub struct PageList {
     /// No chunk is empty.
@@ -23,8 +23,8 @@ pub struct PageList {
 
 #[derive(Clone, Debug)]
 struct Chunk {
-    /// Number of the chunk's first page. Pages have successive numbers, starting at any value, so that a change only has
-    /// to renumber the chunks either before or after it.
+    /// Number of the chunk's first page. Pages have successive numbers, starting at any value, so that a change only
+    /// has to renumber the chunks either before or after it.
     start: i64,
     pages: Arc<VecDeque<Page>>,
 }
@@ -133,8 +133,8 @@ impl PageList {
             return (chunk, within);
         }
         let start = full.start + within as i64;
-        // At either end of a full chunk, an empty chunk is added instead of splitting it. A list that grows at one of its
-        // ends thus consists of full chunks.
+        // At either end of a full chunk, an empty chunk is added instead of splitting it. A list that grows at one of
+        // its ends thus consists of full chunks.
         match within {
             0 => self.add_chunk(chunk, start, VecDeque::new()),
             CHUNK_PAGES => self.add_chunk(chunk + 1, start, VecDeque::new()),
@@ -158,7 +158,7 @@ impl PageList {
         (chunk, 0)
     }
 
-    /// Makes the numbers successive again, after the length of a chunk has changed.
+    /// Makes the page numbers in [`Chunk::start`] consecutive again, after the length of a chunk has changed.
     fn renumber(&mut self, chunk: usize, change: i64) {
         if chunk < self.chunks.len() / 2 {
             for earlier in self.chunks.range_mut(..=chunk) {

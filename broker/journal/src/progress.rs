@@ -26,8 +26,8 @@ pub struct Progress {
 /// [`Gaps`] converts them for the readers of a stream.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Offsets {
-    /// Time at which the numbering began, in milliseconds since 1970. It distinguishes a stream from a deleted one of the
-    /// same name.
+    /// Time at which the numbering began, in milliseconds since 1970. It distinguishes a stream from a deleted one of
+    /// the same name.
     pub epoch: u64,
     /// Offset of the oldest message.
     pub first: u64,
@@ -38,7 +38,8 @@ pub struct Offsets {
 /// Position of a subscription in a stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StreamPosition {
-    /// Start that the client has asked for. Subscribing again with the same start keeps the position.
+    /// Start position in the stream that the client has requested. Subscribing again with the same start keeps the
+    /// position.
     pub start: Box<str>,
     pub cursor: Cursor,
 }
@@ -67,10 +68,11 @@ impl Cursor {
 pub enum ProgressChange {
     /// The session's messages have offsets from `first` on.
     Numbered { epoch: u64, first: u64 },
-    /// The offsets have these gaps. An empty list is recorded too: it tells the node that opens an outdated replica that the
-    /// cluster can read gaps. Older formats leave this change out.
+    /// Sets the gaps in the offsets of a stream. Even an empty list is recorded, because it shows the node that opens
+    /// an outdated replica that the cluster can read gaps. Older formats leave this change out.
     GapsSet(Gaps),
-    /// The messages have arrived at these times, and the store notes later arrivals. Older formats leave this change out.
+    /// Sets the arrival times of the session's messages, and makes the store record those of later messages. Older
+    /// formats leave this change out.
     ArrivalsSet(Box<Arrivals>),
     /// A subscription has a new position. It is deleted with the subscription.
     Positioned {

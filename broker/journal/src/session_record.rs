@@ -131,7 +131,7 @@ impl SessionRecord {
         }
     }
 
-    /// Returns the arrivals of the messages, if the session belongs to a declared queue or stream.
+    /// Returns the arrival times of the messages, if the session belongs to a declared queue or stream.
     pub fn arrivals(&self) -> Option<&Arrivals> {
         self.progress.as_ref()?.arrivals.as_ref()
     }
@@ -263,8 +263,8 @@ impl SessionRecord {
         Vec::new()
     }
 
-    /// Removes messages from the queue. The search goes inwards from both ends, because consumed messages are at the back
-    /// if they have overtaken older messages whose key is blocked.
+    /// Removes messages from the queue. The search goes inwards from both ends, because consumed messages are at the
+    /// back if they have overtaken older messages whose key is blocked.
     fn consume(&mut self, sorted: &[MessageId]) -> Vec<MessageId> {
         self.sent = 0;
         let is_wanted = |id| sorted.binary_search(&id).is_ok();
@@ -375,7 +375,7 @@ impl SessionRecord {
         {
             self.change_progress(|progress| progress.failures.remove(&message));
         }
-        // Many sessions that have each received a long queue would otherwise keep its memory.
+        // An empty queue frees its buffer. Otherwise, each session that once had a long queue would keep that memory.
         if self.queue.is_empty() && self.queue.capacity() > MAX_IDLE_CAPACITY {
             self.queue = VecDeque::new();
         }

@@ -43,7 +43,7 @@ pub struct StoreState {
     pub node_queues: NodeQueues,
     /// Number of entries that were added to tails so far.
     pub deferred_total: u64,
-    /// See [`StoreState::tail_bytes`].
+    /// Approximate memory that the tails of all backlogs need, in bytes.
     tail_bytes: u64,
     /// Sum of the references to all messages.
     references: u64,
@@ -53,7 +53,8 @@ pub struct StoreState {
     last_message: u64,
     /// The last recorded time, and the log segment that contains it.
     pub(crate) clock: Option<(ClockReading, u64)>,
-    /// Format version of new records. After a log was read, it is the oldest version that has all kinds of change in it.
+    /// Format version of new records. After a log was read, it is the oldest version that has all kinds of change in
+    /// it.
     pub format: FormatVersion,
     /// Approximate size of all live data in the log.
     pub live_bytes: u64,
@@ -210,8 +211,8 @@ impl StoreState {
                 self.insert(session, record, segment);
             }
             Change::SessionEnded { session } => {
-                // No session ID that appears in the log may be used again. Otherwise a repair could give the messages of
-                // this session to another one.
+                // No session ID that appears in the log may be used again. Otherwise a repair could give the messages
+                // of this session to another one.
                 self.last_session = self.last_session.max(session);
                 self.remove(session);
             }
@@ -411,7 +412,8 @@ impl StoreState {
         }
     }
 
-    /// Starts to keep [`StoreState::feeds`] and [`StoreState::node_queues`]. Call it after [`StoreState::finish_recovery`].
+    /// Builds and from now on maintains [`StoreState::feeds`] and [`StoreState::node_queues`]. Call it after
+    /// [`StoreState::finish_recovery`].
     pub fn index_feeds(&mut self) {
         debug_assert!(!self.recovering, "the content of messages may be missing");
         self.feeds.is_enabled = true;
@@ -423,8 +425,8 @@ impl StoreState {
         }
     }
 
-    /// Assigns arrival times to the messages that declared queues and streams have received since the last reading of the
-    /// clock.
+    /// Assigns arrival times to the messages that declared queues and streams have received since the last reading of
+    /// the clock.
     pub fn note_clock(&mut self, reading: ClockReading) {
         for id in &self.with_arrivals {
             let arrivals = self

@@ -5,7 +5,7 @@
 pub struct StreamName(pub u64);
 
 impl StreamName {
-    /// Number of names that a store remembers. Once it is reached, all names count as used.
+    /// Maximum number of stream names that a store remembers. At this limit, every name counts as already used.
     pub const MAX_REMEMBERED: usize = 65_536;
 
     /// Returns the FNV-1a hash of the client ID of a stream's session.

@@ -7,8 +7,8 @@ use crate::format::{Frame, HEADER_BYTES, LENGTH_BYTES, SegmentHeader, SegmentKin
 
 /// Content of a segment that [`Log::attach`](crate::Log::attach) has written.
 ///
-/// An attachment is written, synced and replicated in order with the records of the log. It is never replayed, and stays
-/// when the segments around it are dropped. Reads are not verified, so the content needs its own checksums.
+/// An attachment is written, synced and replicated in order with the records of the log. It is never replayed, and
+/// stays when the segments around it are dropped. Reads are not verified, so the content needs its own checksums.
 pub struct Attachment {
     file: Box<dyn DiskFile>,
     /// Offset of the content in the file.
@@ -23,8 +23,8 @@ impl Attachment {
     pub fn open(disk: &dyn Disk, segment: u64) -> io::Result<Self> {
         let file = disk.open(&file_name(segment))?;
         let (mut frame, mut end) = ([0; HEADER_BYTES as usize], HEADER_BYTES);
-        // Markers for dropped segments precede the attachment's batch if they were written while the batch didn't fit on
-        // the disk.
+        // Markers for dropped segments precede the attachment's batch if they were written while the batch didn't fit
+        // on the disk.
         loop {
             read_around_damage(&*file, end, &mut frame)?;
             end += HEADER_BYTES;

@@ -6,7 +6,8 @@ use crate::format::{
 };
 use crate::frames::HEADER_LEN;
 
-/// Records that are written and synced together. A large batch has several frames, which readers treat as separate batches.
+/// Records that are written and synced together. A large batch has several frames, which readers treat as separate
+/// batches.
 pub(crate) struct Batch {
     /// Position of the last frame.
     pub position: u64,

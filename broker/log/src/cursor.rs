@@ -45,8 +45,8 @@ impl LogCursor {
             };
             let start = match self.at {
                 Some((current, end)) if current == number => end,
-                // The previous segment seemed complete when it was read, but this header shows that its last batches are
-                // missing.
+                // The previous segment seemed complete when it was read, but this header shows that its last batches
+                // are missing.
                 Some((_, end)) if segment.header.first != end.position + 1 => {
                     return Err(damaged(number, 0, "the previous segment is incomplete"));
                 }
@@ -61,8 +61,8 @@ impl LogCursor {
         Ok(())
     }
 
-    /// Returns whether the log can be opened from this position without a loss. Of the replayed segments, only the headers
-    /// and the newest one are read again.
+    /// Returns whether the log can be opened from this position without a loss. Of the replayed segments, only the
+    /// headers and the newest one are read again.
     pub fn can_open(&self, disk: &dyn Disk) -> bool {
         let Ok(replayed) = self.replayed() else {
             return false;

@@ -221,8 +221,8 @@ impl DiskFile for OpenFile {
                     bytes - start,
                 ) {
                     Err(Errno::INTR) => {}
-                    // Some file systems cannot allocate space in advance. They may report a full disk later, when data is
-                    // written.
+                    // Some file systems cannot allocate space in advance. They may report a full disk later, when data
+                    // is written.
                     Err(Errno::OPNOTSUPP) => return Ok(()),
                     result => return Ok(result?),
                 }

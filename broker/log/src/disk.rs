@@ -110,7 +110,8 @@ pub enum SyncPoint {
     /// Sync of the end mark. No record depends on this sync, but without it, damage could go unnoticed after a power
     /// failure.
     EndMark,
-    /// Sync of the [`KeptHeaders`](crate::KeptHeaders), before their segments are dropped. No record depends on it.
+    /// Sync of the [`KeptHeaders`](crate::KeptHeaders), before their segments are dropped. The durability of records
+    /// doesn't depend on this sync.
     KeptHeaders,
 }
 
@@ -155,8 +156,8 @@ pub(crate) const SECTOR_BYTES: u64 = 512;
 /// Size of the units that a file system can overwrite without reading them.
 pub(crate) const BLOCK_BYTES: u64 = 4096;
 
-/// Fills `into` with the bytes from `offset`, as far as the file has them. Unreadable sectors become zeros, and their offsets
-/// are returned.
+/// Fills `into` with the bytes from `offset`, as far as the file has them. Unreadable sectors become zeros, and their
+/// offsets are returned.
 ///
 /// # Errors
 /// The disk failed in another way.

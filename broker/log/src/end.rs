@@ -37,7 +37,8 @@ pub struct LogEnd {
     pub is_torn: bool,
     /// Whether the files were copied after the last commit.
     pub is_copied: bool,
-    /// Whether the machine has been running since the last commit, so that no update of the end mark can have been lost.
+    /// Whether the machine has been running since the last commit, so that no update of the end mark can have been
+    /// lost.
     pub is_exact: bool,
 }
 
@@ -47,7 +48,7 @@ impl LogEnd {
     /// # Errors
     /// The disk failed. Unreadable sectors count as invalid data.
     pub fn examine(disk: &dyn Disk) -> io::Result<Self> {
-        // The mark is read first, because it is written last.
+        // The end mark is read before the segments, because a concurrent writer updates it after them.
         let mark = EndMark::read(disk)?;
         let mut end = LogEnd {
             state: EndState::Unknown,

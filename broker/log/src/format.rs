@@ -32,8 +32,8 @@ pub const MAX_RECORD_BYTES: usize = 1 << 30;
 /// Maximum size of the body of a batch: records that fit into a segment, or larger ones that were appended together.
 pub(crate) const MAX_BATCH_BYTES: u64 = MAX_RECORD_BYTES as u64 + 4;
 
-/// Maximum size of the body of a frame, unless a single append is larger. Frames are small because damage destroys whole
-/// frames if the log has no other copy.
+/// Maximum size of the body of a frame, unless a single append is larger. Frames are small because damage destroys
+/// whole frames if the log has no other copy.
 pub(crate) const FRAME_BODY_BYTES: u64 = 4096;
 
 const MAGIC: [u8; 8] = *b"dunlnlog";

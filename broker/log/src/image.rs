@@ -122,7 +122,8 @@ impl SegmentImage {
         (self.header()).is_some_and(|header| header.kind == SegmentKind::Attachment)
     }
 
-    /// Returns whether both images have the same valid header. Their logs then have the same history before this segment.
+    /// Returns whether both images have the same valid header. Their logs then have the same history before this
+    /// segment.
     pub fn has_header_of(&self, other: &SegmentImage) -> bool {
         self.has_header() && self.header() == other.header()
     }
@@ -157,7 +158,8 @@ impl SegmentImage {
         self.part(offset + HEADER_BYTES, frame.length.into())
     }
 
-    /// Returns the offset of the first valid frame with at least this position, even behind damage. Needs a valid header.
+    /// Returns the offset of the first valid frame with at least this position, even behind damage. Needs a valid
+    /// header.
     pub fn find_position(&self, position: u64) -> Option<u64> {
         let frames = find_frames(&self.bytes, Some(self.header()?.tag));
         let found = frames
@@ -166,7 +168,7 @@ impl SegmentImage {
         Some(found.offset as u64)
     }
 
-    /// Returns `None` if the header is invalid.
+    /// Returns the part of the segment before its first invalid byte, or `None` if the header is invalid.
     pub(crate) fn valid_part(&self) -> Option<ValidPart> {
         let header = self.header()?;
         let mut valid = ValidPart {
@@ -196,7 +198,7 @@ impl SegmentImage {
         is_readable && blocks.all(|block| zeros.starts_with(block))
     }
 
-    /// Sets bytes that are known to be right.
+    /// Overwrites the image at `offset` with restored bytes that are known to be correct.
     pub(crate) fn put(&mut self, mut offset: u64, mut bytes: &[u8]) {
         let end = offset + bytes.len() as u64;
         match self.restored.last_mut() {
@@ -257,8 +259,8 @@ impl SegmentImage {
         parts
     }
 
-    /// Writes the changed blocks to the file. Whole blocks are written, because only that replaces a bad sector. Returns
-    /// whether there were any.
+    /// Writes the changed blocks to the file. Whole blocks are written, because only that replaces a bad sector.
+    /// Returns whether any block was written.
     pub(crate) fn save(self, disk: &dyn Disk) -> io::Result<bool> {
         if self.changed.is_empty() {
             return Ok(false);

@@ -61,8 +61,8 @@ impl KeptHeaders {
     /// full disk, or if the file can't be replaced.
     pub(crate) fn write(disk: &dyn Disk, attachments: &[u64], oldest: u64) -> io::Result<()> {
         let older = attachments.iter().filter(|number| **number < oldest);
-        // The header of the next segment is kept too. It identifies the history if the attachment's own header is already
-        // damaged.
+        // The header of the next segment is kept too. It identifies the history if the attachment's own header is
+        // already damaged.
         let mut numbers: Vec<_> = older.flat_map(|&number| [number, number + 1]).collect();
         if numbers.is_empty() {
             return default_if_lost(disk.remove(FILE));

@@ -172,8 +172,8 @@ impl Log {
         self.finish_append(queue, pushed)
     }
 
-    /// Appends an [`Attachment`](crate::Attachment) and returns its segment number. It is durable before all records that
-    /// are appended later, and can be read once [`Log::end`] is in a later segment.
+    /// Appends an [`Attachment`](crate::Attachment) and returns its segment number. It is durable before all records
+    /// that are appended later, and can be read once [`Log::end`] is in a later segment.
     ///
     /// # Panics
     /// If the content exceeds [`MAX_RECORD_BYTES`](crate::MAX_RECORD_BYTES).
@@ -191,16 +191,16 @@ impl Log {
         self.append(&[], Urgency::Later).segment
     }
 
-    /// If the log [has copies](Options::has_copies), marks all further segments as having one writer, which lets a repair
-    /// use more of an outdated copy. Release 0.3.0 can't read them.
+    /// If the log [has copies](Options::has_copies), marks all further segments as having one writer, which lets a
+    /// repair use more of an outdated copy. Release 0.3.0 can't read them.
     pub fn allow_one_writer_segments(&self) {
         if self.has_copies {
             self.queue.lock().enable_one_writer_segments();
         }
     }
 
-    /// Returns whether a segment is [marked as having one writer](Log::allow_one_writer_segments). Reads the headers of all
-    /// segments with records.
+    /// Returns whether a segment is [marked as having one writer](Log::allow_one_writer_segments). Reads the headers of
+    /// all segments with records.
     pub fn has_one_writer_segments(&self) -> bool {
         let segments = self.segments.with_records().into_iter();
         let mut headers = segments.filter_map(|(number, _)| header_of(&*self.disk, number).ok()?);
@@ -245,7 +245,8 @@ impl Log {
         }
     }
 
-    /// Commits all appended records on the calling thread. Only for a log that has no replicator and no committer thread.
+    /// Commits all appended records on the calling thread. Only for a log that has no replicator and no committer
+    /// thread.
     ///
     /// # Errors
     /// The disk has failed or is full.
@@ -300,7 +301,7 @@ impl Log {
         self.wake_at_stage(position, CommitStage::Committed, waker)
     }
 
-    /// Like [`Log::wake_at`], for any stage.
+    /// Wakes `waker` once when all records up to `position` have reached `stage`. Returns `false` if they already have.
     pub fn wake_at_stage(&self, position: Position, stage: CommitStage, waker: &Waker) -> bool {
         let must_wait = self.watermark(stage).wake_at(position.0, waker);
         if must_wait && stage != CommitStage::Written {
@@ -355,7 +356,7 @@ impl Log {
         self.has_full_follower.load(Ordering::Relaxed)
     }
 
-    /// Sets the result of [`Log::has_full_follower`].
+    /// Records whether commits depend on a replica whose disk is full, for [`Log::has_full_follower`].
     pub fn set_full_follower(&self, is_full: bool) {
         self.has_full_follower.store(is_full, Ordering::Relaxed);
     }

@@ -23,7 +23,7 @@ const EXT4_MAGIC: FsWord = 0xef53;
 const MAPPING_BYTES: u64 = 256 << 10;
 /// Longest time for which a changed page stays unwritten with the default settings of Linux.
 const WRITEBACK_INTERVAL: Duration = Duration::from_secs(35);
-/// Limit for the prepared pages, which the next sync has to write.
+/// Maximum size of the pages that are made writable in advance. The next sync has to write all of them.
 const MAX_PREPARED_BYTES: usize = 64 << 10;
 /// Number of writes without a sync after which a mapping saves more disk writes than its unused prepared pages cost.
 const MIN_WRITES: u32 = 16;
@@ -44,8 +44,8 @@ pub(crate) struct MappedTail {
 }
 
 impl MappedTail {
-    /// Writes into the allocated part of a file. Returns `false` if the caller has to write all bytes in the ordinary way,
-    /// which also reports any error of the disk.
+    /// Writes into the allocated part of a file. Returns `false` if the caller has to write all bytes in the ordinary
+    /// way, which also reports any error of the disk.
     pub fn write(&mut self, file: &File, offset: u64, bytes: &[u8]) -> bool {
         self.writes = self.writes.saturating_add(1);
         let now = Instant::now();
@@ -75,8 +75,8 @@ impl MappedTail {
         self.writes = 0;
         self.first_write = None;
         if let Some(start) = self.mapping.take().map(|mapping| mapping.start) {
-            // Readers may have left large folios in the page cache, and a write through a mapping dirties a whole folio.
-            // If dropping them fails, the only cost is extra disk writes.
+            // Readers may have left large folios in the page cache, and a write through a mapping dirties a whole
+            // folio. If dropping them fails, the only cost is extra disk writes.
             let _ = fadvise(
                 file,
                 start - start % FOLIO_BYTES,
@@ -87,8 +87,8 @@ impl MappedTail {
     }
 }
 
-/// Allocates an empty file on ext4 without changing its length. A file that grows in steps has more extents than fit into its
-/// inode, which adds up to five blocks to each writeback.
+/// Allocates an empty file on ext4 without changing its length. A file that grows in steps has more extents than fit
+/// into its inode, which adds up to five blocks to each writeback.
 pub(crate) fn allocate_in_one_piece(file: &File, bytes: u64) {
     let free_bytes =
         fstatvfs(file).map_or(0, |space| space.f_bavail.saturating_mul(space.f_frsize));
@@ -102,7 +102,8 @@ fn is_ext4(file: &File) -> bool {
     fstatfs(file).is_ok_and(|found| found.f_type == EXT4_MAGIC)
 }
 
-/// Estimates how many bytes will be written until the next writeback, given that `written` bytes took the `elapsed` time.
+/// Estimates how many bytes will be written until the next writeback, given that `written` bytes took the `elapsed`
+/// time.
 fn expected_bytes(written: u64, elapsed: Duration) -> usize {
     let expected = written as f64 * WRITEBACK_INTERVAL.div_duration_f64(elapsed);
     MAX_PREPARED_BYTES.min(expected as usize)
@@ -185,8 +186,8 @@ impl Mapping {
         Ok(self)
     }
 
-    /// Makes the pages for `bytes` bytes from `offset`, the offset of the last write, writable. Does nothing unless that
-    /// write has already changed the file's modification time.
+    /// Makes the pages for `bytes` bytes from `offset`, the offset of the last write, writable. Does nothing unless
+    /// that write has already changed the file's modification time.
     fn prepare(mut self, file: &File, offset: u64, bytes: usize) -> io::Result<Self> {
         if self.prepared_at == Some(file.metadata()?.modified()?) {
             return Ok(self);

@@ -116,8 +116,8 @@ impl Comparison {
     }
 }
 
-/// Returns whether a possibly damaged image had this frame at `offset`. A matching header checksum or a matching body is
-/// enough.
+/// Returns whether a possibly damaged image had this frame at `offset`. A matching header checksum or a matching body
+/// is enough.
 fn has_trace_of_frame(image: &SegmentImage, offset: u64, frame: &Frame) -> bool {
     frame.has_checksum_in(image.part(offset, HEADER_BYTES))
         || frame.has_body(image.body(offset, frame))

@@ -33,11 +33,11 @@ pub enum CommitStage {
 pub struct Options {
     /// Condition under which a record counts as committed.
     pub durability: Durability,
-    /// Time for which a record with [`Urgency::Soon`](crate::Urgency) waits in a busy log, so that others share its commit.
-    /// Default: 3.25 ms.
+    /// Time for which a record with [`Urgency::Soon`](crate::Urgency) waits in a busy log, so that others share its
+    /// commit. Default: 3.25 ms.
     pub commit_delay: Duration,
-    /// Time after which [`Log::run`](crate::Log::run) syncs written records for which no task waits. Linux usually writes them
-    /// back after 30 seconds by itself. Default: 5 minutes.
+    /// Time after which [`Log::run`](crate::Log::run) syncs written records for which no task waits. Linux usually
+    /// writes them back after 30 seconds by itself. Default: 5 minutes.
     pub sync_delay: Duration,
     /// Size at which a new segment is started. A record that is larger gets a segment of its own. Default: 64 MiB,
     /// maximum: [`MAX_SEGMENT_BYTES`]. Space is reclaimed in whole segments, and small segments need more syncs.
@@ -51,8 +51,8 @@ pub struct Options {
     /// Seed for the tags of new segments. A tag is a secret number that marks the log's own batches, so that the
     /// content of a record is never mistaken for one. Random by default. Tests set it to get reproducible files.
     pub seed: u64,
-    /// Whether the log has copies on other machines. See [`Log::allow_one_writer_segments`](crate::Log::allow_one_writer_segments).
-    /// Default: `false`.
+    /// Whether the log has copies on other machines. See
+    /// [`Log::allow_one_writer_segments`](crate::Log::allow_one_writer_segments). Default: `false`.
     pub has_copies: bool,
 }
 

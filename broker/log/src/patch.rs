@@ -14,13 +14,13 @@ use crate::withheld;
 pub struct LogPatcher<'a>(pub &'a dyn Disk);
 
 impl LogPatcher<'_> {
-    /// Replaces invalid or missing data in the first `limit` bytes of a segment with valid batches of `other`. Unless the
-    /// caller sets `is_same_history`, only uses the part of `other` that provably has the same history as this log.
+    /// Replaces invalid or missing data in the first `limit` bytes of a segment with valid batches of `other`. Unless
+    /// the caller sets `is_same_history`, only uses the part of `other` that provably has the same history as this log.
     /// Returns whether the file has changed. Valid batches never change, so the log may be in use beyond `limit`.
     ///
-    /// A block with unreadable bytes before `kept_until` is only written if all of these bytes are restored, because they
-    /// may be the only copy of acknowledged changes, and the read error may be temporary. The restored bytes of a block
-    /// that is not written are saved separately for a [`LogSalvage`](crate::LogSalvage).
+    /// A block with unreadable bytes before `kept_until` is only written if all of these bytes are restored, because
+    /// they may be the only copy of acknowledged changes, and the read error may be temporary. The restored bytes of a
+    /// block that is not written are saved separately for a [`LogSalvage`](crate::LogSalvage).
     pub fn patch(
         &self,
         other: &SegmentImage,
@@ -50,8 +50,8 @@ impl LogPatcher<'_> {
         self.save(own)
     }
 
-    /// Overwrites the unreadable sectors of a segment with invalid data, and returns whether there were any. The log must
-    /// not be in use.
+    /// Overwrites the unreadable sectors of a segment with invalid data, and returns whether there were any. The log
+    /// must not be in use.
     pub fn give_up_unreadable(&self, segment: u64) -> io::Result<bool> {
         let mut own = SegmentImage::read_for_repair(self.0, segment, u64::MAX)?;
         own.give_up_unreadable();
@@ -99,7 +99,7 @@ impl LogPatcher<'_> {
 
     /// Removes everything from `end` on. The log must not be in use.
     pub fn truncate(&self, end: LogOffset) -> io::Result<()> {
-        // The newest segments go first, so that an interruption leaves no gap.
+        // The newest segments are removed first, so that an interruption leaves no gap.
         for segment in segment_numbers(self.0)?.into_iter().rev() {
             if (segment, 0) >= (end.segment, end.offset) {
                 self.0.remove(&file_name(segment))?;

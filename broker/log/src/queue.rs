@@ -134,7 +134,7 @@ impl Queue {
         (Appended { position, segment }, wakes)
     }
 
-    /// Appends a batch that has a segment to itself. Returns the same values as [`Queue::push`].
+    /// Appends a batch that has a segment to itself. Returns its location, and whether to wake the committer thread.
     pub fn push_attachment(&mut self, content: &[u8]) -> (Appended, bool) {
         self.end_segment();
         let pushed = self.push(Records::Borrowed(&[content]), Urgency::Later);
@@ -145,7 +145,8 @@ impl Queue {
         pushed
     }
 
-    /// Marks all further segments as having one writer. The first call ends the current segment, which was begun earlier.
+    /// Marks all further segments as having one writer. The first call ends the current segment, which was begun
+    /// earlier.
     pub fn enable_one_writer_segments(&mut self) {
         if !std::mem::replace(&mut self.has_one_writer, true) {
             self.end_segment();
@@ -173,7 +174,8 @@ impl Queue {
         false
     }
 
-    /// Defers the sync of the written batch that starts at `position`. Returns `false` if a task waits for any unsynced one.
+    /// Defers the sync of the written batch that starts at `position`. Returns `false` if a task waits for any unsynced
+    /// one.
     pub fn defer(&mut self, position: u64) -> bool {
         let first = self.first_deferred.unwrap_or(position);
         let awaited = self

@@ -120,7 +120,7 @@ pub(crate) fn read(
             return Err(damaged(
                 segment,
                 end.offset,
-                "the log no longer continues here",
+                "the log no longer contains the end of its preloaded part",
             ));
         }
     }

@@ -98,8 +98,8 @@ impl LogReplica {
         Self::checksum_of(&*self.disk.open(&file_name(segment))?, bytes)
     }
 
-    /// Returns up to `bytes` of a segment from `offset`. Returns fewer only at the end of its file. Unreadable sectors are
-    /// zeros.
+    /// Returns up to `bytes` of a segment from `offset`. Returns fewer only at the end of its file. Unreadable sectors
+    /// are zeros.
     ///
     /// # Errors
     /// The disk failed, or the replica doesn't have the segment.
@@ -171,9 +171,9 @@ impl LogReplica {
         self.end_mark.update(end, is_durable)
     }
 
-    /// Resets the end mark before the replica is cut at `cut` to remove valid batches that the log's owner doesn't have.
-    /// If the replica is cut because it is damaged, the mark stays, and shows that data is missing until the owner has
-    /// sent that data again.
+    /// Resets the end mark before the replica is cut at `cut` to remove valid batches that the log's owner doesn't
+    /// have. If the replica is cut because it is damaged, the mark stays, and shows that data is missing until the
+    /// owner has sent that data again.
     fn reset_end_mark(&self, cut: LogOffset) -> io::Result<()> {
         if EndMark::read(&*self.disk)?.is_some_and(|mark| cut < mark.end) {
             let end = LogEnd::examine(&*self.disk)?;

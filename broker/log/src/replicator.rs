@@ -12,7 +12,7 @@ pub struct LogOffset {
 }
 
 impl LogOffset {
-    /// An offset behind the end of every log.
+    /// An offset beyond the end of every log.
     pub const MAX: Self = LogOffset {
         segment: u64::MAX,
         offset: u64::MAX,
@@ -25,8 +25,8 @@ pub trait Replicator: Send + Sync + 'static {
     /// Called after all data of the log up to `end` was written to its files. The data may not be synced yet.
     fn appended(&self, end: LogOffset);
 
-    /// Announces that the log will wait for the data up to `end`, so that both machines can sync it at the same time. Until
-    /// then, a replica only has to write the data. May be repeated.
+    /// Announces that the log will wait for the data up to `end`, so that both machines can sync it at the same time.
+    /// Until then, a replica only has to write the data. May be repeated.
     fn request_sync(&self, _end: LogOffset) {}
 
     /// Returns `true` once everything up to `end` was replicated, or if the log should no longer wait for the replica.

@@ -81,8 +81,8 @@ pub(crate) fn held_back_bytes(path: &Path) -> u64 {
 
 /// Removes one file of the reserve. Returns `false` if none is left.
 fn release_file(path: &Path) -> bool {
-    // All ancestors are searched, because replicas, failover instances and the metadata log are in subdirectories of the
-    // data directory.
+    // All ancestors are searched, because replicas, failover instances and the metadata log are in subdirectories of
+    // the data directory.
     let mut candidates = path.ancestors().flat_map(files);
     candidates.any(|file| {
         let is_empty = fs::symlink_metadata(&file).is_ok_and(|found| found.len() == 0);

@@ -45,7 +45,7 @@ pub enum Salvaged<'a> {
     Gap,
 }
 
-/// The first thing that is wrong with a file.
+/// The first damage that was found in a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DamagedPart {
     Missing,
@@ -144,8 +144,8 @@ impl<'a> LogSalvage<'a> {
         self.files.get(&number)?.kind
     }
 
-    /// Passes all valid records and the gaps between them to `visit`, and returns the damaged files. A file without a header
-    /// counts as one with records, unless it is one of `attachments`.
+    /// Passes all valid records and the gaps between them to `visit`, and returns the damaged files. A file without a
+    /// header counts as one with records, unless it is one of `attachments`.
     ///
     /// # Errors
     /// The disk or `visit` has failed.

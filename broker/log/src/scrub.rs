@@ -117,15 +117,15 @@ pub fn is_segment_intact(disk: &dyn Disk, segment: u64) -> io::Result<bool> {
     match verified {
         Err(error) if error.is_damage() => Ok(false),
         Err(OpenError::Disk { error, .. }) => Err(error),
-        // The version in the header is unknown, although a program of this version writes the log.
+        // An unknown version in the header counts as damage, because this release writes the log.
         Err(_) => Ok(false),
         Ok(is_intact) => Ok(is_intact),
     }
 }
 
-/// Drops the cached content of a segment with `bytes` of data. If the segment ends in more than a page of data whose sync
-/// is deferred, that data stays cached, because Linux would otherwise write it early, together with the prepared pages
-/// that follow it. A scrub reads that data from the device once it is synced.
+/// Drops the cached content of a segment with `bytes` of data. If the segment ends in more than a page of data whose
+/// sync is deferred, that data stays cached, because Linux would otherwise write it early, together with the prepared
+/// pages that follow it. A scrub reads that data from the device once it is synced.
 ///
 /// # Errors
 /// The disk failed.
@@ -147,7 +147,7 @@ pub fn evict_committed(
 
 #[derive(Clone, Copy)]
 enum ExpectedEnd {
-    /// The log continues in a later segment. Has the position of the last batch, if it is known.
+    /// The log continues in a later segment. Contains the position of this segment's last batch, if it is known.
     Finished(Option<u64>),
     /// At least this length is valid. An incomplete write may follow.
     Bytes(u64),

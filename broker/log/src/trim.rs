@@ -9,8 +9,8 @@ use crate::outdated::OutdatedMark;
 use crate::recovery::{list_segments, open};
 use crate::segment::{ENDS_EARLY, Segment, SegmentEnd, read_error};
 
-/// Removes the segments that follow the newest complete log on a disk. Returns whether there is a complete log. If there
-/// is none, removes all segments. Reads all segments except older attachments, and sets the [`OutdatedMark`].
+/// Removes the segments that follow the newest complete log on a disk. Returns whether there is a complete log. If
+/// there is none, removes all segments. Reads all segments except older attachments, and sets the [`OutdatedMark`].
 ///
 /// If the owner of a log drops segments that an outdated replica still lacks, the replica gets the newer ones after a
 /// gap. They form a log of their own only once the replica has caught up. Until then, the segments before the gap are

@@ -11,7 +11,8 @@ use crate::format::file_name;
 
 const SUFFIX: &str = ".fetched";
 
-/// Records parts of a segment with their offsets, unless the disk is full or the file damaged. Repeating this changes nothing.
+/// Records parts of a segment with their offsets, unless the disk is full or the file damaged. Repeating this changes
+/// nothing.
 pub(crate) fn save(disk: &dyn Disk, segment: u64, parts: &[(u64, &[u8])]) -> io::Result<()> {
     if parts.is_empty() {
         return Ok(());

@@ -120,8 +120,8 @@ impl Writer {
         })
     }
 
-    /// Returns whether the current segment is marked as having one writer, so that a reopened log must not append records
-    /// to it.
+    /// Returns whether the current segment is marked as having one writer, so that a reopened log must not append
+    /// records to it.
     pub fn has_one_writer(&self) -> bool {
         self.current.header.has_one_writer
     }
@@ -192,8 +192,8 @@ impl Writer {
         synced.map_err(|error| CommitError::new(format!("syncing the file {END_MARK}"), error))
     }
 
-    /// Counts the written batches as committed, unless the replicator doesn't confirm them. In that case, returns `false`,
-    /// and the call has to be repeated.
+    /// Counts the written batches as committed, unless the replicator doesn't confirm them. In that case, returns
+    /// `false`, and the call has to be repeated.
     pub fn finish(&mut self) -> bool {
         debug_assert!(
             self.options.durability == Durability::Os || self.current.synced == self.current.end,

@@ -8,8 +8,8 @@ pub struct BacklogSpace {
 }
 
 impl BacklogSpace {
-    /// Returns the used disk space from which the largest backlog counts as full. The rest of the budget is for the other
-    /// backlogs.
+    /// Returns the used disk space from which the largest backlog counts as full. The rest of the budget is for the
+    /// other backlogs.
     pub fn full_at(self) -> u64 {
         self.limit / 20 * 19
     }

@@ -120,8 +120,8 @@ impl DiskStore {
         Ok(true)
     }
 
-    /// Whether the log from segment `from` on has more than `MIN_SEGMENTS` segments and is more than twice as large as its
-    /// live data.
+    /// Whether the log from segment `from` on has more than `MIN_SEGMENTS` segments and is more than twice as large as
+    /// its live data.
     fn is_worth_compacting(&self, journal: &Journal, from: u64) -> bool {
         let (segments, bytes) = self.log.replayed_segments(from);
         let is_large = segments > MIN_SEGMENTS && bytes > journal.state.live_bytes * 2;
@@ -175,8 +175,8 @@ impl DiskStore {
     }
 
     /// Returns whether the pending repairs from `oldest` on wait for an absent node, and all concern segments with
-    /// records. A file of a backlog can't be repaired without the segments, which prove that the other copy has the same
-    /// history.
+    /// records. A file of a backlog can't be repaired without the segments, which prove that the other copy has the
+    /// same history.
     fn awaits_only_records(&self, oldest: u64) -> bool {
         let repairs = self.log.repairs();
         let mut pending = repairs.pending();
@@ -188,7 +188,8 @@ impl DiskStore {
         !pending.iter().any(|file| attachments.contains(file))
     }
 
-    /// Requests a full compaction if that frees more space in unused files of backlogs than it writes, or removes damage.
+    /// Requests a full compaction if that frees more space in unused files of backlogs than it writes, or removes
+    /// damage.
     pub(crate) fn reclaim_files(&self) {
         let removes_damage = self.has_replaceable_damage();
         let bytes = self.unused_file_bytes();

@@ -39,7 +39,8 @@ struct KnownDamage {
 
 struct DamagedFile {
     repair: RepairState,
-    /// Offsets of the pages that a reader has found damaged. The file's other pages can still be read during the repair.
+    /// Offsets of the pages that a reader has found damaged. The file's other pages can still be read during the
+    /// repair.
     damaged_pages: BTreeSet<u32>,
     /// Offsets of the pages whose loss is counted. All readers of a stream meet the same damage.
     lost_pages: BTreeSet<u32>,

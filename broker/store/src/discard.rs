@@ -41,8 +41,8 @@ impl DiskStore {
         self.discard(session, BacklogEnd::Oldest, excess.bytes)
     }
 
-    /// Drops the page at one end of a backlog. If the tail is at this end, drops about `tail_bytes` of it. Returns the size of
-    /// the dropped messages.
+    /// Drops the page at one end of a backlog. If the tail is at this end, drops about `tail_bytes` of it. Returns the
+    /// size of the dropped messages.
     pub(crate) fn discard(
         &self,
         session: SessionId,

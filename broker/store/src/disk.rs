@@ -134,13 +134,14 @@ impl DiskStore {
         self.pager.wait(timeout);
     }
 
-    /// Sets the memory use of tails from which the pager is woken, and returns whether the tails have reached that limit.
+    /// Sets the memory use of tails from which the pager is woken, and returns whether the tails have reached that
+    /// limit.
     pub(crate) fn set_spill_limit(&self, limit: u64) -> bool {
         let journal = self.journal.lock();
         let bytes = journal.state.tail_bytes();
         if self.pager.set_spill_limit(limit, bytes) {
-            // An empty record causes a commit, because waiting publishers only check after a commit whether the store is
-            // still busy.
+            // An empty record causes a commit, because waiting publishers only check after a commit whether the store
+            // is still busy.
             self.log.append(&[], dunlin_log::Urgency::Now);
         }
         bytes >= limit
@@ -171,8 +172,8 @@ impl DiskStore {
         self.journal.lock().state.clock()
     }
 
-    /// Records the time, so that the clock of the next process continues from there. An idle store only rarely writes the
-    /// time to its log.
+    /// Records the time, so that the clock of the next process continues from there. An idle store only rarely writes
+    /// the time to its log.
     pub fn record_clock(&self, reading: ClockReading) {
         self.journal.lock().record_clock(&self.log, reading);
     }
@@ -201,8 +202,8 @@ impl DiskStore {
         }
     }
 
-    /// Returns the session to which the disk budget is applied first. Returns `None` while the budget has room, or only tenants
-    /// within their quotas use it.
+    /// Returns the session to which the disk budget is applied first. Returns `None` while the budget has room, or only
+    /// tenants within their quotas use it.
     pub fn largest_over_budget(&self) -> Option<Arc<Session>> {
         self.largest_over_budget.lock().clone()
     }
@@ -394,7 +395,7 @@ impl Store for DiskStore {
     }
 
     fn read_page(&self, page: &Page) -> io::Result<Option<Vec<Option<Message>>>> {
-        // The snapshot keeps the file, so a missing message is damaged.
+        // The caller's `QueueSnapshot` prevents the removal of the file, so a missing message means damage.
         history::read_page(&self.damage, page, || true)
     }
 

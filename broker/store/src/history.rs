@@ -23,7 +23,8 @@ pub(crate) fn part(
     part.unwrap_or_else(|| HistoryPart::Memory(Excerpt::default()))
 }
 
-/// Returns the messages of a page as [`PageReader::read_or_repair`] does.
+/// Returns the messages of a page, or `None` while its file is not written yet or waits for its repair. See
+/// [`PageReader::read_or_repair`].
 pub(crate) fn read_page(
     damage: &Damage,
     page: &Page,

@@ -35,7 +35,8 @@ pub struct StoreTotals {
     /// Number of retained messages, including expired ones.
     pub retained: usize,
     pub retained_expired: usize,
-    /// Number of different stored messages, without those in the pages of backlogs. A message in several queues counts once.
+    /// Number of different stored messages, without those in the pages of backlogs. A message in several queues counts
+    /// once.
     pub messages: usize,
     /// Approximate size of the live data in the log.
     pub live_bytes: u64,

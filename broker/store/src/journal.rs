@@ -28,11 +28,12 @@ const BATCH_CHANGES: usize = 512;
 /// Number of unapplied changes from which an appending thread waits for the lock of the state, and applies them.
 const MAX_UNAPPLIED: usize = 4 * BATCH_CHANGES;
 
-/// Maximum size of a message whose publication is a routine change. The message stays in memory until its acknowledgement
-/// is applied.
+/// Maximum size of a message whose publication is a routine change. The message stays in memory until its
+/// acknowledgement is applied.
 const MAX_MESSAGE_BYTES: usize = 4096;
 
-/// Maximum number of recipients of a message whose publication is a routine change. Limits the time for applying a batch.
+/// Maximum number of recipients of a message whose publication is a routine change. Limits the time for applying a
+/// batch.
 const MAX_RECIPIENTS: usize = 8;
 
 /// Tolerated difference in milliseconds between the system clock and the elapsed time. If it is larger, the system
@@ -93,7 +94,7 @@ impl SharedJournal {
     }
 
     pub fn lock(&self) -> JournalGuard<'_> {
-        // Always in this order: `apply_if_due` also locks the intake while it has the journal.
+        // `journal` is locked before `intake`, as in `apply_if_due`. The other order could deadlock.
         let mut journal = self.journal.lock();
         let mut intake = self.intake.lock();
         apply(&mut intake.unapplied, &mut journal.state);
@@ -157,13 +158,14 @@ impl SharedJournal {
 }
 
 thread_local! {
-    /// Buffer for a record of routine changes. A shared one would move between the caches of the cores.
+    /// Buffer for a record of routine changes. Each thread has its own, because a shared buffer would move between CPU
+    /// caches.
     static RECORD: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
 }
 
 impl Journal {
-    /// Appends a reading of the clock, unless the last reading is recent, still matches the system clock, and is the last
-    /// record of the log.
+    /// Appends a reading of the clock, unless the last reading is recent, still matches the system clock, and is the
+    /// last record of the log.
     pub fn record_clock(&mut self, log: &Log, reading: ClockReading) {
         // With an older reading, the restart of an idle broker would look like a long downtime.
         let is_current = |last: ClockReading| {

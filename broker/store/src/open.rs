@@ -32,7 +32,8 @@ impl DiskStore {
     }
 
     /// Like [`DiskStore::open`], but only reads the changes that are not in `preload`. Reads the whole store if the log
-    /// doesn't continue where `preload` ends. If the store is outdated, `clock` determines the next offsets of its streams.
+    /// doesn't continue where `preload` ends. If the store is outdated, `clock` determines the next offsets of its
+    /// streams.
     ///
     /// # Errors
     /// Fails like [`DiskStore::open`].
@@ -87,8 +88,8 @@ impl DiskStore {
         OutdatedMark(disk).remove().map_err(failed)
     }
 
-    /// Records the state of queues and streams that older formats leave out. This includes empty lists of gaps: a replica
-    /// is opened before the cluster version is known, so only its records can tell that gaps are allowed.
+    /// Records the state of queues and streams that older formats leave out. This includes empty lists of gaps: a
+    /// replica is opened before the cluster version is known, so only its records can tell that gaps are allowed.
     pub(crate) fn upgrade_feeds(&self, journal: &mut Journal) {
         let names = journal.state.stream_names.keys().copied();
         let mut changes = Vec::from_iter(names.map(Change::StreamNamed));

@@ -19,8 +19,8 @@ pub struct PageReader {
 
 impl PageReader {
     /// Like [`PageReader::read`], for an open store. A message is only missing from the result if it can't be restored
-    /// from any copy. Returns `None` while the file waits for its repair or is still in the log's buffer. It stays in the
-    /// buffer as long as the disk is full or stalled.
+    /// from any copy. Returns `None` while the file waits for its repair or is still in the log's buffer. It stays in
+    /// the buffer as long as the disk is full or stalled.
     ///
     /// The pager can replace a page and remove its file at any time, which is not damage. `is_current` must return
     /// whether the page is still in use.
@@ -56,8 +56,8 @@ impl PageReader {
         Ok(is_current().then_some(entries))
     }
 
-    /// Returns the messages of a page, with `None` for each one that is damaged, unreadable or missing. The page must be from a record
-    /// that was read from this disk, because only then its file is known to be written.
+    /// Returns the messages of a page, with `None` for each one that is damaged, unreadable or missing. The page must
+    /// be from a record that was read from this disk, because only then its file is known to be written.
     ///
     /// # Errors
     /// The read has failed for a reason that may pass, such as too many open files.

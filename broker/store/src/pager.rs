@@ -51,9 +51,9 @@ pub struct PagerOptions {
     pub memory_bytes: u64,
     /// Part of one queue that stays in memory.
     pub queue_bytes: usize,
-    /// Messages of one backlog that go into one file.
+    /// Size of the messages of one backlog that are written to one file.
     pub file_bytes: usize,
-    /// Messages that are read together.
+    /// Size of the messages in one page, which are read together.
     pub page_bytes: usize,
     /// Disk budget of all backlogs.
     pub disk_bytes: u64,
@@ -71,7 +71,8 @@ impl PagerOptions {
         }
     }
 
-    /// Returns the options for a disk budget. A small one makes the other sizes smaller, because they need disk space too.
+    /// Returns the options for a disk budget. A small budget reduces the other sizes, because the messages in memory
+    /// also need disk space.
     #[must_use]
     pub fn with_disk(self, disk_bytes: u64) -> Self {
         let share = |divisor: u64, size: usize| {
@@ -87,7 +88,7 @@ impl PagerOptions {
     }
 }
 
-/// Tells when the pager needs its next step.
+/// Time at which [`Pager::step`] must be called again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum NextStep {
     /// After [`DiskStore::wait_for_pager_work`], or about every 100 ms.

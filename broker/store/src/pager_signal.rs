@@ -56,7 +56,7 @@ impl PagerSignal {
         self.is_behind.load(Ordering::Relaxed)
     }
 
-    /// Returns whether the tails keep growing, although all publishers that can wait do so.
+    /// Returns whether the tails of backlogs keep growing despite the backpressure on publishers.
     pub fn is_far_behind(&self) -> bool {
         let max_bytes = self.max_tail_bytes.load(Ordering::Relaxed);
         self.is_behind() && self.tail_bytes.load(Ordering::Relaxed) >= max_bytes

@@ -10,8 +10,8 @@ use crate::page_reader::PageReader;
 /// Number of damaged messages in each file, among those that clients were receiving when the store was closed.
 pub(crate) type DamageAtStart = BTreeMap<u64, usize>;
 
-/// Reads the pages that clients were receiving, and checks that the store has all messages that it refers to. `newest` is the last
-/// segment of the log.
+/// Reads the pages that clients were receiving, and checks that the store has all messages that it refers to. `newest`
+/// is the last segment of the log.
 pub(crate) fn finish(
     state: &mut StoreState,
     disk: &dyn Disk,
@@ -41,8 +41,8 @@ pub(crate) fn finish(
     Ok(damaged)
 }
 
-/// Registers the files that the store needs with the log, so that missing ones can be repaired. Also registers the log's
-/// attachments with the store, so that unused ones are removed.
+/// Registers the files that the store needs with the log, so that missing ones can be repaired. Also registers the
+/// log's attachments with the store, so that unused ones are removed.
 pub(crate) fn match_files(
     state: &mut StoreState,
     log: &Log,

@@ -34,8 +34,8 @@ pub struct RestoreSummary {
 }
 
 impl DiskStore {
-    /// Returns the damaged files with messages that [`DiskStore::restore`] would drop. The log still refers to these messages, so
-    /// they are kept if the files are repaired and the store is opened again.
+    /// Returns the damaged files with messages that [`DiskStore::restore`] would drop. The log still refers to these
+    /// messages, so they are kept if the files are repaired and the store is opened again.
     pub fn damaged_files(&self) -> Vec<u64> {
         self.damaged_at_start.keys().copied().collect()
     }
@@ -108,7 +108,7 @@ impl DiskStore {
         }
     }
 
-    /// Gives ages to the messages of queues and streams that were stored in an older format.
+    /// Assigns arrival times to the messages of queues and streams that were stored in an older format.
     fn add_missing_arrivals(&self, now: ClockReading) {
         let mut journal = self.journal.lock();
         if !journal.state.format.has_backlogs() {
@@ -181,9 +181,9 @@ fn restore_retained(
     expired
 }
 
-/// Sessions are passed to the restoring thread in chunks. Number of sessions per chunk, and maximum number of waiting
-/// chunks.
+/// Number of sessions that are passed to the restoring thread at once.
 const CHUNK_SESSIONS: usize = 256;
+/// Maximum number of chunks of sessions that wait for the restoring thread.
 const MAX_PENDING_CHUNKS: usize = 4;
 
 /// Sends all stored sessions to the thread that restores them, ordered by ID, so that the result is reproducible.

@@ -10,13 +10,13 @@ use crate::DiskStore;
 use crate::discard::BacklogEnd;
 use crate::page_reader::PageReader;
 
-/// Interval between visits of all streams.
+/// Interval at which the retention limits of all streams are applied.
 const INTERVAL: Duration = Duration::from_millis(100);
 
-/// Interval between visits that read a page which is probably still needed.
+/// Interval at which the first page of a stream is read to check its age, if it probably isn't outdated yet.
 const READ_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Maximum number of pages that one visit drops from a stream.
+/// Maximum number of pages that are dropped from a stream in each interval.
 const MAX_DISCARDS: usize = 256;
 
 #[derive(Default)]
@@ -39,7 +39,7 @@ enum OldestMessages {
 }
 
 impl Trimmer {
-    /// Applies the retention of all streams, if a visit is due.
+    /// Applies the retention of all streams, if the interval since the last time has passed.
     pub fn trim(&mut self, store: &DiskStore, router: &Router, paging: &Paging) {
         let now = router.now().monotonic;
         if now < self.next_at {
@@ -69,7 +69,8 @@ fn trim_backlog(
         let excess = session.queued_bytes().saturating_sub(retention.max_bytes);
         let journal = store.journal.lock();
         let state = &journal.state;
-        // Messages only leave from the front, or the offsets of the others would change.
+        // Messages are only removed from the front of a stream. Otherwise, the offsets of the remaining ones would
+        // change.
         let record = state
             .sessions
             .get(&session.id)

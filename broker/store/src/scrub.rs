@@ -6,8 +6,9 @@ use dunlin_log::{CheckedSegment, Log, LogEnd, evict_committed, is_segment_intact
 
 use crate::DiskStore;
 
-/// Reads a file from the device, and reports the result to [`DiskStore::damage`]. Returns `None` if the store no longer has the
-/// file. Unlike a [`Scrub`](dunlin_log::Scrub), an open store knows which files of backlogs must exist, and their lengths.
+/// Reads a file from the device, and reports the result to [`DiskStore::damage`]. Returns `None` if the store no longer
+/// has the file. Unlike a [`Scrub`](dunlin_log::Scrub), an open store knows which files of backlogs must exist, and
+/// their lengths.
 ///
 /// # Errors
 /// The read has failed for a reason that may pass, such as too many open files.
@@ -23,7 +24,8 @@ pub fn scrub_file(store: &DiskStore, segment: u64) -> io::Result<Option<CheckedS
             restore_end_mark(log)?;
         }
     } else {
-        // Waits for a running removal. Compaction holds this lock from deleting a file until the log no longer lists it.
+        // Waits for a running removal. Compaction holds this lock from deleting a file until the log no longer lists
+        // it.
         drop(store.pins.lock());
         if log.segment_bytes(segment).is_none() {
             return Ok(None);

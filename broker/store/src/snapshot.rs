@@ -11,8 +11,8 @@ use crate::DiskStore;
 type QueueChange<'c> = &'c mut dyn FnMut(&mut VecDeque<QueueEntry>);
 
 impl DiskStore {
-    /// Changes the queue of a session if it exists, and writes its snapshot. Returns the size of the snapshot, or `None` if
-    /// the call has to be repeated, because the state is behind the log.
+    /// Changes the queue of a session if it exists, and writes its snapshot. Returns the size of the snapshot, or
+    /// `None` if the call has to be repeated, because the state is behind the log.
     pub(crate) fn rewrite_session(
         &self,
         session: SessionId,

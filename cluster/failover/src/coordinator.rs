@@ -144,7 +144,7 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
         for (store, step) in takeover.poll(&situation, Instant::now()) {
             if let Err(error) = self.advance(view, store, step, upkeep).await {
                 let node_or_store = store_name(view, store);
-                tracing::warn!(node_or_store, %error, "cannot serve the sessions of a node that is down or was removed yet, retrying");
+                tracing::warn!(node_or_store, %error, "cannot take over the sessions of a down or removed node, retrying");
                 self.host.kill_standby(store);
                 takeover.failed(store, Instant::now());
             }
@@ -198,7 +198,7 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
                     // Missing segments would count as the end of the log, so they are fetched first. Nodes that don't
                     // answer are not awaited, because the operator has given them up.
                     if let Err(error) = self.check_copy(store, CheckDepth::Records).await {
-                        tracing::warn!(%error, "promoting the usable part of an outdated replica");
+                        tracing::warn!(%error, "cannot repair the replica from other nodes, promoting the usable part of an outdated replica");
                     }
                     self.host.trim_replica(store).await?;
                 } else {
@@ -218,7 +218,7 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
                 let node_or_store = store_name(view, store);
                 tracing::warn!(
                     node_or_store,
-                    "this node now serves the sessions of a node that is down, or the sessions in the store of a removed node"
+                    "this node now serves the sessions of a node that is down or was removed"
                 );
                 if let Some(replica) = outdated {
                     let since = UNIX_EPOCH + Duration::from_secs(replica.since.0);
@@ -274,7 +274,7 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
     pub async fn serve_handover(&self, stream: impl AsyncRead + AsyncWrite + Unpin) {
         let mut handover = IncomingHandover(stream);
         if let Err(error) = self.receive_store(&mut handover).await {
-            tracing::info!(%error, "not taking over the sessions of a node that is stopping");
+            tracing::info!(%error, "cannot take over the sessions of a stopping node, refusing the handover");
             handover.refuse(error.to_string()).await;
         }
     }

@@ -15,7 +15,8 @@ use tokio::time::Instant;
 
 use crate::placement::shared_risk;
 
-/// Size of a store for which the owner waits one more second for an absent copy.
+/// The owner waits for an unreachable replica one second per this many bytes of its store, before it replaces the
+/// replica.
 const STORE_BYTES_PER_WAIT_SECOND: u64 = 4 << 20;
 /// Maximum wait for an absent copy while acknowledgements are held.
 const MAX_WAIT_WHILE_HELD: Duration = Duration::from_secs(3);
@@ -48,7 +49,7 @@ pub(crate) enum StreamEvent {
     Failed,
 }
 
-/// Situation of the owner of a store.
+/// State of a store's owner on which the choice of followers depends.
 pub(crate) struct OwnerContext<'a> {
     pub view: &'a ClusterView,
     pub store: (StoreId, &'a SessionStore),
@@ -87,7 +88,7 @@ struct Peer {
     has_failed: bool,
     is_disk_full: bool,
     caught_up_at: Option<Instant>,
-    /// Pause after the next failure.
+    /// Pause before replication to this node is retried after its next failure.
     pause: Duration,
     retry_at: Option<Instant>,
 }

@@ -39,9 +39,9 @@ pub trait FailoverHost {
     /// Kills the standby process for a replica, if there is one.
     fn kill_standby(&self, store: StoreId);
 
-    /// Adds a failover instance with this name to the cluster with [`Command::StartFailover`](dunlin_meta::Command), and
-    /// makes the replica its store, so that it is no longer among the [`replicas`](Self::replicas). The standby process,
-    /// if there is one, becomes the process of the instance.
+    /// Adds a failover instance with this name to the cluster with [`Command::StartFailover`](dunlin_meta::Command),
+    /// and makes the replica its store, so that it is no longer among the [`replicas`](Self::replicas). The standby
+    /// process, if there is one, becomes the process of the instance.
     async fn create_instance(&self, node: &Node, store: StoreId, name: &str) -> io::Result<()>;
 
     /// Returns the failover instances whose data is on this machine.

@@ -88,7 +88,8 @@ pub fn removal_obstacles(view: &ClusterView, leaving: NodeId) -> Vec<RemovalObst
     obstacles
 }
 
-/// Removes a leaving node. Returns `false` if the removal is cancelled, meets an obstacle, or needs more than a few seconds.
+/// Removes a leaving node. Returns `false` if the removal is cancelled, meets an obstacle, or needs more than a few
+/// seconds.
 ///
 /// # Errors
 /// This node cannot propose commands.

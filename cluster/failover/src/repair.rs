@@ -171,7 +171,7 @@ pub async fn repair_returned_log(node: &Node, store: StoreId, disk: &dyn Disk) -
             let reason = check.describe_obstacle();
             tracing::warn!(
                 reason,
-                "the store of this node is damaged, so another node keeps its sessions"
+                "the store of this node is damaged, so the failover instance keeps serving its sessions, retrying the repair"
             );
             sleep(RETRY_INTERVAL).await;
         }

@@ -38,7 +38,7 @@ pub async fn replicate(
     spawn_local(place_replicas(node.clone(), settings.copies - 1));
     spawn_local(removal::complete_removals(node.clone()));
     spawn_local(serve_repair_requests(node.clone(), log.clone()));
-    // Each stream sends at most three events.
+    // The channel needs no bound, because each stream sends at most three events.
     let (events, mut received) = unbounded_channel();
     let mut replicator = Replicator {
         sources: StreamContext {
@@ -236,7 +236,7 @@ impl Replicator {
                 "fewer copies of this node's data than cluster.min_copies, holding acknowledgements until another node has caught up"
             ),
             (true, false) => tracing::info!(
-                "enough copies of this node's data for cluster.min_copies, acknowledging again"
+                "this node's data has at least cluster.min_copies copies again, resuming acknowledgements"
             ),
             _ => {}
         }

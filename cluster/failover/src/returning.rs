@@ -37,8 +37,9 @@ impl Returning {
         }
     }
 
-    /// Returns the next step. `truncations` is [`ReplicaStreams::truncations`](dunlin_replication::ReplicaStreams::truncations), and
-    /// `loads` the number of [`ReturnStep::Load`] steps that are complete.
+    /// Returns the next step. `truncations` is
+    /// [`ReplicaStreams::truncations`](dunlin_replication::ReplicaStreams::truncations), and `loads` the number of
+    /// [`ReturnStep::Load`] steps that are complete.
     pub fn poll(&mut self, view: &ClusterView, truncations: u64, loads: u64) -> ReturnStep {
         debug_assert!(loads <= self.requested_loads, "a load was not requested");
         debug_assert!(

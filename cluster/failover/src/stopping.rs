@@ -39,7 +39,7 @@ impl SessionMove {
             if can_fail_back(&view, router).await {
                 return Some(SessionMove::Failback);
             }
-            // A node that is connected while an instance serves its store is catching up.
+            // Waiting only helps while the store's preferred owner is connected, which means that it is catching up.
             let owner = node
                 .store_id()
                 .and_then(|store| view.state.preferred_owner(store));
@@ -156,7 +156,7 @@ async fn return_store(node: &Node, router: &Router) {
     {
         tracing::warn!(
             error,
-            "cannot return sessions to the node that they belong to, this machine keeps them"
+            "failback failed: cannot return sessions to the node that they belong to, their store stays on this machine"
         );
     }
 }

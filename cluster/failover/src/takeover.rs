@@ -23,9 +23,9 @@ const PLANNED_STOP_GRACE: Duration = Duration::from_secs(20);
 const NEW_OWNER_GRACE: Duration = Duration::from_secs(30);
 /// Additional wait for each follower that is asked to take over before this node.
 const DELAY_PER_FOLLOWER: Duration = Duration::from_secs(3);
-/// Time before a takeover from which the replica is loaded.
+/// Time by which the standby process starts to load the replica before a takeover is due.
 const LOAD_AHEAD: Duration = Duration::from_secs(2);
-/// Pause after a failed takeover. It doubles with each further one.
+/// Pause after a failed takeover. It doubles with each further failure.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(8);
 

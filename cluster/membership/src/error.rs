@@ -58,7 +58,7 @@ pub enum ClusterError {
     Repair(io::Error),
     #[error(transparent)]
     Lock(#[from] dunlin_log::DirectoryError),
-    #[error("cannot copy sessions back: {0}")]
+    #[error("cannot copy sessions back from the node that took them over: {0}")]
     CopyBack(io::Error),
     /// Message of the child process that copies the sessions back.
     #[error("{0}")]
@@ -74,9 +74,11 @@ pub enum CommandError {
     NoCluster,
     #[error("the broker is stopping")]
     Stopping,
-    #[error("the overlap must be a duration of at least 30s, such as 7d")]
+    #[error(
+        "the overlap of the old and the new certificate authority must be a duration of at least 30s, such as 7d"
+    )]
     Overlap,
-    #[error("{0} is the only voter")]
+    #[error("cannot remove {0}, because it is the only voter")]
     OnlyVoter(String),
     #[error(
         "{0} is not removed yet, keep it running: {1}. The removal continues, see `dunlin cluster status`"

@@ -115,8 +115,9 @@ pub enum Command {
         /// The epoch to end. Later epochs are not affected.
         epoch: Epoch,
     },
-    /// Removes a member permanently. Each session store that it owns is assigned to a follower, or else to the node with
-    /// the newest outdated replica, or else to the member that it was created for. Otherwise, the store is removed.
+    /// Removes a member permanently. Each session store that it owns is assigned to a follower, or else to the node
+    /// with the newest outdated replica, or else to the member that it was created for. Otherwise, the store is
+    /// removed.
     Remove {
         /// ID of the member.
         node: NodeId,
@@ -129,8 +130,8 @@ pub enum Command {
         /// Whether the member is going to be removed.
         is_leaving: bool,
     },
-    /// Removes a leaving member like [`Command::Remove`], unless the remaining nodes lack copies of its data. The proposer
-    /// repeats the command while the leader ends the member's vote and lease.
+    /// Removes a leaving member like [`Command::Remove`], unless the remaining nodes lack copies of its data. The
+    /// proposer repeats the command while the leader ends the member's vote and lease.
     CompleteRemoval {
         /// ID of the member.
         node: NodeId,
@@ -237,8 +238,8 @@ pub enum Command {
         node: NodeId,
     },
     /// Returns a session store from the proposing failover instance to the member that the store was created for. This
-    /// member must be a follower of the store, so that it has all data. The failover instance is removed from the cluster.
-    /// If the other member was removed and the store has no sessions left, the store is removed as well.
+    /// member must be a follower of the store, so that it has all data. The failover instance is removed from the
+    /// cluster. If the other member was removed and the store has no sessions left, the store is removed as well.
     FailBack {
         /// ID of the session store.
         store: StoreId,
@@ -317,8 +318,8 @@ pub enum Command {
         /// New values by key. An empty value deletes the entry.
         entries: BTreeMap<String, String>,
     },
-    /// Adds a part of an [`EditAccess`](Self::EditAccess) that is too large for one proposal. The change takes effect with
-    /// its last part. Any other change discards the earlier parts.
+    /// Adds a part of an [`EditAccess`](Self::EditAccess) that is too large for one proposal. The change takes effect
+    /// with its last part. Any other change discards the earlier parts.
     EditAccessPart {
         /// Version of the [`AccessDocument`](crate::AccessDocument) on which the change is based.
         version: u64,

@@ -79,8 +79,8 @@ impl ClusterState {
         self.version
     }
 
-    /// Returns whether the cluster version allows several followers per session store, and records outdated replicas and
-    /// the placement of replicas.
+    /// Returns whether the cluster version allows several followers per session store, and records outdated replicas
+    /// and the placement of replicas.
     pub fn has_replica_sets(&self) -> bool {
         self.version >= REPLICA_SETS_VERSION
     }

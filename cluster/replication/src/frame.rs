@@ -13,8 +13,8 @@ pub enum ReplicationRequest {
     /// Starts the replication of a session store. `syncs` is 1 if the replica must survive a power
     /// loss, or else 0.
     Begin { store: StoreId, syncs: u16 },
-    /// Starts the replication like `Begin`. The follower refuses it if it knows a later incarnation of the store, so that a
-    /// previous owner cannot change the replica.
+    /// Starts the replication like `Begin`. The follower refuses it if it knows a later incarnation of the store, so
+    /// that a previous owner cannot change the replica.
     BeginIncarnation {
         store: StoreId,
         incarnation: Incarnation,

@@ -12,8 +12,8 @@ use tokio::sync::Notify;
 /// it.
 #[derive(Default)]
 pub struct Replication {
-    /// Notified when this node's log has grown or needs a sync. Unlike a `watch`, it wakes its waiters in a fixed order, which keeps
-    /// simulations reproducible.
+    /// Notified when this node's log has grown or needs a sync. Unlike a `watch`, it wakes its waiters in a fixed
+    /// order, which keeps simulations reproducible.
     pub(crate) grown: Notify,
     /// End of the data for which a commit waits or has waited.
     awaited: Mutex<LogOffset>,

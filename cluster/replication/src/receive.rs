@@ -44,8 +44,8 @@ pub struct RepairCounts {
 type LatestStream = (Incarnation, Option<oneshot::Sender<()>>);
 
 impl ReplicaStreams {
-    /// Returns a number that changes whenever a replica is truncated. While it stays the same, data that was read from a
-    /// replica is still valid.
+    /// Returns a number that changes whenever a replica is truncated. While it stays the same, data that was read from
+    /// a replica is still valid.
     pub fn truncations(&self) -> u64 {
         self.truncations.load(Ordering::SeqCst)
     }
@@ -98,9 +98,9 @@ impl ReplicaStreams {
     }
 
     /// Receives another node's log over a stream and writes it to the disk that `open` returns for the session store,
-    /// until the stream ends or is replaced by a newer one. `latest` returns the incarnation of a store according to the
-    /// metadata log. `share` limits the writes while less than `reserve` bytes are free.
-    /// Blocks on disk access, so run it on its own thread.
+    /// until the stream ends or is replaced by a newer one. `latest` returns the incarnation of a store according to
+    /// the metadata log. `share` limits the writes while less than `reserve` bytes are free. Blocks on disk access, so
+    /// run it on its own thread.
     ///
     /// # Errors
     /// The disk fails or has no room for the replica, the sender no longer owns the store, or the stream does not

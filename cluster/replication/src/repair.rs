@@ -224,7 +224,8 @@ impl LocalCopy<'_> {
         let Some(image) = source.fetch(segment, limit).await else {
             return Ok(());
         };
-        // An open log accepts all data from the source, because it replaces the replica's file afterwards.
+        // If the owner has the log open, all data from the source is written, even over unreadable bytes. The repaired
+        // file replaces the replica's file afterwards.
         let kept_until = if self.is_open {
             LogOffset::default()
         } else {
@@ -344,7 +345,8 @@ struct CommonHistory {
 }
 
 impl CommonHistory {
-    /// Returns whether a file of the other copy belongs to the local log. The other log begins with the segment `oldest`.
+    /// Returns whether a file of the other copy belongs to the local log. The other log begins with the segment
+    /// `oldest`.
     fn includes(&self, segment: u64, oldest: u64) -> bool {
         let is_proven = segment < self.newest + u64::from(self.is_newest_whole);
         // The headers that are kept of dropped segments may be lost too. A log only drops committed segments, so the

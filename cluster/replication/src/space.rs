@@ -14,7 +14,8 @@ const MIN_FREE_BYTES: u64 = 1 << 20;
 const ALLOWANCE_LIFETIME: Duration = Duration::from_secs(1);
 const ALLOWANCE_BYTES: u64 = MIN_FREE_BYTES / 4;
 
-/// Part of a full disk's remaining space that the replicas of one kind may take. All together get at most half.
+/// Share of a full disk's remaining space that a replica may use, depending on how much its owner needs it. All
+/// replicas together get at most half.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReserveShare {
     /// The owner can commit without this replica.

@@ -22,7 +22,7 @@ pub struct Archive {
 }
 
 impl Archive {
-    /// Verifies a regular file. `progress` is called as for [`verify`].
+    /// Verifies a backup in a regular file. `progress` gets the number of verified bytes and the total length.
     ///
     /// # Errors
     /// The file is not a complete and intact backup, or cannot be read.
@@ -80,7 +80,7 @@ impl Archive {
         Ok(Some(bytes))
     }
 
-    /// Returns where the cluster had its sessions during the backup. Empty for a single broker.
+    /// Returns the store that had each persistent session during the backup. Empty for a single broker.
     ///
     /// # Errors
     /// The file cannot be read, or the entry is invalid.

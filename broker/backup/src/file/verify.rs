@@ -45,7 +45,7 @@ pub fn verify(
     }
     reader.frame(END, Some(0))?;
     if reader.read_up_to(1)? > 0 {
-        return Err(reader.damaged("other data follows the end"));
+        return Err(reader.damaged("unexpected data follows the end of the backup"));
     }
     Ok((manifest, positions))
 }

@@ -41,7 +41,7 @@ impl CopiedPages {
             && let Some(stored) = progress.offsets
         {
             let mut page_start = stored.end - backlog.tail.len() as u64;
-            // A removal changes the numbers of later messages, so the newest go first.
+            // Pages are processed newest first, because removing a message changes the numbers of later messages.
             for page in backlog.pages.iter().rev() {
                 page_start -= u64::from(page.messages);
                 for position in self.damaged.get(page).into_iter().flatten().rev() {
@@ -71,8 +71,8 @@ impl<'a> PageFiles<'a> {
         }
     }
 
-    /// Adds the messages that queues have loaded from pages to `state`, in the form that `outline` returns. Returns these
-    /// pages.
+    /// Adds the messages that queues have loaded from pages to `state`, in the form that `outline` returns. Returns
+    /// these pages.
     pub fn fill(
         &mut self,
         state: &mut StoreState,

@@ -18,7 +18,8 @@ use super::backlogs::PageFiles;
 use crate::error::MergeError;
 use crate::source::Source;
 
-/// First ID for the messages in the pages of queues between nodes, which have none. No log reaches it.
+/// First ID that is assigned to the messages in the pages of queues between nodes, which are stored without IDs. It is
+/// above all IDs in a log.
 const FIRST_PAGED_ID: u64 = 1 << 62;
 
 /// Content of a store, without payloads.
@@ -31,15 +32,16 @@ pub(super) struct Scan {
     pub loaded_pages: Vec<LoadedPage>,
     /// Number of damaged messages that were found in pages.
     pub damaged: usize,
-    /// Last state of the sessions that have ended after the begin of the backup, possibly because they have moved.
+    /// Last state of the sessions that have ended after the backup began, possibly because they have moved.
     pub ended: BTreeMap<SessionId, SessionRecord>,
-    /// Messages that were queued for other nodes at the begin of the backup or later, in the order of their queues.
+    /// Messages that were queued for other nodes when the backup began or later, in the order of their queues.
     pub in_transit: Vec<InTransit>,
     /// Segment of the last change.
     segment: u64,
-    /// Pages that sessions have loaded after the begin of the backup.
+    /// Pages that sessions have loaded after the backup began.
     late_pages: Vec<(SessionId, LoadedPage)>,
-    /// Maps each queue for another node to the ID of that node's store. `None` before the begin of the backup.
+    /// Maps each queue for another node to the ID of that node's store. `None` until the scan reaches the start of the
+    /// backup.
     node_queues: Option<HashMap<SessionId, u16>>,
 }
 
@@ -48,7 +50,7 @@ pub(super) struct InTransit {
     /// ID of the other node's store.
     pub target: u16,
     pub message: MessageId,
-    /// The entry as it was at the begin of the backup, or when it was added later.
+    /// The queue entry as it was when the backup began, or when it was added later.
     pub entry: QueueEntry,
 }
 
@@ -95,8 +97,8 @@ impl Scan {
         Ok(scan)
     }
 
-    /// Returns the milliseconds to add to a time of this store to convert it to another store's clock, whose last reading
-    /// is `target`.
+    /// Returns the milliseconds to add to a time of this store to convert it to another store's clock, whose last
+    /// reading is `target`.
     pub fn shift_ms(&self, target: Option<ClockReading>) -> i64 {
         let (Some(own), Some(target)) = (self.state.clock(), target) else {
             return 0;
@@ -189,7 +191,8 @@ impl Scan {
                 } => self.late_pages.push((*session, loaded.clone())),
                 Change::SessionEnded { session } => {
                     if let Some(record) = self.state.sessions.get(session).cloned() {
-                        // The backup has the files of its backlog, because they were pinned at the begin.
+                        // The backup still has the backlog files of the ended session, because they were pinned when
+                        // the backup began.
                         self.ended.insert(*session, record);
                     }
                 }

@@ -29,7 +29,7 @@ pub(super) fn in_queues(
     let have_feeds = have_tenant_feeds(sessions);
     for session in &sessions.list {
         let record = session.record;
-        // Dead letters have no subscriptions.
+        // A session with dead letters has no subscriptions that show whether it has messages of tenants.
         let may_have_dead_letters = have_feeds && is_feed_client_id(&record.client_id);
         if !reads_tenants(session) && !may_have_dead_letters {
             continue;
@@ -55,7 +55,7 @@ pub(super) fn in_queues(
     Ok(names)
 }
 
-/// Returns whether a session outside the tenants has a subscription to their topics, which may be a shared one.
+/// Returns whether a session that belongs to no tenant has a normal or shared subscription to the topics of tenants.
 fn reads_tenants(session: &SelectedSession<'_>) -> bool {
     let mut subscriptions = session.record.subscriptions.iter();
     tenant::of(&session.record.client_id).is_none()

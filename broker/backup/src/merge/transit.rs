@@ -84,8 +84,8 @@ impl<'a> Arrivals<'a> {
 }
 
 /// Returns whether an entry may be a retained message that was sent for a new subscription. Such an entry doesn't count
-/// as the delivery through an earlier subscription. With Retain As Published, the two cases look the same, so the message
-/// is restored twice rather than lost.
+/// as the delivery through an earlier subscription. With Retain As Published, the two cases look the same, so the
+/// message is restored twice rather than lost.
 fn may_answer_subscribe(entry: &QueueEntry) -> bool {
     entry.retain
 }
@@ -123,8 +123,8 @@ pub(super) fn add_shared_elsewhere(
                 .state
                 .message(message)
                 .and_then(global_id);
-            // When a session moves, its new copy stores the messages of the old copy as unshared ones, so both kinds are
-            // checked.
+            // When a session moves, its new copy stores the messages of the old copy as unshared ones, so both kinds
+            // are checked.
             if !arrivals.contains(id, position, true) && !arrivals.contains(id, position, false) {
                 let message = new_id(source, message);
                 debug_assert!(message.is_some(), "a shared message was not copied");
@@ -168,7 +168,7 @@ pub(super) fn deliver(
             let mut matching = BTreeMap::<usize, Vec<SubscriptionState>>::new();
             for it in index.lookup(topic, &mut cache).iter() {
                 let is_own = it.options.flags.no_local() && publisher == Some(it.position);
-                // Any member can take the message of a shared subscription.
+                // Any member of a shared subscription can receive a message that was queued for this subscription.
                 let is_meant =
                     shared || sessions.list[it.position].stores.contains(&transit.target);
                 if it.group == group && is_meant && !is_own {
@@ -183,8 +183,8 @@ pub(super) fn deliver(
                 let session = &sessions.list[*position];
                 let is_in_target =
                     session.is_at_end && scans[session.source].store == transit.target;
-                // An arrival is also recorded for a member that has passed the message on, so it doesn't prove that the
-                // session has the message.
+                // A member of a shared subscription may have passed the message on to another member. Its recorded
+                // arrival then doesn't prove that its session still has the message.
                 let may_be_donor = is_original || shared && session.source == source;
                 !may_be_donor && arrivals.contains(id, *position, shared)
                     || is_unreleased && is_in_target

@@ -59,7 +59,7 @@ impl Change<'_> {
             Change::PageLoaded { loaded, .. } => Some(&mut loaded.page),
             _ => None,
         };
-        let page = page.ok_or(RecordError("details without a page"))?;
+        let page = page.ok_or(RecordError("page details without a page"))?;
         let selected = selection.iter().map(|byte| u64::from(byte.count_ones()));
         if !selection.is_empty() && selected.sum::<u64>() != u64::from(page.messages) {
             return Err(RecordError("invalid page"));
@@ -68,7 +68,7 @@ impl Change<'_> {
         Ok(change)
     }
 
-    /// Reads what [`Change::write_backlog_change`] has written.
+    /// Reads the fields that follow the session ID in a change of a backlog.
     pub(super) fn read_backlog_change(
         kind: u8,
         session: SessionId,

@@ -3,10 +3,11 @@
 /// Polynomial of the CRC-32 (IEEE) in reversed notation.
 const POLYNOMIAL: u32 = 0xedb8_8320;
 
-/// Flips the one bit that makes the checksum at the start of a block right, if there is such a bit. Returns whether there is.
+/// Flips the one bit that makes the checksum at the start of a block right, if there is such a bit. Returns whether
+/// there is.
 ///
-/// Other damage to `n` bits of data looks like a single flipped bit with a probability of `n / 2^32`, so the caller must
-/// check the result.
+/// Other damage to `n` bits of data looks like a single flipped bit with a probability of `n / 2^32`, so the caller
+/// must check the result.
 pub(super) fn correct_bit(block: &mut [u8]) -> bool {
     let Some((checksum, content)) = block.split_first_chunk_mut::<4>() else {
         return false;

@@ -53,8 +53,8 @@ impl EncodedPages {
     }
 }
 
-/// Encodes changes that insert the pages at the front of the backlog. The encoding thus doesn't depend on the position of
-/// the chunk in its list.
+/// Encodes changes that insert the pages at the front of the backlog. The encoding thus doesn't depend on the position
+/// of the chunk in its list.
 fn encode_chunk(session: SessionId, format: FormatVersion, pages: &VecDeque<Page>) -> Vec<u8> {
     let mut out = Vec::new();
     for page in pages.iter().rev() {

@@ -112,8 +112,8 @@ impl PageFileWriter {
 }
 
 impl Page {
-    /// Returns the messages of the page, with `None` for each damaged one. `read` fills a buffer with the content of the
-    /// file from an offset. It leaves zeros for missing bytes.
+    /// Returns the messages of the page, with `None` for each damaged one. `read` fills a buffer with the content of
+    /// the file from an offset. It leaves zeros for missing bytes.
     ///
     /// # Errors
     /// `read` has failed.

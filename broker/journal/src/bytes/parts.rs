@@ -120,7 +120,7 @@ pub(super) fn read_message(
     Ok(message)
 }
 
-/// Reads what [`put_message`] has written.
+/// Reads the content of a message, as encoded by [`put_message`].
 pub(super) fn read_content(
     reader: &mut RecordReader<'_>,
     provenance: &[u8],

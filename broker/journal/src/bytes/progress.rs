@@ -13,7 +13,7 @@ use crate::gaps::{Gap, Gaps};
 use crate::{Cursor, ProgressChange, StreamPosition};
 
 impl ProgressChange {
-    /// Appends the encoded change. Only sessions in stores with backlogs have such changes.
+    /// Appends the encoded change. Progress is only recorded in format versions that support backlogs.
     pub(super) fn write(&self, session: SessionId, format: FormatVersion, out: &mut Vec<u8>) {
         if let ProgressChange::GapsSet(gaps) = self
             && !format.has_gaps()
@@ -66,7 +66,7 @@ impl ProgressChange {
         }
     }
 
-    /// Reads the fields that follow the session.
+    /// Reads the fields that follow the session ID in a progress change.
     pub(super) fn read(kind: u8, reader: &mut RecordReader<'_>) -> Result<Self, RecordError> {
         Ok(match kind {
             kind::NUMBERED => ProgressChange::Numbered {

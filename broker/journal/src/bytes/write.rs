@@ -142,7 +142,7 @@ impl Change<'_> {
             Change::PacketIdsLost { session } if format.supports(kind::PACKET_IDS_LOST) => {
                 put_session_change(out, format, kind::PACKET_IDS_LOST, *session, None)
             }
-            // Older releases have no such mark.
+            // Older format versions cannot record lost packet IDs, so the change is left out.
             Change::PacketIdsLost { .. } => {}
             Change::SessionSnapshot { session, record } => {
                 put_snapshot_start(out, format, *session, record);

@@ -63,8 +63,8 @@ impl StoreState {
         self.live_bytes + self.references * ENTRY_MEMORY_BYTES
     }
 
-    /// Returns the change that moves the first page of a backlog into the queue, and assigns IDs to its messages. `content`
-    /// has `None` for each damaged message.
+    /// Returns the change that moves the first page of a backlog into the queue, and assigns IDs to its messages.
+    /// `content` has `None` for each damaged message.
     pub fn load_page(
         &self,
         session: SessionId,
@@ -345,7 +345,7 @@ impl StoreState {
         (taken, last_position)
     }
 
-    /// Counts the backlog of a session that is added.
+    /// Adds the pages and the tail of a new session's backlog to the accounting of files and memory.
     pub(super) fn add_backlog(&mut self, session: SessionId, backlog: &Backlog) {
         for page in backlog.pages.iter() {
             self.files.add_page(page);
@@ -413,7 +413,8 @@ fn find_in_tail(tail: &VecDeque<QueueEntry>, id: MessageId) -> Option<usize> {
     if is_wanted(tail.back()?) {
         return Some(tail.len() - 1);
     }
-    // The IDs usually ascend. Those of a large record, or of a message that is queued again, may not.
+    // A binary search is tried first, because the IDs usually ascend. A large record or a message that is queued again
+    // can break this order.
     let at = tail.partition_point(|entry| entry.message < Some(id));
     if tail.get(at).is_some_and(is_wanted) {
         return Some(at);

@@ -68,8 +68,8 @@ impl FeedIndexes {
         }
     }
 
-    /// Updates the bytes of tenants in the index of a session. `sign` is 1 if the messages are added to memory, and -1 if
-    /// they are removed.
+    /// Updates the bytes of tenants in the index of a session. `sign` is 1 if the messages are added to memory, and -1
+    /// if they are removed.
     pub(super) fn count(
         &mut self,
         session: SessionId,

@@ -30,7 +30,7 @@ impl NodeQueues {
         all.filter_map(|shares| shares.get(tenant)).sum()
     }
 
-    /// Starts to count for a session, if it is a queue for another node.
+    /// Starts to count the bytes of each tenant in a session, if it is a queue for another node.
     pub(super) fn add(
         &mut self,
         session: SessionId,
@@ -67,7 +67,8 @@ impl NodeQueues {
         }
     }
 
-    /// Like [`NodeQueues::count_message`], for a page.
+    /// Updates the bytes of the tenants in a page. `sign` is 1 if the page is added to the session's backlog, and -1 if
+    /// it is removed.
     pub(super) fn count_page(&mut self, session: SessionId, page: &Page, sign: i64) {
         for (name, bytes) in page.tenants() {
             self.count(session, name, sign * i64::from(*bytes));

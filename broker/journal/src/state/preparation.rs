@@ -13,8 +13,8 @@ impl StoreState {
         self.last_message
     }
 
-    /// Assigns IDs to new messages, and returns the changes to write. Messages that are already in the log are not written
-    /// again, unless they also change a retained message.
+    /// Assigns IDs to new messages, and returns the changes to write. Messages that are already in the log are not
+    /// written again, unless they also change a retained message.
     pub fn assign_message_ids<'c, 'a>(
         &mut self,
         changes: &'c [Change<'a>],

@@ -20,7 +20,7 @@ pub enum FileDamage {
 }
 
 impl FileDamage {
-    /// Changes the content of a file, if the damage is of a kind that does.
+    /// Changes the content of a file, if this kind of damage affects the content.
     pub(super) fn apply(&self, content: &mut Vec<u8>) {
         match self {
             FileDamage::FlippedBit { offset, bit } => {

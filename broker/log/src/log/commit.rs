@@ -9,19 +9,20 @@ use crate::error::CommitError;
 use crate::options::CommitStage;
 use crate::writer::WriteError;
 
-/// Number of written bytes after which the free space is checked, so that publishers can't use up the reserve unnoticed.
+/// Number of written bytes after which the free space is checked, so that publishers can't use up the reserve
+/// unnoticed.
 const SPACE_CHECK_BYTES: u64 = 1 << 20;
 
-/// Maximum size of a batch that is added to the commit of earlier batches. Writing a larger batch would delay that commit
-/// by more than a round trip to the replica.
+/// Maximum size of a batch that is added to the commit of earlier batches. Writing a larger batch would delay that
+/// commit by more than a round trip to the replica.
 const MAX_JOINING_BYTES: usize = 1 << 20;
 
 impl Log {
     /// Maximum number of segments that one commit writes before it waits for the replica.
     pub const MAX_SEGMENTS_PER_COMMIT: u32 = 4;
 
-    /// Like [`Log::commit`], but defers syncs as [`Log::run`] does, without a time limit. Also returns `true` if it has only
-    /// written a batch. For simulations, which have no threads.
+    /// Like [`Log::commit`], but defers syncs as [`Log::run`] does, without a time limit. Also returns `true` if it has
+    /// only written a batch. For simulations, which have no threads.
     ///
     /// # Errors
     /// The disk has failed, now or earlier. The process has to end.

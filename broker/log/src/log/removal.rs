@@ -10,8 +10,8 @@ use crate::kept_headers::KeptHeaders;
 use crate::writer::WriteError;
 
 impl Log {
-    /// Removes all segments before `segment`, except attachments. The caller must have appended the records in them that
-    /// are still needed again, and waited until these are committed.
+    /// Removes all segments before `segment`, except attachments. The caller must have appended the records in them
+    /// that are still needed again, and waited until these are committed.
     ///
     /// Blocks commits until the removal is recorded in the log, then removes the files while commits continue. If a
     /// crash restores a removed file, the log ignores it and removes it when it is opened.
@@ -41,8 +41,8 @@ impl Log {
         Ok(())
     }
 
-    /// Removes an attachment before the oldest segment, if it exists. The records that make it obsolete must precede the
-    /// last [`Log::drop_before`], whose marker has synced them. A crash may restore the attachment.
+    /// Removes an attachment before the oldest segment, if it exists. The records that make it obsolete must precede
+    /// the last [`Log::drop_before`], whose marker has synced them. A crash may restore the attachment.
     ///
     /// # Errors
     /// The disk failed, or the attachment is not before the oldest segment.

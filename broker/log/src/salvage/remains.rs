@@ -19,14 +19,14 @@ pub(super) struct ValidParts<'a> {
 }
 
 impl<'a> ValidParts<'a> {
-    /// Fails if the file has a newer format.
+    /// Finds the valid header and batches in the content of a segment. Fails if the file has a newer format.
     pub fn of(number: u64, bytes: &'a [u8]) -> io::Result<Self> {
         let header = read_header(number, bytes)?;
         let own_header = header.filter(|header| header.segment == number);
         let tag = match (own_header, header) {
             (Some(header), _) => Some(header.tag),
-            // A misplaced write has put the header of another segment here. Batches with that segment's tag don't belong
-            // to this one.
+            // A misplaced write has put the header of another segment here. Batches with that segment's tag don't
+            // belong to this one.
             (None, Some(foreign)) => find_tag(bytes).filter(|tag| *tag != foreign.tag),
             (None, None) => find_tag(bytes),
         };
@@ -89,8 +89,8 @@ fn read_header(number: u64, bytes: &[u8]) -> io::Result<Option<SegmentHeader>> {
     }
 }
 
-/// Returns the tag of a file without a header. A client can put a batch into a message, so only the last and the first batch
-/// of the file are trusted.
+/// Returns the tag of a file without a header. A client can put a batch into a message, so only the last and the first
+/// batch of the file are trusted.
 fn find_tag(bytes: &[u8]) -> Option<u64> {
     let batches = find_frames(bytes, None);
     let last = batches

@@ -26,12 +26,13 @@ use crate::withheld::is_withheld;
 pub enum Precedence {
     /// No other copy is intact. The repaired log gets positions so high that it counts as the longest copy.
     OverOtherCopies,
-    /// Another copy may be intact. The repaired log gets low positions and no end mark, so its node asks the other nodes
-    /// for their copies first.
+    /// Another copy may be intact. The repaired log gets low positions and no end mark, so its node asks the other
+    /// nodes for their copies first.
     BelowOtherCopies,
 }
 
-/// A log that is being written. Dropping it before [`Successor::commit`] removes its files. All methods fail if the disk does.
+/// A log that is being written. Dropping it before [`Successor::commit`] removes its files. All methods fail if the
+/// disk does.
 pub struct Successor<'a> {
     disk: &'a dyn Disk,
     /// Files of the damaged log that are removed at the end.

@@ -23,17 +23,20 @@ use super::owners::{Owner, Owners};
 use crate::BacklogSpace;
 use crate::discard::BacklogEnd;
 
-/// Minimum interval between visits while the budget is used up. A visit checks the backlogs of all sessions.
+/// Minimum interval between checks of the disk budget while it is used up. A check examines the backlogs of all
+/// sessions.
 const MIN_INTERVAL: Duration = Duration::from_millis(20);
-/// Time that each session adds to the interval between visits, so that visits take a small share of the time.
+/// Time that each session adds to the interval between checks of the disk budget, so that these checks take a small
+/// share of the time.
 const INTERVAL_PER_SESSION: Duration = Duration::from_micros(10);
-/// Factor by which the interval is longer while much of the budget is free, and visits only protect the space that is
-/// promised to tenants.
+/// Factor by which the interval between checks is longer while much of the disk budget is free. The checks then only
+/// protect the space that is promised to tenants.
 const RELAXED_FACTOR: u32 = 5;
-/// Maximum number of pages that one visit drops.
+/// Maximum number of pages that one check of the disk budget drops.
 const MAX_DROPS: usize = 8192;
 
-/// Groups that can lose messages, in the order in which they drop as much as they have grown.
+/// Groups that can lose messages. If the largest owner can't drop any, each group in this order drops at most as many
+/// bytes as it has grown since the last check.
 const GROUPS_IN_DROP_ORDER: [Group; 4] = [
     Group::OverQuota,
     Group::Sessions,
@@ -48,15 +51,16 @@ impl Pager {
         if now < self.budget.next_at {
             return;
         }
-        // The pages of an ended session must not make others drop messages.
+        // The check waits until the pages of ended sessions are freed, so that they don't make other sessions drop
+        // messages.
         if self.store.journal.lock().state.files.is_removing() {
             return;
         }
         let space = self.store.backlog_space();
         let promised = promised_to_tenants(self.router.tenants().quotas().into_iter(), space.limit);
         self.router.set_has_promised_quotas(promised > 0);
-        // A queue that refuses new messages when it is full never drops old ones, so it must not take space that tenants
-        // may still need for their quotas.
+        // A queue that refuses new messages when it is full never drops old ones, so it must not take space that
+        // tenants may still need for their quotas.
         let unpromised = space
             .full_at()
             .saturating_sub(promised)
@@ -139,8 +143,8 @@ impl Pager {
                 .sort_by_key(|owner| (Reverse(owner.bytes), owner.session.id));
         }
         let used = self.store.backlog_space().used;
-        // The use also rises without new messages, when fewer backlogs share a file. The ceiling isn't raised for that,
-        // so the excess is dropped the next time that backlogs grow.
+        // The used disk space also rises without new messages, when fewer backlogs share a file. The ceiling isn't
+        // raised for that, so the excess is dropped the next time that backlogs grow.
         if !has_handled_growth || has_excess {
             ceiling = ceiling.min(used).max(space.limit);
         } else {
@@ -154,7 +158,7 @@ impl Pager {
         if is_limited(Group::Sessions)
             && let Some(first) = owners.of(Group::Sessions).next()
         {
-            // A full backlog may still accept some messages. They must not raise its limit.
+            // A full backlog may still accept some messages, which must not raise the size at which it counts as full.
             let earlier = before.and_then(|before| before.max_session_bytes);
             let keeps_limit = space.used > space.limit && first.when_full != WhenFull::DropOldest;
             max_session_bytes = match earlier {
@@ -180,8 +184,8 @@ impl Pager {
             .collect()
     }
 
-    /// Shortens the largest backlogs of a group, page by page, until the use is at `ceiling` or `max_bytes` are dropped.
-    /// Returns whether the group has more to drop.
+    /// Shortens the largest backlogs of a group, page by page, until the used disk space is at `ceiling` or `max_bytes`
+    /// are dropped. Returns whether the group has more to drop.
     fn shorten_group(
         &mut self,
         owners: &mut Owners,
@@ -223,8 +227,8 @@ impl Pager {
                 heap.push((owner.bytes, Reverse(at)));
             }
         }
-        // An owner of only a part of a backlog may have more to drop later, because its messages can only be dropped once
-        // they are in written pages.
+        // An owner of only a part of a backlog may have more to drop later, because its messages can only be dropped
+        // once they are in written pages.
         has_dropped || owners.of(group).any(|owner| owner.part.is_some())
     }
 
@@ -294,8 +298,8 @@ impl Pager {
 }
 
 impl BudgetCheck {
-    /// Returns by how much the largest owner has grown since this visit, if its policy is to drop new messages. Such an
-    /// owner keeps the messages that it has accepted before it was marked as full.
+    /// Returns by how much the largest owner has grown since this check of the budget, if its policy is to drop new
+    /// messages. With that policy, an owner keeps the messages that it has accepted before it was marked as full.
     fn growth_before_closing(&self, largest: Option<&Owner>) -> u64 {
         match (largest, self.largest) {
             (Some(owner), Some((id, bytes)))
@@ -335,7 +339,8 @@ fn queues_over_limit(owners: &Owners, group: Group, max_bytes: u64) -> Vec<Arc<S
     large.map(|(session, ..)| session.clone()).collect()
 }
 
-/// Returns the queues that are about as large as the largest owner of a group, or with `are_all_full` all that have a backlog.
+/// Returns the queues that are about as large as the largest owner of a group, or with `are_all_full` all that have a
+/// backlog.
 fn largest_queues(owners: &Owners, group: Group, are_all_full: bool) -> Vec<Arc<Session>> {
     let largest = owners.of(group).next().map_or(0, |owner| owner.bytes);
     let min_bytes = if are_all_full {

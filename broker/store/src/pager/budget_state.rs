@@ -11,7 +11,7 @@ use dunlin_time::Monotonic;
 #[derive(Default)]
 pub(super) struct Budget {
     pub next_at: Monotonic,
-    /// State after the previous visit. `None` while the budget has room.
+    /// Result of the previous check of the disk budget. `None` while the budget has room.
     pub before: Option<BudgetCheck>,
     /// Declared queues that are full because of the budget.
     pub closed: Vec<Arc<Session>>,
@@ -25,7 +25,7 @@ pub(super) struct BudgetCheck {
     /// Used disk space above which messages are dropped. It is at least `limit`, and higher by the excess that is
     /// tolerated.
     pub ceiling: u64,
-    /// Whether the group that exceeds its share had more to drop.
+    /// Whether the group that exceeds its share of the disk budget still had messages to drop after the check.
     pub has_excess: bool,
     pub deferred_total: u64,
     /// Size of the owners in each group that may lose messages.

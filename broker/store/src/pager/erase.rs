@@ -13,8 +13,8 @@ use super::erase_progress::RunningErasure;
 use super::new_file::NewFile;
 use super::{NextStep, Pager, amount_of, has_offsets};
 
-/// Maximum number of pages that one step reads or drops. `MAX_SKIPS` limits the pages that a search skips without reading
-/// them.
+/// Maximum number of pages that one step reads or drops. `MAX_SKIPS` limits the pages that a search skips without
+/// reading them.
 const MAX_READS: usize = 64;
 const MAX_SKIPS: usize = 4096;
 
@@ -29,7 +29,7 @@ pub(super) enum TenantFilter {
     AllBut(Vec<Box<str>>),
 }
 
-/// Result of one step.
+/// Result of one step of removing messages from a backlog.
 pub(super) struct EraseOutcome {
     /// Number of removed messages, and the bytes by which the backlog has shrunk.
     pub amount: Amount,
@@ -104,8 +104,8 @@ impl Pager {
         }
     }
 
-    /// Removes the oldest messages that match `filter` from the pages that end after `position`, until `wanted_bytes` are
-    /// freed or one file is written. The caller counts the removed messages.
+    /// Removes the oldest messages that match `filter` from the pages that end after `position`, until `wanted_bytes`
+    /// are freed or one file is written. The caller counts the removed messages.
     pub(super) fn erase(
         &mut self,
         session: &Session,
@@ -203,8 +203,8 @@ impl Pager {
         })
     }
 
-    /// Removes the oldest messages that match `filter` from a page, until `max_bytes` are removed. Returns `None` if the
-    /// page can't be read now.
+    /// Removes the oldest messages that match `filter` from a page, until `max_bytes` are removed. Returns `None` if
+    /// the page can't be read now.
     fn erase_in_page(
         &mut self,
         file: &mut NewFile,
@@ -240,7 +240,7 @@ impl Pager {
         if result.messages == 0 {
             return Some(result);
         }
-        // A new page can't have damaged messages, so they are removed too.
+        // Damaged messages are always removed, because they can't be copied into the new page.
         let damaged = content.iter().filter(|entry| entry.is_none()).count();
         self.store.damage.report_lost(session, page, damaged);
         let template = content.iter().flatten().next()?.clone();

@@ -14,7 +14,8 @@ use crate::restore::stored_delivery;
 
 /// Maximum number of pages that one step loads.
 const MAX_LOADS: usize = 64;
-/// Time for which the store keeps an ended session with a backlog, because other threads may still record messages for it.
+/// Time for which the store keeps an ended session with a backlog, because other threads may still record messages for
+/// it.
 const ORPHAN_DELAY: Duration = Duration::from_secs(1);
 /// Maximum number of pages that one step drops from a backlog.
 const MAX_DISCARDS: usize = 1024;
@@ -29,7 +30,7 @@ impl Pager {
                 let selector = self.paging.selector(&session);
                 self.discard_excess(&session, selector.is_some());
                 if let Some(selector) = selector {
-                    // A request that arrives during the step must lead to another one.
+                    // The request is ended first, so that a new request during this step causes another step.
                     self.paging.end_request(&session);
                     if let Some(is_served) = self.run_selector(&session, &*selector) {
                         if is_served {
@@ -53,7 +54,8 @@ impl Pager {
         match self.paging.requests() {
             0 => NextStep::WhenWoken,
             _ if has_loaded => NextStep::Now,
-            // All requests wait for a repair, which lasts as long as another node is down, so polling would be wasteful.
+            // All requests wait for a repair, which lasts as long as another node is down, so polling would be
+            // wasteful.
             requests if requests == self.waiting_reads => NextStep::WhenWoken,
             _ => NextStep::Soon,
         }
@@ -146,7 +148,8 @@ impl Pager {
         }
     }
 
-    /// Returns `false` if the next messages of a session are not available yet.
+    /// Loads the first page of a session's backlog into its queue, or else a part of the tail. Returns `false` if these
+    /// messages are not available yet.
     pub(super) fn load_next(&mut self, session: &Session) -> bool {
         let journal = self.store.journal.lock();
         let Some(backlog) = journal.state.backlog(session.id) else {

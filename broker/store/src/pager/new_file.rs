@@ -54,8 +54,8 @@ impl Pager {
         file.writer.bytes() >= self.options.file_bytes / 2 * 3
     }
 
-    /// Adds one page with the messages of `pages` and `tail`. Returns `false`, and adds nothing, if a page can't be read completely.
-    /// `hint` is as in [`Pager::replace_pages`].
+    /// Adds one page with the messages of `pages` and `tail`. Returns `false`, and adds nothing, if a page can't be
+    /// read completely. `hint` is the index that the first of `pages` had in its backlog.
     pub(super) fn add_page(
         &mut self,
         file: &mut NewFile,
@@ -69,7 +69,8 @@ impl Pager {
             let Some(content) = self.read(page) else {
                 return false;
             };
-            // A damaged page stays, so that a stream keeps its offsets, and a later repair can still restore the messages.
+            // A damaged page stays, so that a stream keeps its offsets, and a later repair can still restore the
+            // messages.
             if content.iter().any(Option::is_none) {
                 return false;
             }

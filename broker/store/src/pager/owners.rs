@@ -34,8 +34,8 @@ pub(super) struct Owners {
     pub list: Vec<Owner>,
     /// Disk space of each group.
     pub sizes: GroupSizes,
-    /// Queues that can be marked as full, each with its group and size: declared queues including their dead letters, and
-    /// queues for other nodes while space is promised to tenants.
+    /// Queues that can be marked as full, each with its group and size: declared queues including their dead letters,
+    /// and queues for other nodes while space is promised to tenants.
     pub queues: Vec<(Arc<Session>, Group, u64)>,
 }
 
@@ -272,7 +272,8 @@ fn quota_statuses(
         let stored = account.stored_bytes();
         let in_transit = store.journal.lock().state.node_queues.bytes_of(&name);
         let status = QuotaStatus {
-            // There is a margin, because a tenant at its quota exceeds it by the messages that were already on their way.
+            // There is a margin, because a tenant at its quota exceeds it by the messages that were already on their
+            // way.
             is_protected: do_quotas_fit && stored / 2 <= quota,
             is_protected_in_transit: do_quotas_fit && stored + in_transit < quota,
             excess: (stored + account.stream_bytes.get()).saturating_sub(quota),

@@ -21,8 +21,8 @@ enum Part {
 }
 
 impl Pager {
-    /// Carries out one step of a selector. Returns `None` if the selector is idle, and `Some(false)` if the step must be
-    /// tried again.
+    /// Carries out one step of a selector. Returns `None` if the selector is idle, and `Some(false)` if the step must
+    /// be tried again.
     pub(super) fn run_selector(
         &mut self,
         session: &Session,
@@ -47,8 +47,8 @@ impl Pager {
         }
     }
 
-    /// Moves the messages that a declared queue or stream has in memory to the front of its backlog. Returns `false` if that
-    /// must be tried again.
+    /// Moves the messages that a declared queue or stream has in memory to the front of its backlog. Returns `false` if
+    /// that must be tried again.
     pub(super) fn unload(&mut self, session: &Session) -> bool {
         let Some(mut unloaded) = self.paging.unload(session) else {
             return false;
@@ -112,7 +112,8 @@ impl Pager {
         })
     }
 
-    /// Returns `false` if the part is not available yet.
+    /// Lets `selector` choose messages from the part of the backlog at `position`. Returns `false` if that part can't
+    /// be read yet.
     fn search_at(&mut self, session: &Session, selector: &dyn Selector, position: u64) -> bool {
         let journal = self.store.journal.lock();
         let found = find_part(
@@ -133,7 +134,8 @@ impl Pager {
                 for message in content.iter() {
                     match message {
                         Some(_) => is_taken.push(choices.next() == Some(true)),
-                        // The selector hasn't seen the damaged messages. They are always taken, and then reported as lost.
+                        // The selector hasn't seen the damaged messages. They are always taken, and then reported as
+                        // lost.
                         None => is_taken.push(true),
                     }
                 }

@@ -10,8 +10,8 @@ use super::new_file::NewFile;
 use super::{Pager, amount_of, take_bytes};
 use crate::page_reader::is_written;
 
-/// Number of small pages that are worth merging with a tail of about their size. Each message of a slowly growing backlog
-/// is then written again whenever the backlog has become four times as long, up to the size of a page.
+/// Number of small pages that are worth merging with a tail of about their size. Each message of a slowly growing
+/// backlog is then written again whenever the backlog has become four times as long, up to the size of a page.
 const MERGED_PAGES: usize = 3;
 
 impl Pager {
@@ -45,7 +45,8 @@ impl Pager {
         true
     }
 
-    /// Returns the memory that tails may use. The limit grows with the number of tails, so that their pages aren't tiny.
+    /// Returns the memory that tails may use. The limit grows with the number of tails, so that their pages aren't
+    /// tiny.
     fn spill_limit(&self) -> u64 {
         let tails = self.store.journal.lock().state.with_tail.len() as u64;
         let for_all = tails * self.options.page_bytes as u64 / 16;

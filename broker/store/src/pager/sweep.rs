@@ -13,7 +13,8 @@ use dunlin_time::Now;
 use super::new_file::NewFile;
 use super::{Pager, amount_of, has_offsets};
 
-/// Interval between sweeps. A file whose use has changed within it is probably being delivered, and stays.
+/// Interval between sweeps. A file whose used bytes have changed within this time is probably being delivered, so it
+/// isn't rewritten.
 const INTERVAL: Duration = Duration::from_secs(2);
 /// Maximum number of sessions and pages that one step searches.
 const MAX_SEARCHED_ITEMS: usize = 4096;
@@ -27,7 +28,8 @@ const FILE_OVERHEAD_BYTES: u64 = 256;
 const MAX_BYTES_WITH_FULL_FOLLOWER: u64 = 16 << 20;
 
 impl Pager {
-    /// Drops expired messages before the disk budget drops others. Returns whether the sweep still has some.
+    /// Drops expired messages early, so that the disk budget needn't drop unexpired ones. Returns whether the sweep
+    /// still has expired messages to drop.
     pub(super) fn expedite_expiry(&mut self, now: Now) -> bool {
         let has_expired = self.store.journal.lock().state.files.has_expired(now.wall);
         let is_running = self.sweep.search_from.is_some() || !self.sweep.expired.is_empty();
@@ -94,7 +96,8 @@ impl Pager {
                 continue;
             };
             sweep.candidates.insert(file, used);
-            // A file whose use has changed since the last sweep is probably being delivered.
+            // A file whose used bytes have changed since the last sweep is probably being delivered, so it isn't
+            // rewritten.
             if before.get(&file) == Some(&used) {
                 list.push(file);
             }
@@ -133,7 +136,7 @@ impl Pager {
         }
     }
 
-    /// Returns the size of the files that may be moved, or `None` if no follower is full.
+    /// Returns how many bytes of files may be rewritten while a follower's disk is full, or `None` if none is full.
     fn follower_room(&self) -> Option<u64> {
         let room = self
             .store

@@ -22,7 +22,7 @@ pub(super) struct Numbering {
 }
 
 impl Numbering {
-    /// Returns `None` if the messages of the session have no offsets.
+    /// Starts from the recorded offsets of a session. Returns `None` if its messages have no offsets.
     pub fn of(record: &SessionRecord) -> Option<Self> {
         let progress = record.progress.as_ref()?;
         let old = progress.offsets?;

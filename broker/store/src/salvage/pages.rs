@@ -39,7 +39,8 @@ impl<'a> PageSource<'a> {
         let (_, file) = &self.cached[index.unwrap_or(0)];
         let Ok(content) = page.read(|offset, into| {
             if let Some(file) = file {
-                // Only a short file makes this fail. The checksums show which messages are affected.
+                // The error is ignored, because reading only fails if the file is too short. The checksums show which
+                // messages are affected.
                 let _ = file.read(offset, into);
             }
             Ok::<_, Infallible>(())

@@ -71,7 +71,8 @@ pub(super) fn rebuild(
     Ok(report)
 }
 
-/// Reads a page of a damaged file. Restores damaged messages from the log's records, unless compaction has removed these.
+/// Reads a page of a damaged file. Restores damaged messages from the log's records, unless compaction has removed
+/// these.
 fn read_damaged(
     page: &Page,
     source: &mut PageSource<'_>,
@@ -155,7 +156,8 @@ impl NewSession {
     fn new(id: SessionId, session: &ReplayedSession, now_ms: u64) -> Self {
         let is_renamed = session.record.client_id.is_empty();
         let record = if is_renamed {
-            // Guessing the client could give messages to the wrong one. Only an operator can open an undeclared queue.
+            // The client ID is lost, and a guess could deliver the messages to the wrong client. The session becomes an
+            // undeclared queue, which only an operator can open.
             let client_id = format!("{QUEUE_CLIENT_ID_PREFIX}lost-{id}");
             SessionRecord::new(client_id.into(), u32::MAX, None)
         } else {

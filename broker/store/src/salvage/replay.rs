@@ -36,7 +36,7 @@ pub(super) struct Replayed {
     /// The entries of the pages in damaged files, by file and offset. The log may still have their messages.
     pub page_entries: HashMap<(u64, u32), Vec<Option<QueueEntry>>>,
     pub has_gaps: bool,
-    /// Number of message IDs that were assigned in gaps.
+    /// Number of message IDs that were assigned in lost records.
     pub skipped_ids: u64,
 }
 
@@ -95,7 +95,7 @@ impl<'a> Replay<'a> {
             if self.apply_to_uncertain(&change) {
                 self.allow_backlogs();
             } else {
-                // The state takes its format from the encoded changes.
+                // The change is passed in encoded form, because the state derives its format version from the encoding.
                 let state = &mut self.result.state;
                 state
                     .read(encoded, PLACEHOLDER_SEGMENT, &mut self.scratch)
@@ -176,7 +176,8 @@ impl<'a> Replay<'a> {
         }
     }
 
-    /// Creates a session whose first record is lost, or was compacted. In the second case, a snapshot or its end follows.
+    /// Creates a session whose first record is lost, or was compacted. In the second case, a snapshot or its end
+    /// follows.
     fn expect_session(&mut self, session: SessionId) {
         if self.result.state.sessions.contains_key(&session) || self.ended.contains(&session) {
             return;
@@ -247,7 +248,7 @@ impl<'a> Replay<'a> {
                     let queued = Cow::Owned(vec![QueuedDelivery { session, entry }]);
                     Some(Change::Enqueued { message, queued })
                 };
-                // A declared queue takes messages from any place.
+                // A declared queue can load messages from any place in the tail, other sessions only from its front.
                 let record = self.result.state.sessions.get(&session);
                 let entries = if record.is_some_and(|record| {
                     record
@@ -263,7 +264,8 @@ impl<'a> Replay<'a> {
             }
             Change::PageLoaded { loaded, .. } => {
                 backlog.load_page(&loaded.page, loaded.first);
-                // The state adds the entries to the queue, for which it needs the page.
+                // The page is inserted into the state first, because the state can only load a page that its backlog
+                // has.
                 let stored = Change::PageStored {
                     session,
                     replaced: 0..0,
@@ -351,10 +353,10 @@ impl<'a> Replay<'a> {
         source: &mut PageSource<'_>,
     ) -> io::Result<()> {
         let record = &mut session.record;
-        // The client may have returned in the gap, so the expiry interval starts again.
+        // The lost records may include a reconnect of the client, so the expiry interval starts again.
         record.disconnected_at = None;
         forget_reused_packet_ids(record);
-        // Messages whose arrival was in the gap count as new.
+        // Messages whose arrival time was in the lost records count as having just arrived.
         if let (Some(arrivals), Some(clock)) = (record.arrivals_mut(), self.result.state.clock()) {
             arrivals.move_to(clock.wall, 0);
         }
@@ -457,8 +459,8 @@ fn add_copied_state(record: &mut SessionRecord, copy: &SessionRecord) {
     }
 }
 
-/// If several entries have the same packet ID, only the last one keeps it. The acknowledgements of the others were in a
-/// gap.
+/// If several entries have the same packet ID, only the last one keeps it. The earlier entries were acknowledged in
+/// records that are lost.
 fn forget_reused_packet_ids(record: &mut SessionRecord) {
     let mut used = HashSet::new();
     for entry in record.queue.iter_mut().rev() {

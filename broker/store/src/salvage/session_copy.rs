@@ -14,8 +14,8 @@ use crate::DiskStore;
 /// Number of sessions that are encoded while the store is locked.
 const SESSIONS_PER_RECORD: usize = 256;
 
-/// Sessions without their messages, as they were at some earlier time. Session IDs are only unique within one run of the
-/// broker, so the copy must be from the last run.
+/// Sessions without their messages, as they were at some earlier time. Session IDs are only unique within one run of
+/// the broker, so the copy must be from the last run.
 #[derive(Default)]
 pub struct SessionCopy(pub(super) StoreState);
 

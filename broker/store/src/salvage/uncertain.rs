@@ -17,7 +17,7 @@ pub(super) struct UncertainBacklog {
     /// Parts that left the backlog during a gap in the log. Each group comes with the ID of the message that follows it
     /// in the queue.
     overtaken: Vec<(Option<MessageId>, Vec<Part>)>,
-    /// Pages, and between them the entries that left the tail in a gap.
+    /// Pages of the backlog, and between them the entries that left the tail during a gap in the log.
     body: VecDeque<Part>,
     pub tail: VecDeque<QueueEntry>,
     /// Whether all changes so far agree with the indices of `body`.
@@ -72,8 +72,8 @@ impl UncertainBacklog {
         self.body.insert(index, Part::Page(page));
     }
 
-    /// Returns the index of the first old page that `page` replaces. `messages` is the number of messages that `page` has
-    /// taken over from old pages.
+    /// Returns the index of the first old page that `page` replaces. `messages` is the number of messages that `page`
+    /// has taken over from old pages.
     fn find_replaced(&self, replaced: &Range<usize>, page: &Page, messages: u64) -> Option<usize> {
         if replaced.is_empty() {
             return None;
@@ -108,7 +108,8 @@ impl UncertainBacklog {
         if pages.is_empty() {
             return;
         }
-        // If pages left the front in a gap, an index in the middle names an older page that is still needed.
+        // A drop in the middle is not applied: if lost records have removed pages from the front, an index in the
+        // middle refers to an older page that is still needed.
         let is_at_an_end = pages.start == 0 || pages.end == self.body.len();
         if !is_at_an_end || pages.end > self.body.len() {
             self.is_aligned = false;
@@ -152,7 +153,8 @@ impl UncertainBacklog {
         }
     }
 
-    /// Takes entries that were the first ones of the tail. Older entries have left the tail in a gap.
+    /// Removes and returns entries that were the first ones of the tail. Older entries must have left the tail during a
+    /// gap in the log.
     fn take_front(&mut self, messages: &[MessageId]) -> Vec<QueueEntry> {
         let taken = self.take(messages);
         let first = messages.first().copied();
@@ -180,8 +182,8 @@ impl UncertainBacklog {
         messages.iter().filter_map(take).collect()
     }
 
-    /// Adds the pages from a copy of the backlog for which `is_wanted` returns `true`, each after its predecessor in the
-    /// copy.
+    /// Adds the pages from a copy of the backlog for which `is_wanted` returns `true`, each after its predecessor in
+    /// the copy.
     pub fn add_pages(&mut self, copied: &[Page], is_wanted: impl Fn(&Page) -> bool) {
         let present: HashSet<_> = self.body.iter().map(Part::key).collect();
         let mut following = HashMap::<Option<PartKey>, Vec<Part>>::new();

@@ -13,7 +13,7 @@ use super::holders::{ANSWER_TIMEOUT, Holders, absent};
 /// Timeout for another node to describe its copy, if the local copy shows no sign of damage. Clients wait meanwhile.
 const ROUTINE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The part of a copy that is read.
+/// The part of a store's copy that a check reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CheckDepth {
     /// The newest segment. Older segments are read only if the end of the log may be missing.
@@ -129,7 +129,8 @@ impl<'a> CopyCheck<'a> {
         };
         // While a replication stream is open, it delivers the rest of the log anyway.
         let is_behind = !streams.is_open(holders.store) && holders.current.iter().any(is_ahead);
-        // This copy can have several segments that were never committed, so no other copy can repair them.
+        // The acknowledged end may be several segments before the end of this copy. No other copy can repair these
+        // segments, because they were never committed.
         let end = self
             .end
             .valid
@@ -209,7 +210,7 @@ impl<'a> CopyCheck<'a> {
     }
 
     async fn repair_segments(&mut self) -> io::Result<()> {
-        // The header of a segment shows where the previous one ends, so newer segments go first.
+        // The header of a segment shows where the previous one ends, so newer segments are repaired first.
         for segment in std::mem::take(&mut self.damaged).into_iter().rev() {
             if !self.repair.repair_segment(segment, u64::MAX).await? {
                 self.damaged.insert(0, segment);

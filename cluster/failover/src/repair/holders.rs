@@ -122,14 +122,14 @@ impl<'a> Holders<'a> {
         (is_down || self.supports_repair(node)) && self.node.is_connected(node)
     }
 
-    /// Returns whether the release of a node lets others read its copies.
+    /// Returns whether a node runs a release that lets other nodes read its copies of stores.
     pub fn supports_repair(&self, node: NodeId) -> bool {
         let member = self.view.state.member(node);
         member.is_ok_and(|member| member.node.versions.contains(REPAIR_VERSION))
     }
 
-    /// Waits until another attempt can have another result, because one of the `absent` nodes is back or the copies have
-    /// changed, or until `is_over` returns `true`.
+    /// Waits until it is worth retrying a repair, because one of the `absent` nodes is back or the copies have changed,
+    /// or until `is_over` returns `true`.
     pub async fn wait_for_any(&self, absent: &[NodeId], is_over: impl Fn() -> bool) {
         if absent.iter().any(|node| self.can_ask(*node)) {
             return sleep(RETRY_INTERVAL).await;

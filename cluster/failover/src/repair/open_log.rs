@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 use super::holders::{ANSWER_TIMEOUT, Holders, absent};
 
-/// Interval at which new requests are looked for.
+/// Interval at which the log is polled for new repair requests.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Pause after the disk has failed during a repair.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
@@ -62,7 +62,7 @@ async fn repair(node: &Node, log: &Log, segments: &[u64]) -> io::Result<()> {
         } else if absent(&repair, &nodes).is_empty() {
             tracing::error!(
                 file = segment_name(segment),
-                "no other node has the damaged part of a file in data_dir: check the disk"
+                "cannot repair a file in data_dir, because no other node has its damaged part: check the disk"
             );
             RepairState::Failed
         } else {

@@ -18,7 +18,7 @@ const GENERATIONS_VERSION: u16 = 4;
 const FEEDS_VERSION: u16 = 4;
 /// Cluster version from which all nodes can read the pending deletions of queues and streams.
 const DELETIONS_VERSION: u16 = 5;
-/// Cluster version that introduced changes in several parts.
+/// Cluster version that introduced splitting a large change of users and rules into several proposals.
 const PARTS_VERSION: u16 = 4;
 /// Cluster version from which all nodes can read the tenants of users.
 const TENANTS_VERSION: u16 = 5;

@@ -53,7 +53,7 @@ const REQUEST_PREFIX: u8 = b'?';
 /// Message from the copier to its parent process, as one line of JSON.
 #[derive(Serialize, Deserialize)]
 pub enum CopierReport {
-    /// The copier now waits for something else.
+    /// The reason for the copier's wait has changed.
     Waiting(ClusterWait),
     /// The answer to the parent's last request.
     Answer(WaitAnswer),
@@ -216,7 +216,7 @@ fn accept_replica(node: &Arc<Node>, config: Config, own_log: PathBuf) {
     let own = node.clone();
     let accept = move |stream, client: PreAuthenticated| match &*client.listener {
         REPLICATION_LISTENER => receive_replica(&own, stream, &config, Some(own_log.clone())),
-        // Other nodes repeat their requests when this node is ready.
+        // All other streams are dropped. Their senders retry when this node is ready.
         _ => Ok(()),
     };
     spawn_local(accept_relayed_clients(node.clone(), Rc::new(accept)));

@@ -104,7 +104,7 @@ impl Failover {
         let record = prepared.complete(&self.node, &self.router).await;
         // Without the record, the next process loads the outdated store before it learns of the handover.
         if let Some(Err(error)) = record.map(|record| record.save(&self.directory)) {
-            tracing::warn!(%error, "cannot write to data_dir, the next start will take longer");
+            tracing::warn!(%error, "cannot record the handover of sessions in data_dir, the next start will take longer");
         }
     }
 }

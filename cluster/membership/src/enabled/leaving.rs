@@ -68,7 +68,7 @@ impl<'a> Removal<'a> {
             return self.remove().await;
         }
         if !view.state.has_planned_removals() {
-            tracing::warn!(node = %self.id, "cannot copy the data of a node before its removal, because some nodes run a release before 0.4.0, copying it afterwards");
+            tracing::warn!(node = %self.id, "cannot copy the data of a node before its removal, because some nodes run a release before 0.4.0; removing the node first and restoring the number of copies afterwards");
             return self.remove().await;
         }
         if !view.state.is_leaving(self.id) {

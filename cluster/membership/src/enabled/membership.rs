@@ -117,7 +117,7 @@ impl Cluster {
         }
     }
 
-    /// Waits until this node can serve clients. Meanwhile, tells `report` what it waits for.
+    /// Waits until this node can serve clients. Meanwhile, passes the reason for the wait to `report`.
     ///
     /// # Errors
     /// The node has stopped, the data directory cannot be written, or the node was removed from its cluster and cannot

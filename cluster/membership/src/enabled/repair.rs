@@ -24,11 +24,11 @@ pub fn serve_copies(node: &Arc<Node>, data: PathBuf) {
         let started = spawn_thread("repair", async move || {
             let open = async |store| open_copy(&node, &data, store).await;
             if let Err(error) = serve_copy(stream, open).await {
-                tracing::info!(%error, "another node could not read a copy of a store on this node");
+                tracing::info!(%error, "cannot send this node's copy of a store to another node that checks or repairs its own copy");
             }
         });
         if let Err(error) = started {
-            tracing::warn!(%error, "cannot start a thread for another node that reads a copy of a store");
+            tracing::warn!(%error, "cannot start a thread to serve the repair request of another node, dropping the request");
         }
     });
 }
@@ -63,8 +63,8 @@ pub async fn find_copy(node: &Node, data: &Path, store: StoreId) -> io::Result<O
     Ok(instance.filter(|path| path.exists()))
 }
 
-/// Compares the store of a starting node with its other copies, and tells `report` what it waits for. This process or its
-/// parent must have locked the data directory.
+/// Compares the store of a starting node with its other copies, and passes the reason for each wait to `report`. This
+/// process or its parent must have locked the data directory.
 ///
 /// # Errors
 /// The disk failed, or the node has stopped.
@@ -82,7 +82,10 @@ pub async fn check_store(
     let checked = on_thread(async move || {
         let describe = |obstacle: String| {
             if sender.send_replace(obstacle.clone()) != obstacle {
-                tracing::warn!(reason = obstacle, "this node cannot serve its sessions yet");
+                tracing::warn!(
+                    reason = obstacle,
+                    "this node cannot serve its sessions yet, waiting to check or repair its store"
+                );
             }
         };
         check_own_store(&own, &disk, depth, &damaged, describe).await

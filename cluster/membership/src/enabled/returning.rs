@@ -162,7 +162,10 @@ async fn copy_back(
     let status = copier.0.wait()?;
     if let Some(code) = status.code().filter(|code| *code > 1) {
         // Service managers decide by the exit code whether a restart can help.
-        tracing::error!(code, "cannot copy sessions back, exiting");
+        tracing::error!(
+            code,
+            "cannot copy sessions back from the node that took them over, exiting"
+        );
         std::process::exit(code);
     }
     Err(io::Error::other(format!(
@@ -211,7 +214,7 @@ impl Loader {
             let mut report_once = || report.take().map_or((), |mut report| report());
             let followed = standby::follow(&replica, &stopped, || {
                 tracing::info!(
-                    "loaded the sessions of this node, following them until the failback"
+                    "loaded the sessions of this node in advance; the failover instance keeps sending changes, following them until the failback"
                 );
                 report_once();
             });
@@ -230,7 +233,7 @@ impl Loader {
 
     /// Stops following the replica, and returns the part that was read.
     async fn finish(self) -> Option<Preload> {
-        // Sending fails if the thread has failed.
+        // The error is ignored, because sending only fails if the loader thread has already ended.
         let _ = self.stop.send(PathBuf::new());
         self.preload.await.ok().flatten()
     }

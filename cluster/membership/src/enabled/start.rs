@@ -142,7 +142,7 @@ pub async fn come_up(
     Ok(())
 }
 
-/// Waits until this node can serve clients. Meanwhile, tells `report` what it waits for.
+/// Waits until this node can serve clients. Meanwhile, passes the reason for the wait to `report`.
 ///
 /// # Errors
 /// The node has stopped, the data directory cannot be written, or the node was removed from its cluster and cannot

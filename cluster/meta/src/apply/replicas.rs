@@ -95,8 +95,9 @@ impl Transition<'_> {
         let before = self.state.stores.get_mut(id)?.owner;
         let parent = self.state.failover_parent(before);
         let store = self.state.stores.get_mut(id)?;
-        // Version 0.1.0 lacks this step. Nodes of that version still reach the same state, because nodes only propose a
-        // failover of stores without clean sessions and without a complete copy of the retained messages.
+        // Release 0.1.0 doesn't end the store's service here. Nodes of that release still reach the same state, because
+        // nodes only propose a failover of stores without clean sessions and without a complete copy of the retained
+        // messages.
         self.made.extend(Change::end_of_service(id, store));
         store.owner = to;
         store.begin_incarnation(incarnation);

@@ -62,8 +62,8 @@ impl Access {
         Ok(())
     }
 
-    /// Adds a part of a change, and makes the change if it is complete. `remaining` has the positions of the entries in this
-    /// part and all later ones.
+    /// Adds a part of a change, and makes the change if it is complete. `remaining` has the positions of the entries in
+    /// this part and all later ones.
     pub fn edit_part(
         &mut self,
         from: NodeId,

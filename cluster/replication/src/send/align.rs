@@ -147,8 +147,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'_, S> {
         Ok(())
     }
 
-    /// Returns whether a replica with the first `has` bytes of a finished segment has all its data. After a power failure,
-    /// the local file can end with preallocated space, which the replica lacks.
+    /// Returns whether a replica with the first `has` bytes of a finished segment has all its data. After a power
+    /// failure, the local file can end with preallocated space, which the replica lacks.
     fn is_whole(&self, segment: u64, has: u64, bytes: u64) -> bool {
         if has >= bytes || has < LogReplica::HEADER_BYTES || bytes - has > MAX_PADDING_BYTES {
             return has == bytes;
