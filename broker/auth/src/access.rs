@@ -33,7 +33,7 @@ use combination::{combine, precedence};
 /// Rules granted by the client's authentication count as one authorizer. If there is neither an authorizer nor such
 /// rules, every action is allowed.
 ///
-/// **Tenants:** a client outside the tenants also needs a rule that names `$tenant/` to use their topics.
+/// **Tenants:** a client without a tenant may use topics below `$tenant/` only if a rule names this prefix.
 ///
 /// **Filtering:** messages that a client may publish pass through the publish filters in order.
 #[derive(Clone)]
@@ -48,28 +48,31 @@ pub struct AccessPolicy {
     generation: u32,
     sources: Sources,
     tenancy: Arc<Tenancy>,
-    /// Whether the topics of tenants are reserved. They aren't for bridges, other nodes and the admin API.
+    /// Whether topics below `$tenant/` are reserved for the clients of tenants. `false` in the policies for bridges,
+    /// other nodes and the admin API.
     guards_tenants: bool,
 }
 
-/// Origins of the users and rules of a policy. A change of the managed ones then needs no file to be read again.
+/// Loaded password and ACL files of a policy, and the users and rules that are managed through the admin API. Stored
+/// separately, so that the managed ones can change without reading the files again.
 #[derive(Clone, Default)]
 struct Sources {
     /// Path and users of the password file, which is the first authenticator.
     password_file: Option<(PathBuf, Arc<PasswordAuthenticator>)>,
     /// ACL file, which is the first authorizer.
     acl_file: Option<Arc<AclFile>>,
-    /// Rules of the ACL file together with the managed ones, if there are any of these.
+    /// Rules of the ACL file, followed by the rules managed through the admin API. `None` if there are no managed
+    /// rules.
     combined_rules: Option<Arc<AclFile>>,
-    /// Password hashes of the managed users, if the policy uses any.
+    /// Password hashes of the users that are managed through the admin API, if the policy uses any.
     managed_users: Option<Arc<PasswordAuthenticator>>,
     uses_managed_users: bool,
     uses_managed_rules: bool,
-    /// Whether managed users end anonymous access.
+    /// Whether anonymous access is turned off automatically once users are managed through the admin API.
     is_anonymous_automatic: bool,
-    /// The policy without managed users and rules. `None` if none were added.
+    /// The policy as configured, before users and rules from the admin API were added. `None` if none were added.
     configured: Option<Arc<AccessPolicy>>,
-    /// Revision of the managed users and rules.
+    /// Version number of the users and rules that are managed through the admin API. Increases with each change.
     revision: u64,
 }
 
@@ -179,7 +182,8 @@ impl AccessPolicy {
         self
     }
 
-    /// Sets the tenants, and reserves `$tenant/` even if there are none, because the store or another node may have some.
+    /// Sets the tenants and reserves the topics below `$tenant/`. The topics are reserved even if no tenant is
+    /// configured, because the store or another node may contain data of tenants.
     #[must_use]
     pub fn with_tenancy(mut self, tenancy: Tenancy) -> Self {
         self.tenancy = Arc::new(tenancy);
@@ -192,7 +196,8 @@ impl AccessPolicy {
         &self.tenancy
     }
 
-    /// Returns whether a client outside the tenants asks for a topic or topic filter of tenants, which needs a deliberate grant.
+    /// Returns whether `principal` belongs to no tenant and `topic`, a topic name or filter, is below `$tenant/`.
+    /// Access then requires a rule that names this prefix explicitly.
     #[inline]
     pub fn needs_tenant_grant(&self, principal: &Principal, topic: &[u8]) -> bool {
         tenant_boundary::contains(topic) && self.guards_tenants && principal.tenant().is_none()
@@ -325,7 +330,7 @@ impl AccessPolicy {
         }
     }
 
-    /// Explains why a subscription is denied, if no plugin has denied it.
+    /// Explains why a subscription is denied. Only valid for denials that don't come from a plugin.
     pub fn explain_subscription(
         &self,
         principal: &Principal,
@@ -352,7 +357,8 @@ impl AccessPolicy {
         self.checks_retain_source && self.authorizers.iter().any(|rules| rules.is_name_based())
     }
 
-    /// Returns whether retained messages must name their publisher: rules check it, or the first managed rule will.
+    /// Returns whether retained messages must be stored with their publisher, so that its permission can be checked at
+    /// delivery. Also `true` if there are no rules yet, but rules can be added through the admin API.
     pub fn records_retain_source(&self) -> bool {
         self.checks_retain_source() || self.checks_retain_source && self.sources.uses_managed_rules
     }
@@ -369,8 +375,8 @@ impl AccessPolicy {
         authorizers.all(|rules| rules.authorize(principal, &request).decision != Decision::Deny)
     }
 
-    /// Returns a policy with only the rules that [`permits_retain_source`](Self::permits_retain_source) asks. Holding it
-    /// keeps neither passwords nor plugins in memory.
+    /// Returns a policy with only the authorizers that [`permits_retain_source`](Self::permits_retain_source)
+    /// evaluates. Holding it keeps neither passwords nor plugins in memory.
     #[must_use]
     pub fn retain_source_rules(&self) -> Self {
         let rules = self.authorizers.iter().filter(|it| it.is_name_based());
@@ -386,7 +392,8 @@ impl AccessPolicy {
         !self.authorizers.iter().all(|rules| rules.is_name_based())
     }
 
-    /// Returns whether the client's granted rules or an ACL file deny a request. No plugin can allow it then.
+    /// Returns whether an ACL file, or the rules that the client was granted at login, deny a request. No plugin can
+    /// override this denial.
     pub fn denies_without_plugins(
         &self,
         principal: &Principal,
@@ -454,8 +461,9 @@ impl AccessPolicy {
         (u64::from(self.generation) << 32).wrapping_add(authorizers + self.sources.revision)
     }
 
-    /// Returns whether the policy has no authorizers or tenants. Every action is then allowed, unless authentication has granted
-    /// the client its own rules, or the action [needs a grant](Self::needs_tenant_grant).
+    /// Returns whether the policy has neither authorizers nor tenants. Every action is then allowed, unless
+    /// authentication has granted the client its own rules, or the action
+    /// [uses a topic of a tenant](Self::needs_tenant_grant).
     pub fn allows_every_topic(&self) -> bool {
         self.authorizers.is_empty() && !self.tenancy.is_enabled()
     }

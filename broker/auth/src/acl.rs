@@ -66,7 +66,7 @@ pub struct AclFile {
     digest: [u8; 32],
     table: Arc<RuleTable>,
     subscriptions: Arc<SubscribeRules>,
-    /// Managed rules, which are evaluated like rules at the end of the file.
+    /// Rules that are managed through the admin API. They are evaluated like rules at the end of the file.
     managed: Option<Arc<RuleTable>>,
 }
 
@@ -82,7 +82,7 @@ impl AclFile {
     /// Reads the file again. Skips parsing if its text is unchanged.
     ///
     /// # Errors
-    /// As for [`load`](Self::load).
+    /// If the file cannot be read, is larger than 16 MiB or contains an invalid line.
     pub fn reload(&self, file: &Path) -> Result<Self, FileError> {
         let text = read_text(file, MAX_FILE_BYTES)?;
         if self.path() == Some(file) && Sha256::digest(&text)[..] == self.digest {
@@ -91,7 +91,7 @@ impl AclFile {
         Self::parse(file, &text)
     }
 
-    /// Returns whether both values were parsed from the same text.
+    /// Returns whether `self` and `other` were parsed from identical file contents.
     pub(crate) fn has_same_text(&self, other: &Self) -> bool {
         self.digest == other.digest
     }
@@ -173,7 +173,7 @@ impl AclFile {
         self.has_rules_for(user) || managed.any(|table| table.own_rules(Some(user)).is_some())
     }
 
-    /// Returns these rules followed by managed rules.
+    /// Appends the rules that are managed through the admin API to the rules of this file.
     pub(crate) fn with_managed(self, managed: Arc<RuleTable>) -> Self {
         let managed = Some(managed);
         Self { managed, ..self }
@@ -314,7 +314,8 @@ impl Authorizer for AclFile {
         if !client.has_wildcard() {
             return all;
         }
-        // The file's patterns can deny a topic to this client, but only managed ones can allow it.
+        // The client has a wildcard in its client ID or user name, so patterns of the file can only deny topics to it.
+        // Managed patterns (`patterns[1..]`) can also allow them.
         match (all, coverage(&[&own, &patterns[1..]], client, filter)) {
             (Coverage::None, _) | (_, Coverage::None) => Coverage::None,
             (Coverage::All, Coverage::All) => Coverage::All,
@@ -327,7 +328,8 @@ impl Authorizer for AclFile {
     }
 }
 
-/// Returns the name of a managed rule, or `in_file` for a rule that is identified by its line.
+/// Returns how explanations refer to a rule: by its ID if it is managed through the admin API, and by the text
+/// `in_file` if it comes from the ACL file.
 fn name_of(rule: &Rule, in_file: &str) -> String {
     if rule.is_managed() {
         format!("managed rule {}", rule.line())

@@ -27,8 +27,8 @@ pub trait Authenticator: Send + Sync {
         true
     }
 
-    /// Returns whether the user of a connected client is certainly gone. Only called for grants with a
-    /// [`Recheck`](crate::Recheck). The request has no credentials.
+    /// Returns whether the user of a connected client has certainly been deleted. Called periodically, and only for
+    /// clients whose grant requests a [`Recheck`](crate::Recheck). The request has no credentials.
     fn has_removed<'a>(&'a self, request: &'a ConnectRequest) -> BoxFuture<'a, bool> {
         let _ = request;
         Box::pin(async { false })
@@ -96,7 +96,8 @@ pub struct Grant {
     pub rules: Option<GrantedRules>,
     /// Authentication data for the CONNACK or the final AUTH packet (MQTT 5, 3.2.2.3.18).
     pub data: Option<Bytes>,
-    /// Source that has accepted the client. The [`AccessPolicy`](crate::AccessPolicy) sets it if the authenticator doesn't.
+    /// How the client was authenticated, for example by password file or certificate. The
+    /// [`AccessPolicy`](crate::AccessPolicy) sets this if the authenticator doesn't.
     pub login: Login,
 }
 

@@ -100,7 +100,7 @@ impl From<Decision> for AccessResponse {
 pub struct Explanation {
     /// File and line of the deciding rule.
     pub location: Option<(PathBuf, Option<u32>)>,
-    /// Explanation, such as "this rule denies it".
+    /// Text of the explanation, such as "this rule denies it".
     pub text: String,
 }
 

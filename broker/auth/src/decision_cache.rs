@@ -5,11 +5,11 @@ use dunlin_topic::{TopicFilterBuf, TopicName};
 
 use crate::{AccessPolicy, AccessRequest, AccessResponse, Action, Decision, Principal, Validity};
 
-/// Number of cached decisions from which on a new decision without a time limit replaces an old one. Such decisions
-/// come from rules in memory, which are cheap to evaluate again.
+/// Number of cached decisions at which the cache counts as full for decisions without a time limit. Such decisions come
+/// from rules in memory, which are cheap to evaluate again.
 const MAX_ENTRIES: usize = 4;
 
-/// Number of cached decisions from which on a new decision with a time limit replaces an old one. Such decisions come
+/// Number of cached decisions at which the cache counts as full for decisions with a time limit. Such decisions come
 /// from plugins, which are expensive to call again.
 const MAX_TIMED_ENTRIES: usize = 32;
 

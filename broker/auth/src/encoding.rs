@@ -21,7 +21,8 @@ pub struct DecodedText {
 }
 
 impl DecodedText {
-    /// Warning for [`latin_1_line`](Self::latin_1_line).
+    /// Text of the warning about a [line that was read as Latin-1](Self::latin_1_line). It follows the file name and
+    /// line number.
     pub const LATIN_1_WARNING: &str = "is not UTF-8 and was read as Latin-1; check its special characters, and save the file as UTF-8";
 
     /// Decodes UTF-8 or UTF-16, with LF, CRLF or CR as line breaks. Lines that are not UTF-8 are read as Latin-1
@@ -38,7 +39,8 @@ impl DecodedText {
             if number > 1 {
                 text.push('\n');
             }
-            // Concatenated files have byte order marks in later lines, too.
+            // Removes the byte order mark from every line, because concatenated files have one at the start of each
+            // part.
             let mut mark = [0; 3];
             let mark = BYTE_ORDER_MARK.encode_utf8(&mut mark).as_bytes();
             let line = line.strip_prefix(mark).unwrap_or(line);

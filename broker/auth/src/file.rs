@@ -76,10 +76,11 @@ pub(crate) fn read_text(file: &Path, max_bytes: u64) -> Result<String, FileError
         let problem = FileError::at_line(file, line, DecodedText::LATIN_1_WARNING);
         tracing::warn!(%problem, "a password or ACL file has the wrong encoding, using it anyway");
     }
-    // Such a line is often valid but means something else: `topic deny a` with a no-break space denies nothing.
+    // A line with an invisible character is often valid but means something else: `topic deny a` with a no-break space
+    // denies nothing.
     if let Some((line, problem)) = find_invisible(&decoded.text) {
         let problem = FileError::at_line(file, line, problem);
-        tracing::warn!(%problem, "a line of a password or ACL file may not mean what it shows");
+        tracing::warn!(%problem, "a password or ACL file contains an invisible character, using it anyway");
     }
     Ok(decoded.text)
 }

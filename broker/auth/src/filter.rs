@@ -35,7 +35,8 @@ pub trait PublishFilter: Send + Sync {
         false
     }
 
-    /// Returns whether the filter also gets the client events to which it applies. It can't change or drop them.
+    /// Returns whether the filter also receives the broker's messages about client events on the topics to which it
+    /// applies. The filter can't change or drop these messages.
     fn observes_client_events(&self) -> bool {
         false
     }
@@ -49,7 +50,7 @@ pub trait PublishFilter: Send + Sync {
 pub struct PublishedMessage<'a> {
     /// Topic of the message.
     pub topic: TopicName<'a>,
-    /// Topic with the publisher's mount point, even if the filter sees it without.
+    /// Topic with the publisher's mount point, even if `topic` omits the mount point for this filter.
     pub mounted_topic: &'a str,
     /// Payload of the message.
     pub payload: &'a [u8],

@@ -25,7 +25,7 @@ pub fn describe_invisible(line: &str) -> Option<String> {
     ))
 }
 
-/// Returns the number and a warning for the first line with an invisible character, apart from `#` comments.
+/// Finds the first line with an invisible character, ignoring `#` comments. Returns the line number and a warning.
 pub fn find_invisible(text: &str) -> Option<(usize, String)> {
     let mut lines = (1..)
         .zip(text.lines())

@@ -1,9 +1,10 @@
 //! How a client has logged in, which decides whether later changes of users concern it.
 
-/// Source that has accepted a client. Sessions keep it, so that they end with their user.
+/// How a client was authenticated. Stored with the client's session, so that the session can be ended when its user is
+/// deleted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Login {
-    /// The login happened in a release that didn't record its source.
+    /// The session was stored by an older release, which didn't record how the client was authenticated.
     #[default]
     Unknown,
     /// No credentials were verified. The client may still have sent a user name.
@@ -16,7 +17,7 @@ pub enum Login {
     ExternalToken,
     /// A password file has accepted the client.
     PasswordFile(UserGeneration),
-    /// The client has sent the password of a managed user.
+    /// The client has sent the password of a user that is managed through the admin API.
     Managed(UserGeneration),
 }
 
@@ -29,7 +30,7 @@ pub struct UserGeneration(u32);
 pub enum LoginStatus {
     /// The client may stay connected.
     Valid,
-    /// The client could not log in now, but its user may return.
+    /// The client could not log in now, but its user doesn't count as deleted and may become valid again.
     Refused,
     /// The user was deleted. A user with the same name is somebody else.
     Deleted,
@@ -37,11 +38,11 @@ pub enum LoginStatus {
 
 /// Number of low bits of an encoded [`Login`] that contain its variant.
 const VARIANT_BITS: u32 = 3;
-/// Greatest generation. With it, an encoded [`Login`] has 28 bits, which is what a session has room for.
+/// Maximum value of a [`UserGeneration`]. Limits an encoded [`Login`] to the 28 bits that a session reserves for it.
 const MAX_GENERATION: u32 = (1 << 25) - 1;
 
 impl UserGeneration {
-    /// Creates a generation. Numbers above 33 million all count as the same one.
+    /// Creates a user generation. Numbers above the maximum of about 33 million are reduced to the maximum.
     pub fn new(number: u64) -> Self {
         Self(number.min(MAX_GENERATION.into()) as u32)
     }

@@ -19,8 +19,9 @@ pub enum ManagedError {
     Hash(#[from] HashError),
 }
 
-/// Managed users and rules, which [`AccessPolicy::with_managed`](crate::AccessPolicy::with_managed) adds to those of
-/// the configured files. Cheap to clone.
+/// Users and rules that operators edit through the admin API.
+/// [`AccessPolicy::with_managed`](crate::AccessPolicy::with_managed) adds them to those of the configured files. Cheap
+/// to clone.
 #[derive(Clone, Default)]
 pub struct ManagedAccess {
     pub(crate) revision: u64,
@@ -39,7 +40,8 @@ impl ManagedAccess {
         }
     }
 
-    /// Sets the users, each with name, password hash and generation. Even without a user, user names are verified from now on.
+    /// Sets the users, each with name, password hash and generation. Even if `users` is empty, a policy that uses the
+    /// result no longer accepts unverified user names.
     ///
     /// # Errors
     /// A hash is invalid, or the operating system provides no random bytes.

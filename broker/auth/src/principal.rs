@@ -58,7 +58,7 @@ impl Principal {
         }
     }
 
-    /// Returns the same client under another user name.
+    /// Returns a copy of this principal with a different user name.
     pub(crate) fn with_username(&self, username: Arc<str>) -> Self {
         Principal {
             names: ClientNames::new(self.shared_client_id().clone(), Some(username)),
@@ -113,7 +113,8 @@ impl Principal {
         self.names.full_client_id()
     }
 
-    /// Returns the user name of the login, which may lack the tenant, or `None` for an anonymous client.
+    /// Returns the user name with which the client has logged in, or `None` for an anonymous client. The name may lack
+    /// the suffix `@TENANT` even if the client belongs to a tenant.
     pub fn username(&self) -> Option<&str> {
         self.names.full_username().map(|name| &**name)
     }

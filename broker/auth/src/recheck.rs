@@ -4,21 +4,22 @@ use std::{num::NonZeroU32, time::Duration};
 
 use crate::Grant;
 
-/// Attribute with which a plugin asks for the check. As an attribute, it reaches the node that has the client's session.
-/// The plugin sets it to `SECONDS`, and the plugin host extends it to `SECONDS PLUGIN`.
+/// Name of the grant attribute with which an authentication plugin requests periodic checks that a client's user still
+/// exists. Attributes are forwarded to the node that owns the client's session. The plugin sets the value to `SECONDS`,
+/// and the plugin host extends it to `SECONDS PLUGIN`.
 const ATTRIBUTE: &str = "$recheck";
 
 /// Request of a plugin to be [asked again](crate::Authenticator::has_removed) about a user that it has accepted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recheck {
-    /// Name of the plugin, which a reload may replace.
+    /// Name of the plugin to ask. The plugin is referred to by name, because a reload may replace it.
     pub plugin: Box<str>,
-    /// Time between an answer and the next check.
+    /// Time from the plugin's answer to the next check whether the user still exists.
     pub interval: Duration,
 }
 
 impl Recheck {
-    /// Adds the name of a plugin to the request in its grant, if there is one.
+    /// Appends the name `plugin` to the `$recheck` attribute of a grant, if the grant has this attribute.
     ///
     /// # Errors
     /// If the interval is invalid.
@@ -34,7 +35,7 @@ impl Recheck {
         Ok(())
     }
 
-    /// Removes the request from a grant, so that other plugins don't see it.
+    /// Removes the `$recheck` attribute from a grant, so that other plugins don't see it, and returns its parsed value.
     pub fn take(grant: &mut Grant) -> Option<Self> {
         let (_, value) = grant
             .attributes

@@ -13,7 +13,8 @@ use crate::principal::Principal;
 /// Attribute with which an authentication plugin chooses the tenant of a client.
 pub const TENANT_ATTRIBUTE: &str = "tenant";
 
-/// Tenants as seen from one listener. Without configured or recorded tenants, user names and attributes have no special meaning.
+/// Settings that assign the clients of one listener to tenants. Without configured or recorded tenants, user names and
+/// attributes have no special meaning.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tenancy {
     /// Names of all tenants.
@@ -24,11 +25,11 @@ pub struct Tenancy {
     pub listener: Option<String>,
     /// Whether the listener has its own password file, whose users then belong to its tenant.
     pub has_own_users: bool,
-    /// Tenants that have managed users, whether or not they are configured.
+    /// Tenants that are stored with the users of the admin API, whether or not this node has them in its configuration.
     pub recorded: Arc<RecordedTenants>,
 }
 
-/// Tenants that are stored with the managed users.
+/// Tenants that are stored with the users that operators manage through the admin API.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct RecordedTenants {
     /// Names of the tenants.
@@ -37,7 +38,7 @@ pub struct RecordedTenants {
     pub users: BTreeMap<String, String>,
 }
 
-/// Reason why an authenticated client fits no tenant.
+/// Reason why an authenticated client cannot be assigned to a tenant.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TenantError {
     /// The user name or a plugin names a tenant that doesn't exist.
@@ -48,10 +49,10 @@ pub enum TenantError {
         "the tenant {0:?} has users or data, but is not configured on this node: add [[tenants]] with name = {0:?}"
     )]
     NotConfigured(String),
-    /// Listener, user and plugin disagree.
-    #[error("listener, user and plugin name different tenants: {0:?} and {1:?}")]
+    /// The listener, the user name and the authentication plugin assign the client to different tenants.
+    #[error("the listener, user or plugin assign the client to different tenants: {0:?} and {1:?}")]
     Conflict(String, String),
-    /// A user without a tenant has connected to the listener of one.
+    /// A user without a tenant has connected to a listener that belongs to a tenant.
     #[error(
         "the listener belongs to the tenant {0:?}, but the user does not: name it USER@{0}, or add it to the tenant's `users`"
     )]
@@ -64,8 +65,9 @@ impl Tenancy {
         !self.tenants.is_empty()
     }
 
-    /// Returns the name by which rules, bans and rate limits know a user of `tenant`: `USER@TENANT`, unless the name of the login
-    /// determines the tenant by itself. Sessions keep the name of the login, because its source knows no other.
+    /// Returns the name under which rules, bans and rate limits refer to a user of `tenant`: `USER@TENANT`, or `user`
+    /// unchanged if this name alone determines the tenant. Sessions store the unchanged name, because the authenticator
+    /// only knows that one.
     #[inline]
     pub fn full_name<'u>(&self, tenant: Option<&str>, user: &'u str) -> Cow<'u, str> {
         match tenant {
@@ -86,7 +88,8 @@ impl Tenancy {
         self.full_name(tenant, user)
     }
 
-    /// Returns the tenant that a user name determines by itself.
+    /// Returns the tenant that follows from a user name alone: the tenant that lists the user, or the one in the suffix
+    /// `@TENANT`.
     pub fn of_user<'a>(&'a self, user: &'a str) -> Option<&'a str> {
         let listed = self.users.get(user).map(String::as_str);
         listed.or_else(|| Some(tenant::split_user(user)?.0))
@@ -125,7 +128,8 @@ impl Tenancy {
         known.ok_or_else(|| TenantError::Unknown(first.into()))
     }
 
-    /// Checks that a client belongs to no tenant that `is_stored`, but not configured.
+    /// Checks that neither `user` nor `attribute` refers to a tenant that has stored data (`is_stored`) but is missing
+    /// from the configuration.
     ///
     /// # Errors
     /// The client must be refused, because it would share topics with the clients of other tenants.
@@ -158,10 +162,12 @@ impl Tenancy {
         )
     }
 
-    /// Returns whether an earlier login would still lead to the tenant that `client_id` belongs to.
+    /// Returns whether the current settings would still assign a client with this login to the tenant that is part of
+    /// its `client_id`.
     pub fn still_admits(&self, client_id: &str, login: Login, user: Option<&str>) -> bool {
         let current = tenant::of(client_id);
-        // A plugin can't be asked again without the client's credentials.
+        // An authentication plugin can't be asked again without the client's credentials, so assume that it would
+        // choose the current tenant again.
         let is_by_plugin = matches!(login, Login::ExternalPassword | Login::ExternalToken);
         self.choose(login, user, current.filter(|_| is_by_plugin)) == Ok(current)
     }

@@ -26,13 +26,13 @@ pub enum SettingsError {
 /// Reason why a message cannot be passed on.
 #[derive(Debug, thiserror::Error)]
 pub enum MessageError {
-    #[error("its payload exceeds limits.payload_size")]
+    #[error("the payload exceeds limits.payload_size")]
     PayloadSize,
     #[error("{0}")]
     Topic(MessageLimit),
     #[error("response topic: {0}")]
     ResponseTopic(MessageLimit),
-    /// The message does not fit into the memory of a plugin, which explains the limit.
+    /// The message does not fit into the memory of a plugin. Contains the plugin's error, which describes the limit.
     #[error(transparent)]
     TooLarge(Box<dyn std::error::Error + Send + Sync>),
 }

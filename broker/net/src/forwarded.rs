@@ -71,7 +71,7 @@ pub fn is_forwarding_header(name: &str) -> bool {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ForwardedError {
     /// The request has forwarding headers, but `X-Forwarded-For` is missing or empty.
-    #[error("X-Forwarded-For is missing, and no other header is read")]
+    #[error("X-Forwarded-For is missing, and other forwarding headers are not supported")]
     Missing,
     /// The start of an element of `X-Forwarded-For` that is not an address.
     #[error("{0:?} in X-Forwarded-For is not an IP address")]

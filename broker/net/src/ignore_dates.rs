@@ -21,7 +21,8 @@ impl ClientCertVerifier for IgnoreDates {
         intermediates: &[CertificateDer<'_>],
         mut now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        // Each certificate of the chain changes `now` at most once, unless the validity periods don't overlap.
+        // Each retry moves `now` into the validity period of one more certificate. One retry per certificate is enough,
+        // unless the periods don't overlap.
         for _ in 0..=intermediates.len() + 1 {
             let outcome = self.0.verify_client_cert(end_entity, intermediates, now);
             now = match outcome {

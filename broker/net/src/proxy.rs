@@ -23,7 +23,8 @@ const V1_START: &[u8] = b"PROXY ";
 const V2_START: &[u8] = b"\r\n\r\n\0\r\nQUIT\n";
 const V2_FIXED_BYTES: usize = 16;
 
-/// Number of bytes to read first. No PROXY header is shorter, so this never reads data that follows the header.
+/// Size in bytes of the first read from a connection. No PROXY header is shorter, so this never reads data that follows
+/// the header.
 const FIRST_READ: usize = V2_START.len();
 
 /// PP2_SUBTYPE_SSL_CLIENT_CERT: the DER-encoded client certificate. Older versions of the specification don't contain
@@ -195,14 +196,14 @@ pub enum Error {
     Malformed,
     /// The header doesn't report that the client uses TLS.
     #[error(
-        "the PROXY header does not say that the client used TLS: it did not, or the proxy \
-         does not tell (HAProxy does with send-proxy-v2-ssl)"
+        "the PROXY header does not say that the client used TLS: the client connected without \
+         TLS, or the proxy does not report TLS (in HAProxy, set send-proxy-v2-ssl)"
     )]
     NoTls,
     /// The header contains no verified client certificate.
     #[error(
         "the PROXY header names no verified client certificate: the client has none, or the \
-         proxy does not tell (HAProxy does with send-proxy-v2-ssl-cn)"
+         proxy does not report certificates (in HAProxy, set send-proxy-v2-ssl-cn)"
     )]
     NoCertificate,
     /// The connection was closed or failed before the end of the header.

@@ -21,7 +21,8 @@ pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {
         None
     }
 
-    /// See [`Stream::poll_address_change`].
+    /// Returns the client's address if it has changed, which only happens with QUIC. Implements
+    /// [`Stream::poll_address_change`] for boxed streams.
     fn poll_address_change(&mut self, _context: &mut Context<'_>) -> Poll<SocketAddr> {
         Poll::Pending
     }
@@ -99,8 +100,8 @@ impl Stream {
         }
     }
 
-    /// Returns the client's address if it has changed since the handshake or the last result. Only QUIC connections
-    /// can move. In either case, the task is woken at the next change.
+    /// Returns the client's address if it has changed since the handshake or the last result. Only the address of a
+    /// QUIC client can change. The task is woken at the next change, even if this call returns `Ready`.
     pub fn poll_address_change(&mut self, context: &mut Context<'_>) -> Poll<SocketAddr> {
         match self {
             Self::Boxed(stream) => stream.poll_address_change(context),

@@ -56,7 +56,8 @@ impl Tls {
     /// therefore refused when they reconnect.
     ///
     /// # Errors
-    /// Same errors as [`Tls::load`]. The previously loaded certificates stay in use then.
+    /// A file is unreadable or invalid, or the key doesn't match the certificate. The previously loaded certificates
+    /// stay in use then.
     pub fn reload(&self, settings: &TlsSettings) -> Result<(), SettingsError> {
         self.current.store(Arc::new(load(settings)?));
         Ok(())
@@ -198,8 +199,8 @@ fn chain(
     let mut authorities = Vec::new();
     for path in authority_files(key, intermediates)? {
         match (File { key, path: &path }).objects("certificate") {
-            // Files that the setting names must contain certificates. Other files in configured directories are
-            // skipped.
+            // A file that is listed in `intermediates` must contain certificates. Unusable files in a listed directory
+            // are skipped.
             Err(error) if intermediates.contains(&path) => return Err(error),
             found => authorities.extend(found.unwrap_or_default()),
         }

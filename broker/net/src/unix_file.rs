@@ -37,7 +37,7 @@ impl Drop for UnixFile {
         if device_and_inode(&self.path).is_ok_and(|found| found == self.device_and_inode)
             && let Err(error) = fs::remove_file(&self.path)
         {
-            tracing::warn!(path = %self.path.display(), %error, "cannot remove the file of a unix socket");
+            tracing::warn!(path = %self.path.display(), %error, "cannot remove the file of a unix socket, leaving it in place");
         }
     }
 }

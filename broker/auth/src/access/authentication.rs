@@ -11,8 +11,8 @@ use crate::{
     PeerIdentity,
 };
 
-/// Maximum length of a refused user name that is logged although an authenticator may accept tokens as user names. JSON
-/// Web Tokens are longer.
+/// Maximum length of a refused client's user name that may be logged if an authenticator accepts tokens as user names.
+/// JSON Web Tokens are longer, so they never appear in the log.
 const MAX_PLAIN_USERNAME_BYTES: usize = 64;
 
 /// Result of authenticating a client with an [`AccessPolicy`].
@@ -98,7 +98,8 @@ impl AccessPolicy {
             || authenticators.all(|authenticator| authenticator.may_log_usernames())
     }
 
-    /// Returns whether the password file or a managed user decides about a request.
+    /// Returns whether the request is a password login of a user who is in the password file or managed through the
+    /// admin API.
     fn has_user_of(&self, request: &ConnectRequest) -> bool {
         let user = request.username.as_deref();
         request.authentication.is_none() && user.is_some_and(|it| self.has_user(it))
@@ -172,7 +173,8 @@ impl AuthOutcome {
             AuthenticatorOutcome::Denied(Denial::Unavailable(cause))
                 if authenticator.plugin_name().is_some() =>
             {
-                // The client learns the denial, and a plugin's cause may name internal servers.
+                // The `Denial` is sent to the client. A plugin's error text may name internal servers, so only
+                // operators get it.
                 Self::Denied(
                     Denial::Unavailable("try again later".into()),
                     plugin().map(|it| format!("{it}: {cause}")),

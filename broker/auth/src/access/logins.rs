@@ -6,20 +6,23 @@ use super::{AccessPolicy, AllowAnonymous};
 use crate::{Login, LoginStatus, PasswordFile, UserGeneration};
 
 impl AccessPolicy {
-    /// Returns whether an earlier login is still valid. A new password doesn't affect it.
+    /// Returns whether an earlier login is still valid. Changing the password doesn't invalidate a login.
     ///
-    /// Only the source that has accepted a user can delete it. If the policy no longer has that source, the user name
-    /// decides, and the user's sessions survive a mistake in the configuration.
+    /// The status is `Deleted` only if the user was deleted from the source that accepted the login: the password file
+    /// or the managed users. If the policy no longer has that source, only the user name is checked, so that sessions
+    /// survive a mistake in the configuration.
     pub fn login_status(&self, login: Login, user: Option<&str>, is_local: bool) -> LoginStatus {
         let is_valid = match (login, user, self.file_users(), self.managed_users()) {
             (Login::PasswordFile(generation), Some(user), Some(users), _)
             | (Login::Managed(generation), Some(user), _, Some(users)) => {
                 return users.login_status(user, generation);
             }
-            // The client may have a certificate, although it didn't need one.
+            // The policy now requires a certificate. The client may have one even if it logged in without, so its login
+            // stays valid.
             _ if self.certificate_username.is_some() => true,
             (Login::Anonymous, ..) => self.admits_unverified(user, is_local),
-            // The password of this user is checked before any plugin is asked.
+            // A plugin accepted this login, but the name now belongs to a user with a password, for whom plugins are no
+            // longer asked.
             (Login::ExternalPassword, Some(user), ..) if self.has_user(user) => false,
             _ => self.still_admits(user, is_local),
         };
@@ -39,8 +42,9 @@ impl AccessPolicy {
             || self.admits_unverified(username, is_local)
     }
 
-    /// Returns the login of a client that another node has accepted. The password files of two nodes count deletions
-    /// independently, so the generation of their users is this node's.
+    /// Converts the login of a client that another node has accepted into a login for this node. Replaces the
+    /// `UserGeneration` of a password file user by the local one, because each node counts deleted users in its own
+    /// file.
     pub fn adopt_login(&self, login: Login, user: Option<&str>) -> Login {
         match (login, user.and_then(|user| self.password_login(user))) {
             (Login::Unknown, Some(own))
@@ -49,13 +53,15 @@ impl AccessPolicy {
         }
     }
 
-    /// Returns the likely login of a session that was stored without one. Such a session is older than all generations.
+    /// Guesses the login of a session that an older release stored without one. Assumes the first `UserGeneration`, so
+    /// any recorded deletion of the user ends the session.
     pub fn infer_login(&self, user: Option<&str>) -> Login {
         let first = UserGeneration::default();
         match user.and_then(|user| self.password_login(user)) {
             Some(Login::PasswordFile(_)) => Login::PasswordFile(first),
             Some(_) => Login::Managed(first),
-            // No source has the name, so its user was deleted before the update.
+            // Neither the password file nor another authenticator knows the name, so the user was deleted before the
+            // broker was upgraded.
             None if user.is_some()
                 && self.file_users().is_some()
                 && !self.still_admits(user, true) =>
@@ -82,7 +88,8 @@ impl AccessPolicy {
         is_match(full_name) || tenant::split_user(full_name).is_some_and(|(_, name)| is_match(name))
     }
 
-    /// Returns whether a plugin may put a client with this user name into a tenant, which changes the user's full name.
+    /// Returns whether a plugin may put a client with this user name into a tenant, which changes the user's full name
+    /// to `USER@TENANT`.
     pub fn plugin_may_choose_tenant(&self, user: &str) -> bool {
         self.tenancy.is_enabled()
             && self.tenancy.listener.is_none()
@@ -94,7 +101,8 @@ impl AccessPolicy {
                 .any(|source| source.plugin_name().is_some())
     }
 
-    /// Returns the login that the password of a user would give, or `None` if there is no such user.
+    /// Returns the `Login` that `user` gets by logging in with a password, or `None` if the user is neither in the
+    /// password file nor managed.
     fn password_login(&self, user: &str) -> Option<Login> {
         let in_file = self.file_users().and_then(|it| it.generation_of(user));
         let managed = || self.managed_users()?.generation_of(user);

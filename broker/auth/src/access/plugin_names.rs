@@ -6,8 +6,8 @@ use crate::{AccessRequest, Decision, Principal};
 impl AccessPolicy {
     /// Names the ACL plugin that has just failed for a request, such as "plugin acl".
     ///
-    /// Decisions don't carry their origin, so several ACL plugins have to be asked again. If none of them fails this
-    /// time, all are named.
+    /// A decision doesn't record which plugin made it, so if there are several ACL plugins, they are asked again. If
+    /// none of them fails this time, all are named.
     pub fn failed_plugin(&self, principal: &Principal, request: &AccessRequest<'_>) -> String {
         let plugins = self
             .authorizers
@@ -33,7 +33,7 @@ impl AccessPolicy {
         }
     }
 
-    /// Returns the cause of a refusal if all ACL plugins have abstained.
+    /// Returns the explanation for a request that is refused because no ACL plugin has allowed or denied it.
     pub fn no_plugin_allows(&self) -> String {
         match list(self.acl_plugins()) {
             Some(names) => format!("no plugin allows it: no decision by {names}"),
@@ -41,7 +41,8 @@ impl AccessPolicy {
         }
     }
 
-    /// Names the rules that a client got with its authentication, and the plugins that can have granted them.
+    /// Returns a description of the rules that a client was granted at login, such as "the rules granted at login by
+    /// plugin jwt".
     pub fn granted_rules_name(&self) -> String {
         match self.auth_plugins() {
             Some(names) => format!("the rules granted at login by {names}"),

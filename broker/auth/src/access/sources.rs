@@ -26,8 +26,8 @@ impl AccessPolicy {
         self
     }
 
-    /// Lets [`with_managed`](Self::with_managed) add users. With `ends_anonymous`, these users also end anonymous
-    /// access.
+    /// Lets [`with_managed`](Self::with_managed) add users. If `ends_anonymous` is set, adding users also turns off
+    /// anonymous access.
     #[must_use]
     pub fn accepting_managed_users(mut self, ends_anonymous: bool) -> Self {
         self.sources.uses_managed_users = true;
@@ -79,7 +79,8 @@ impl AccessPolicy {
         policy
     }
 
-    /// Returns whether there are rules for the short name of a tenant's user, but none for its full name.
+    /// Returns whether access rules exist for `short_name` (`USER`), but not for `full_name` (`USER@TENANT`) of a
+    /// tenant's user.
     pub fn has_rules_only_for(&self, short_name: &str, full_name: &str) -> bool {
         let rules = self.sources.combined_rules.as_deref().or(self.acl_file());
         rules.is_some_and(|rules| rules.names_user(short_name) && !rules.names_user(full_name))
@@ -124,7 +125,8 @@ impl AccessPolicy {
             && rules.is_none_or(|(new, old)| new.has_same_text(old))
     }
 
-    /// Returns whether all decisions come from the files and from managed users and rules.
+    /// Returns whether the policy uses no plugins, but only the password file, the ACL file and the managed users and
+    /// rules.
     fn uses_only_sources(&self) -> bool {
         let configured = self.sources.configured.as_deref().unwrap_or(self);
         configured.authenticators.len() == usize::from(self.sources.password_file.is_some())
@@ -142,14 +144,16 @@ impl AccessPolicy {
         self.sources.uses_managed_rules
     }
 
-    /// Returns whether the first managed user would end the anonymous access that this policy allows.
+    /// Returns whether the policy allows anonymous access now, but turns it off when the first user is created through
+    /// the admin API.
     pub fn is_anonymous_until_first_user(&self) -> bool {
         self.uses_managed_users()
             && self.sources.is_anonymous_automatic
             && self.anonymous != AllowAnonymous::No
     }
 
-    /// Returns whether a client with this user name logs in with the password of a managed user, if there is one.
+    /// Returns whether the password of `user` is looked up among the managed users: the policy uses them, and the
+    /// password file doesn't contain the name.
     fn checks_managed_password(&self, user: &str) -> bool {
         let file = self.password_file();
         self.uses_managed_users()

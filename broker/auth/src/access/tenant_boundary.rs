@@ -16,34 +16,39 @@ use crate::{
     RequestedSubscription,
 };
 
-/// Reason for a refusal at the boundary.
+/// Explanation for denying a topic below `$tenant/` to a client that belongs to no tenant.
 pub(super) const REFUSAL: &str = "topics below $tenant/ belong to tenants, so other clients need an access rule that names $tenant/; \
     wildcards, placeholders and plugins that allow everything do not count";
 
 /// First level of the topics of tenants.
 const ROOT: &str = "$tenant";
-/// Meaningless first level. Only its last character differs, so a plugin that takes the client ID `$t` as a prefix matches it too.
+/// First topic level without any meaning, used to detect plugins that allow `$tenant` only by accident. It differs from
+/// `$tenant` only in its last character, so a rule that uses the client ID `$t` as a topic prefix matches both.
 const DECOY_ROOT: &str = "$tenan_";
-/// Common start of both roots.
+/// Common prefix of the topic levels [`ROOT`] and [`DECOY_ROOT`].
 const STEM: &str = "$tenan";
-/// Replacement for a name that contains [`STEM`].
+/// Text that replaces a client ID, user name or attribute containing [`STEM`] when plugins are asked about a topic
+/// below `$tenant/`.
 const MASK: &str = "(masked)";
 
-/// Returns whether a topic or topic filter is reserved for tenants. The bare root is, because an answer about it may be cached for
-/// `$tenant/#`.
+/// Returns whether a topic or topic filter is reserved for tenants. This includes the topic `$tenant` itself, because a
+/// decision about it may be cached for all of `$tenant/#`.
 #[inline]
 pub(super) fn contains(topic: &[u8]) -> bool {
     matches!(topic.strip_prefix(ROOT.as_bytes()), Some([] | [b'/', ..]))
 }
 
-/// Returns whether the client is subject to rules that deny the topics of tenants unless they name them.
+/// Returns whether the broker's own rules (ACL file, managed or granted at login) apply to the client. These rules
+/// allow topics below `$tenant/` only if they name this prefix literally.
 pub(super) fn has_literal_rules(authorizers: &[Arc<dyn Authorizer>], client: &Principal) -> bool {
-    // A plugin may have inserted the client's names into the rules before it granted them.
+    // Granted rules don't count if a name of the client resembles `$tenant`, because the authentication plugin may have
+    // built the rules from that name.
     let has_granted_rules = client.granted_rules().is_some() && !supplies_root(client);
     has_granted_rules || authorizers.iter().any(|rules| rules.is_name_based())
 }
 
-/// Turns the response with which the rules have `allowed` a request into a refusal, unless the grant is deliberate.
+/// Turns the `allowed` response for a topic below `$tenant/` into a denial, unless a rule or plugin allows this prefix
+/// explicitly, and not just through a wildcard or placeholder.
 pub(super) fn restrict(
     authorizers: &[Arc<dyn Authorizer>],
     client: &Principal,
@@ -59,11 +64,13 @@ pub(super) fn restrict(
     if decision == Decision::Allow && !supplies_root(client) {
         return allowed;
     }
-    // This also removes the filter for which the plugin wants its answer cached.
+    // `combine` also drops the topic filter for which the plugin wants its response cached, so the result is cached for
+    // this topic only.
     combine(allowed, decision.into())
 }
 
-/// Decides whether a subscription may pass the boundary. Each of its messages is checked again.
+/// Decides whether a client without a tenant may subscribe to a filter below `$tenant/`. Each message of the
+/// subscription is authorized again at delivery.
 pub(super) fn subscribe(
     authorizers: &[Arc<dyn Authorizer>],
     client: &Principal,
@@ -75,13 +82,15 @@ pub(super) fn subscribe(
     ask_plugins(authorizers, client, |plugin, client| {
         match subscription.share {
             None => plugin.subscribe(client, subscription),
-            // A member that may read nothing would still attract the messages of a tenant's group from other nodes.
+            // Shared subscriptions need a stricter check: other nodes would route messages of the tenant's group to
+            // this member even if it may read none of them.
             Some(_) => probe_membership(plugin, client, subscription),
         }
     })
 }
 
-/// Allows a request if any plugin does so for the client with masked names.
+/// Returns `Allow` if `ask` does so for any plugin. The plugins see [`MASK`] instead of each name of the client that
+/// resembles `$tenant`.
 fn ask_plugins(
     plugins: &[Arc<dyn Authorizer>],
     client: &Principal,
@@ -141,7 +150,8 @@ fn probe_membership(
     }
 }
 
-/// Allows a topic or topic filter if `ask` allows it, but not its counterpart below [`DECOY_ROOT`].
+/// Returns `Allow` if `ask` allows `topic` below `$tenant`, but doesn't allow the same topic below the meaningless
+/// level [`DECOY_ROOT`]. This excludes plugins that allow everything.
 fn probe(topic: &str, ask: impl Fn(&str) -> Option<Decision>) -> Decision {
     let decision = ask(topic).unwrap_or(Decision::Deny);
     if decision != Decision::Allow {
@@ -154,7 +164,8 @@ fn probe(topic: &str, ask: impl Fn(&str) -> Option<Decision>) -> Decision {
     }
 }
 
-/// Returns whether a placeholder could turn the client ID, the user name or an attribute into a root.
+/// Returns whether the client ID, the user name or an attribute contains `$tenan`, so that a rule with a placeholder
+/// could match `$tenant` by accident.
 fn supplies_root(client: &Principal) -> bool {
     let mut attributes = client
         .details()
@@ -165,7 +176,8 @@ fn supplies_root(client: &Principal) -> bool {
         || attributes.any(|(_, value)| has_stem(value))
 }
 
-/// Searches the whole name in any case, because plugins may split, trim or convert names.
+/// Returns whether `name` contains [`STEM`] at any position, ignoring case, because plugins may split, trim or convert
+/// names.
 fn has_stem(name: &str) -> bool {
     let mut parts = name.as_bytes().windows(STEM.len());
     parts.any(|part| part.eq_ignore_ascii_case(STEM.as_bytes()))

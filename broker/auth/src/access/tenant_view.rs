@@ -9,7 +9,8 @@ use crate::principal::Principal;
 use crate::request::{AccessRequest, RequestedSubscription};
 use crate::tenancy::Tenancy;
 
-/// Returns the client with the [full name](Tenancy::full_name) of its user, which selects the user's rules.
+/// Returns the client with its user name replaced by the [full name](Tenancy::full_name) `USER@TENANT`, by which access
+/// rules are looked up.
 #[inline]
 pub(super) fn client<'a>(tenancy: &Tenancy, client: &'a Principal) -> Cow<'a, Principal> {
     match tenancy.user_of(client) {
@@ -43,7 +44,7 @@ pub(super) fn subscription<'a>(
     }
 }
 
-/// Adds the prefix to the filter for which a response may be cached.
+/// Prepends the topic prefix of the client's tenant to the topic filter for which a response may be cached.
 pub(super) fn response(client: &Principal, mut response: AccessResponse) -> AccessResponse {
     if let Validity::For {
         scope: Some(scope), ..

@@ -2,7 +2,7 @@
 
 use crate::rules::{AccessMode, InvalidFilter, Rule, RuleKind};
 
-/// Rule of an ACL file, or a managed rule.
+/// Rule of an ACL file, or a rule that is managed through the admin API.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AclRule {
     /// Clients to which the rule applies.
@@ -42,13 +42,13 @@ pub enum RuleAccess {
 }
 
 impl RuleAccess {
-    /// Parses the word of a managed rule.
+    /// Parses the access type of a rule that is managed through the admin API, such as `read` or `deny`.
     pub fn from_word(word: &str) -> Option<Self> {
         let all = [Self::Read, Self::Write, Self::ReadWrite, Self::Deny];
         all.into_iter().find(|access| access.as_str() == word)
     }
 
-    /// Returns the word that ACL files use.
+    /// Returns the keyword for this access type in ACL files, such as `readwrite`.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Read => "read",
@@ -65,7 +65,7 @@ impl AclRule {
     /// Checks that the topic is a valid filter.
     ///
     /// # Errors
-    /// Returns the problem of the filter.
+    /// The topic is not a valid topic filter.
     pub fn check(&self) -> Result<(), InvalidFilter> {
         self.compile().map(drop)
     }

@@ -26,9 +26,9 @@ pub(super) struct SubscribeRule {
 /// Subscriptions to which a line applies. The filter of a shared subscription includes `$share/GROUP/`.
 #[derive(Debug)]
 enum Subscriptions {
-    /// Filters that match no more topics than this pattern.
+    /// Topic filters that match only topics which this pattern also matches.
     Within(Rule),
-    /// This filter only.
+    /// Exactly this topic filter, compared as text.
     Exact(Box<str>),
     /// Filters with `+` or `#`.
     WithWildcards,
@@ -72,7 +72,8 @@ impl SubscribeRule {
         match &self.subscriptions {
             Subscriptions::Within(rule) => match TopicFilter::new_bounded(filter, usize::MAX) {
                 Ok(filter) => rule.coverage(principal.names(), filter) == Coverage::All,
-                // The prefix of a shared subscription has made the filter too long.
+                // The filter is too long with its `$share/GROUP/` prefix and can't be compared. To be safe, only
+                // denying lines apply to it.
                 Err(_) => !self.allows,
             },
             Subscriptions::Exact(text) => **text == *filter,
@@ -82,7 +83,7 @@ impl SubscribeRule {
 }
 
 impl SubscribeRules {
-    /// Adds a line for a user, or for anonymous clients.
+    /// Adds a `subscribe` line for a user, or for anonymous clients.
     pub fn add(&mut self, username: Option<&str>, rule: SubscribeRule) {
         match username {
             None => self.anonymous.push(rule),

@@ -23,7 +23,7 @@ pub struct PasswordAuthenticator {
     pool: Arc<HashingPool>,
     verified: Arc<VerifiedCache>,
     had_users: bool,
-    /// Creates the login of a verified user.
+    /// Constructor for the `Login` of a verified user: `Login::PasswordFile` or `Login::Managed`.
     login: fn(UserGeneration) -> Login,
 }
 
@@ -45,7 +45,7 @@ impl PasswordAuthenticator {
         })
     }
 
-    /// Marks the users as managed ones.
+    /// Makes the authenticator report logins as `Login::Managed`, for users that are managed through the admin API.
     pub(crate) fn into_managed(self) -> Self {
         let login = Login::Managed;
         Self { login, ..self }
@@ -58,7 +58,7 @@ impl PasswordAuthenticator {
         Self { had_users, ..self }
     }
 
-    /// Returns the users.
+    /// Returns the password file with the users that this authenticator accepts.
     pub fn file(&self) -> &PasswordFile {
         &self.file
     }
@@ -98,7 +98,8 @@ impl PasswordAuthenticator {
             return candidate.verify(password).map_err(unavailable);
         }
         let tag = self.verified.tag(username, password, candidate.hash);
-        // An unknown name borrows the hash of another user, with which it may have been cached before it was deleted.
+        // Skips the cache for unknown users. They are checked against another user's hash, which could match a cache
+        // entry from before the unknown user was deleted.
         let tag = candidate.exists.then_some(tag);
         if self.is_verified(tag) {
             return Ok(true);
@@ -125,8 +126,9 @@ impl PasswordAuthenticator {
         let matches = result
             .ok_or("the broker is shutting down")?
             .map_err(unavailable)?;
-        // Only a client that is still waiting fills the cache. Otherwise, it could leave before a wrong password counts
-        // towards a ban, and learn from the speed of its next attempt whether the password was right.
+        // The cache is filled here and not in the blocking task, so only for clients that are still connected.
+        // Otherwise, an attacker could disconnect before a wrong password counts towards a ban, and learn from the
+        // speed of the next attempt whether the password was right.
         if let Some(tag) = tag.filter(|_| matches) {
             self.verified.insert(tag, Instant::now());
         }

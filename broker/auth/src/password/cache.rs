@@ -36,7 +36,7 @@ struct Entries {
     by_age: VecDeque<(Instant, CredentialsTag)>,
 }
 
-/// Omits the key and the entries.
+/// Formats the cache without its HMAC key and entries, which are secret.
 impl std::fmt::Debug for VerifiedCache {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("VerifiedCache").finish_non_exhaustive()

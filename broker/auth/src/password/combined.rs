@@ -6,7 +6,8 @@ use std::sync::Arc;
 use super::authenticator::PasswordAuthenticator;
 use crate::{Authenticator, AuthenticatorOutcome, BoxFuture, ConnectRequest};
 
-/// Authenticates managed users and the users of a password file. The file decides about a name that both have.
+/// Authenticates managed users and the users of a password file. If both contain a name, only the password file is
+/// used.
 ///
 /// Two authenticators in a chain would compute two hashes for each login of a user of the second one.
 pub(crate) struct CombinedPasswords {

@@ -8,13 +8,15 @@ use crate::UserGeneration;
 
 const PREFIX: &str = "# deleted user ";
 
-/// Returns the user name of such a comment, and the generation of the next user with this name.
+/// Parses a `# deleted user NAME:COUNT` comment of a password file. Returns the name, and the generation that the next
+/// user with this name gets.
 pub(super) fn parse(line: &str) -> Option<(&str, UserGeneration)> {
     let (user, count) = line.trim().strip_prefix(PREFIX)?.split_once(':')?;
     Some((user, UserGeneration::new(count.parse().ok()?)))
 }
 
-/// Returns the text of a password file with one more deletion of `user`.
+/// Returns the text of a password file in which the `# deleted user` comment for `user` is added, or its count is
+/// incremented.
 pub(super) fn record(text: &str, user: &str) -> String {
     let (mut new, mut generation) = (String::new(), UserGeneration::default());
     for line in text.lines() {

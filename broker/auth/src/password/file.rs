@@ -30,13 +30,14 @@ pub struct PasswordFile {
     users: HashMap<Box<str>, u32, RandomState>,
     /// Password hashes. Contains a dummy hash if the file has no users, so it is never empty.
     hashes: Vec<PasswordHash>,
-    /// Generations of user names, unless they have the first one.
+    /// Current generation of each user name that has been deleted before. All other names have the default generation.
     generations: HashMap<Box<str>, UserGeneration, RandomState>,
     /// Users whose lines are invalid. They can't log in, but aren't deleted.
     skipped: HashSet<Box<str>, RandomState>,
-    /// Whether the text is empty or ends within a line, as after a failed save. Missing users may then return.
+    /// Whether the text is empty or ends within a line, as after a failed save. Missing users then don't count as
+    /// deleted.
     is_truncated: bool,
-    /// Last complete version of a truncated file.
+    /// Last complete version of the password file, if the current version is truncated.
     complete: Option<Arc<PasswordFile>>,
     problems: Vec<FileError>,
     /// SHA-256 of the file's text. `None` for managed users.
@@ -72,7 +73,7 @@ impl PasswordFile {
     /// Reads the file again. Returns this value if the text is unchanged.
     ///
     /// # Errors
-    /// As for [`load`](Self::load).
+    /// If the file cannot be read, is larger than 64 MiB, or has lines but no valid one.
     pub fn reload(self: &Arc<Self>, file: &Path) -> Result<Arc<Self>, FileError> {
         let text = read_text(file, MAX_FILE_BYTES)?;
         if self.digest == Some(Sha256::digest(&text).into()) {
@@ -80,7 +81,8 @@ impl PasswordFile {
         }
         let mut new = Self::parse_usable(file, &text)?;
         if let Some(complete) = &self.complete {
-            // The sessions of missing users were kept. Only those that return with their password get them back.
+            // Users that were missing from the truncated file have kept their sessions. A user that reappears with a
+            // different password hash gets a new generation, so that it doesn't inherit these sessions.
             let missing = complete.users().filter(|user| !self.contains_user(user));
             for user in missing {
                 if new
@@ -98,7 +100,7 @@ impl PasswordFile {
         Ok(Arc::new(new))
     }
 
-    /// Returns whether both values were parsed from the same text.
+    /// Returns whether `self` and `other` were parsed from identical file contents.
     pub(crate) fn has_same_text(&self, other: &Self) -> bool {
         self.digest.is_some() && self.digest == other.digest
     }
@@ -238,7 +240,8 @@ impl PasswordFile {
         users.filter(move |user| status(user) == LoginStatus::Deleted)
     }
 
-    /// Returns whether the file has lost users since it was last read, and looks as if saving it had failed.
+    /// Returns whether the file looks truncated, as after a failed save, and has fewer users than its last complete
+    /// version.
     pub fn has_lost_users(&self) -> bool {
         let complete = self.complete.as_ref();
         complete.is_some_and(|it| it.users.len() > self.users.len())

@@ -7,10 +7,10 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 
 use super::hash::{HashError, salted_sha512};
 
-/// Characters that need no quotes in shells, URLs and spreadsheets, without 0, 1, l and o. Their number divides 256, so all
-/// are equally likely.
+/// Characters of generated passwords. They need no quotes in shells, URLs and spreadsheets, and exclude the easily
+/// confused 0, 1, l and o. Their number divides 256, so a random byte selects each with equal probability.
 const ALPHABET: &[u8; 32] = b"23456789abcdefghijkmnpqrstuvwxyz";
-/// Number of characters, each with 5 random bits.
+/// Number of characters of a generated password. Each character contains 5 random bits.
 const LENGTH: usize = 28;
 /// Salt length that Mosquitto expects.
 const SALT_BYTES: usize = 12;

@@ -25,8 +25,8 @@ const MAX_VERIFIED: usize = 400_000;
 /// Computes slow password hashes on blocking threads, with limited concurrency and a bounded queue.
 ///
 /// All listeners share the pool. It limits the CPU time and memory (19 MiB for an argon2id hash) that clients with
-/// wrong passwords can use. Each network has a queue of its own, and only as many of its clients as there are slots
-/// compete with other networks. Many clients from one network therefore hardly delay the others.
+/// wrong passwords can use. Clients first wait in a queue for their IP network, which lets only `concurrent` of them
+/// into the shared queue. Many clients from one network therefore hardly delay the others.
 #[derive(Debug)]
 pub struct HashingPool {
     concurrent: usize,
@@ -35,22 +35,23 @@ pub struct HashingPool {
     /// One permit for each client whose password may be verified or wait for verification at the same time.
     queue_slots: Semaphore,
     max_waiting: usize,
-    /// Recent duration of a hash.
+    /// Moving average of the time needed to compute one password hash.
     hash_time: Mutex<Duration>,
-    /// Results of hashes. An entry depends on its user's hash, so it stays valid when other users or rules change.
+    /// Cache of successfully verified credentials. An entry depends only on its own user's password hash, so it stays
+    /// valid when other users or rules change.
     verified: OnceLock<Arc<VerifiedCache>>,
-    /// Queue of each network. Its number of permits is the number of hashes that may be computed at a time. Each client
-    /// that is being verified or waiting holds a reference. Queues without references are removed before the map
-    /// grows.
+    /// Queue of waiting clients for each IP network. Its number of permits is the number of hashes that may be computed
+    /// at a time. Each client that is being verified or waiting holds a reference. Queues without references are
+    /// removed before the map grows.
     // Locked only to look up the queue of a network.
     network_queues: Mutex<HashMap<Option<IpAddr>, Weak<Semaphore>>>,
 }
 
-/// Clients whose passwords are being verified or wait for it.
+/// Number of clients whose password verification is running or queued, and the time needed to finish them all.
 #[derive(Clone, Copy, Debug)]
 pub struct HashingBacklog {
     pub clients: usize,
-    /// Estimated time until all their passwords are verified.
+    /// Estimated time until the passwords of all waiting clients are verified.
     pub duration: Duration,
 }
 
@@ -80,7 +81,7 @@ impl HashingPool {
         }
     }
 
-    /// Returns the clients that are waiting now.
+    /// Returns how many clients are waiting for password verification, and the estimated time to verify them all.
     pub fn backlog(&self) -> HashingBacklog {
         let clients = self.concurrent + self.max_waiting - self.queue_slots.available_permits();
         let rounds = u32::try_from(clients / self.concurrent).unwrap_or(u32::MAX);
@@ -144,7 +145,7 @@ impl Slot<'_> {
             (result, start.elapsed())
         });
         let (result, duration) = result.await.ok()?;
-        // The average smooths out files with several kinds of hashes.
+        // Uses a moving average, because a password file can mix hash formats with different costs.
         let mut average = self.hash_time.lock();
         *average = if average.is_zero() {
             duration

@@ -16,11 +16,13 @@ use crate::client_names::ClientNames;
 /// Finds the rules of a set that apply to a topic or topic filter, without visiting the others.
 #[derive(Debug)]
 pub(super) struct RuleIndex {
-    /// Rules of each [`RuleKind`], as they apply to names that are valid levels.
+    /// One trie of rules for each [`RuleKind`]. Its placeholders only match client IDs and user names that are valid
+    /// topic levels.
     kinds: [Trie; 4],
-    /// Deny rules in which a placeholder acts as `+`, for each kind of denial and each value of [`InvalidNames`].
+    /// Tries of deny rules for clients whose client ID or user name is not a valid topic level, with `+` in place of
+    /// the placeholder for that name. Indexed by the kind of denial, then by [`InvalidNames`].
     widened: [[Trie; 4]; 2],
-    /// Maximum size of the rules, before names are inserted.
+    /// Maximum length, number of levels and number of placeholders among all rules, before placeholders are replaced.
     largest: RuleSize,
 }
 
@@ -77,7 +79,8 @@ impl RuleIndex {
         first(rules, candidates, |rule| rule.matches(client, topic))
     }
 
-    /// Returns the greatest coverage of `filter` by a single rule of this kind.
+    /// Returns `All` if a single rule of this kind matches all topics of `filter`, `Mixed` if rules may match some of
+    /// them, and otherwise `None`.
     pub fn coverage(
         &self,
         rules: &[Rule],
@@ -100,7 +103,8 @@ impl RuleIndex {
         }
     }
 
-    /// Returns the first rule of this kind for which [`Rule::is_excluded_by_name`] holds.
+    /// Returns the first rule of this kind that would match `topic` if a client ID or user name with `/`, `+` or `#`
+    /// could replace its placeholder ([`Rule::is_excluded_by_name`]).
     pub fn first_excluded<'r>(
         &self,
         rules: &'r [Rule],
@@ -121,11 +125,13 @@ impl RuleIndex {
             let candidates = self.kinds[kind as usize].candidates(query);
             return first(rules, candidates, is_excluded);
         }
-        // An invalid filter counts as matching every topic, so this search usually ends at the first placeholder.
+        // A name of the client may turn rules into invalid filters, which the trie can't find. Such a filter counts as
+        // matching every topic, so this linear search usually ends at the first rule with a placeholder.
         rules.iter().find(|rule| rule.is(kind) && is_excluded(rule))
     }
 
-    /// Returns whether inserting `name` leaves each rule a valid filter without further wildcards.
+    /// Returns whether every rule stays a valid topic filter, without additional wildcards, if `name` replaces its
+    /// placeholders.
     fn keeps_filters_valid(&self, name: &str) -> bool {
         let largest = &self.largest;
         !name.contains(['+', '#', '\0'])
@@ -156,7 +162,7 @@ impl RuleIndex {
     }
 }
 
-/// Returns the earliest of the candidates that applies.
+/// Returns the first rule in `rules` whose index is among `candidates` and for which `applies` returns `true`.
 fn first(
     rules: &[Rule],
     candidates: impl Iterator<Item = usize>,

@@ -4,7 +4,7 @@ use super::kind::InvalidNames;
 use super::rule::{Part, Rule};
 use super::trie::{CLIENT_ID, END, MULTI_LEVEL, SINGLE_LEVEL, USERNAME};
 
-/// Returns the key of a rule for clients whose names are valid topic levels.
+/// Returns the trie key of a rule, for clients whose client ID and user name are valid topic levels.
 pub(super) fn key(rule: &Rule) -> Vec<u8> {
     let mut key = Vec::new();
     for part in rule.parts() {
@@ -25,8 +25,9 @@ pub(super) fn key(rule: &Rule) -> Vec<u8> {
     key
 }
 
-/// Returns the key of a deny rule in which each level with an invalid name is a `+`. Returns `None` if the rule has no
-/// such level, or needs a user name that the client lacks.
+/// Converts the trie key of a deny rule for a client whose `names` are not valid topic levels: each level with a
+/// placeholder for such a name becomes `+`. Returns `None` if the rule has no such level, or needs a user name that the
+/// client lacks.
 pub(super) fn widened(key: &[u8], names: InvalidNames) -> Option<Vec<u8>> {
     let is_invalid = |level: &[u8]| {
         names.has_client_id() && level.contains(&CLIENT_ID)

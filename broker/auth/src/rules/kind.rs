@@ -3,7 +3,8 @@
 use crate::Action;
 use crate::client_names::ClientNames;
 
-/// Effect of a rule. `readwrite` and `deny` rules have two kinds.
+/// Effect of a rule. A `readwrite` rule counts as both `Read` and `Write`, and a `deny` rule as both `DenyRead` and
+/// `DenyWrite`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RuleKind {
     DenyRead,
@@ -15,7 +16,7 @@ pub(crate) enum RuleKind {
 impl RuleKind {
     pub(super) const ALL: [Self; 4] = [Self::DenyRead, Self::DenyWrite, Self::Read, Self::Write];
 
-    /// Returns the kind of the rules that deny the same action.
+    /// Returns `DenyRead` for the kinds about reading, and `DenyWrite` for the kinds about writing.
     #[inline]
     pub(super) fn denying(self) -> Self {
         match self {
@@ -42,7 +43,7 @@ impl RuleKind {
 /// Names of a client that aren't valid topic levels. In a deny rule, a level with such a name acts as `+`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum InvalidNames {
-    /// The client ID, and the client has no user name.
+    /// The client ID is not a valid topic level, and the client has no user name.
     AnonymousClientId,
     ClientId,
     Username,
@@ -57,7 +58,7 @@ impl InvalidNames {
         Self::Both,
     ];
 
-    /// Returns `None` if all names of the client are valid levels.
+    /// Returns which of client ID and user name are not valid topic levels, or `None` if neither is invalid.
     pub(super) fn of(client: &ClientNames) -> Option<Self> {
         let username = client.username().map(|_| client.username_is_level());
         match (client.client_id_is_level(), username) {

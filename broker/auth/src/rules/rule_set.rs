@@ -55,7 +55,8 @@ impl RuleSet {
         }
     }
 
-    /// Returns the first rule of this kind for which [`Rule::is_excluded_by_name`] holds.
+    /// Returns the first rule of this kind that would match `topic` if a client ID or user name with `/`, `+` or `#`
+    /// could replace its placeholder ([`Rule::is_excluded_by_name`]).
     pub(crate) fn first_excluded(
         &self,
         kind: RuleKind,
@@ -70,7 +71,8 @@ impl RuleSet {
         }
     }
 
-    /// Returns the first deny pattern of this kind that matches `topic` if a name with `/` stands for several levels.
+    /// Returns the first deny pattern of this kind that matches `topic` if a client ID or user name with `/` is
+    /// inserted as several topic levels.
     #[inline]
     fn first_spanning_denial(
         &self,
@@ -84,8 +86,8 @@ impl RuleSet {
         self.first_excluded(kind, client, topic)
     }
 
-    /// Returns the coverage by deny rules, including those that [`first_spanning_denial`](Self::first_spanning_denial)
-    /// finds.
+    /// Returns whether deny rules match all, some or none of the topics of `filter`. Includes patterns in which a
+    /// client ID or user name with `/` is inserted as several topic levels.
     fn deny_coverage(&self, client: &ClientNames, filter: TopicFilter<'_>) -> Coverage {
         let kind = RuleKind::DenyRead;
         let spanning = match TopicName::new(filter.as_str()) {
@@ -107,7 +109,7 @@ impl RuleSet {
         }
     }
 
-    /// Returns either the deny rules or the allow rules.
+    /// Returns all deny rules if `kind` denies access, and otherwise all allow rules.
     #[inline]
     fn section(&self, kind: RuleKind) -> &[Rule] {
         let (deny, allow) = self.rules.split_at(self.deny_count);
@@ -176,7 +178,8 @@ pub(crate) fn coverage(
     }
 }
 
-/// Returns the greatest of the coverages. If only several rules together match all topics, the result is `Mixed`.
+/// Returns the widest of the coverages of single rules, in the order `None`, `Mixed`, `All`. If only several rules
+/// together match all topics, the result is `Mixed`.
 fn greatest(coverages: impl Iterator<Item = Coverage>) -> Coverage {
     let mut total = Coverage::None;
     for coverage in coverages {

@@ -11,7 +11,8 @@
 
 use std::ops::Range;
 
-// Tokens are bytes that never occur in UTF-8. They sort after all text.
+// Tokens in trie keys, which stand for the end of a filter, wildcards and placeholders. These bytes never occur in
+// UTF-8, and sort after all text.
 pub(super) const END: u8 = 0xFB;
 pub(super) const MULTI_LEVEL: u8 = 0xFC;
 pub(super) const SINGLE_LEVEL: u8 = 0xFD;
@@ -43,7 +44,7 @@ pub(super) struct Query<'a> {
     pub client_id: Option<&'a str>,
     /// Replacement of `%u`. With `None`, rules with this placeholder are skipped.
     pub username: Option<&'a str>,
-    /// Whether wildcards in `text` match the levels of rules. Otherwise, only wildcards of rules match them.
+    /// Whether a `+` or `#` in `text` matches any level of a rule. If `false`, it only matches a wildcard of a rule.
     pub expands_wildcards: bool,
     /// Whether to skip rules that start with a placeholder whose replacement starts with `$`.
     pub skips_system_names: bool,
@@ -159,7 +160,8 @@ impl Iterator for Candidates<'_> {
 }
 
 impl Query<'_> {
-    /// Returns a byte of the text. As in keys, a `/` follows the last level.
+    /// Returns the byte of the query's text at `offset`. The text is treated as if it ended with `/`, like the keys of
+    /// the trie.
     fn byte_at(&self, offset: usize) -> Option<u8> {
         let byte = self.text.as_bytes().get(offset).copied();
         byte.or((offset == self.text.len()).then_some(b'/'))

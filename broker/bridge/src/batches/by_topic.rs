@@ -9,9 +9,10 @@ use crate::system::mapper::TransitMessage;
 /// Messages that wait for a request, in a queue for each topic. The caller bounds their number.
 #[derive(Default)]
 pub(super) struct TopicQueues {
-    /// Queues of the topics that are free and have messages, or are taken.
+    /// Message queue of each topic that has waiting messages or is in use by a request. The queue of a topic in use may
+    /// be empty.
     queues: HashMap<String, VecDeque<TransitMessage>, RandomState>,
-    /// Free topics with messages, in the order of their turns.
+    /// Topics that have waiting messages and are not in use by a request, in the order in which they are served.
     free: VecDeque<String>,
     len: usize,
     memory_bytes: usize,
@@ -44,8 +45,10 @@ impl TopicQueues {
         self.queues.insert(message.topic.clone(), [message].into());
     }
 
-    /// Returns topics and messages for one of `requests` that can start now. The topics are taken until they are
-    /// [released](Self::release). `fits` gets the batch after each new message, and returns whether that may stay.
+    /// Removes the messages for one request, and returns them with their topics. `requests` is the number of requests
+    /// that can start now and share the available topics. No other request gets the returned topics until they are
+    /// [released](Self::release). `fits` is called after each added message, and returns whether the batch is still
+    /// within its limits.
     ///
     /// A batch gets many messages of few topics, which leaves the other topics to other requests.
     pub fn take(
@@ -82,7 +85,8 @@ impl TopicQueues {
         (self.free.drain(..topics).collect(), batch)
     }
 
-    /// Frees a topic whose taken messages are all delivered or skipped.
+    /// Makes a topic available to other requests, after all its messages from [`take`](Self::take) were delivered or
+    /// skipped.
     pub fn release(&mut self, topic: String) {
         if self.queues.get(&topic).is_none_or(VecDeque::is_empty) {
             self.queues.remove(&topic);

@@ -14,7 +14,8 @@ use crate::system::kind::LogEvent;
 use crate::system::life_cycle::Context;
 use crate::system::mapper::TransitMessage;
 
-/// Source and destination of messages, which all lanes of a remote system share.
+/// State that all concurrent requests to a remote system share: the source of the messages and the protocol that sends
+/// them.
 pub(super) struct Ends<P> {
     pub context: Context,
     pub source: BatchSource,
@@ -36,14 +37,15 @@ struct Batch<R> {
     request: R,
 }
 
-/// Sequence of requests, of which at most one is open.
+/// Sends batches to a remote system, one request at a time. A remote system has one lane for each concurrent request.
 pub(super) struct Lane<P: BatchProtocol> {
-    /// Topics that other lanes can't use until this one is idle.
+    /// Topics of this lane's messages. To keep the order within a topic, no other lane may send them until this lane is
+    /// idle.
     pub topics: Vec<String>,
     /// Batches that the remote system has not accepted yet: a single one, or the remaining parts of a batch that
     /// needs several requests. The first one is being sent or will be sent next.
     batches: VecDeque<Batch<P::Request>>,
-    /// Outcome of sending the first batch.
+    /// Future for the outcome of the request in progress, which contains the first entry of `batches`.
     open_request: Option<PendingOutcome>,
     /// Time at which the open request was sent.
     sent_at: Monotonic,
@@ -54,7 +56,8 @@ pub(super) struct Lane<P: BatchProtocol> {
     is_failing: bool,
     /// Error of the last request, if it will be sent again and one of its messages can be the cause.
     blocking_error: Option<String>,
-    /// Set while an operator waits for a message to be skipped: the number of batches behind the one that has failed.
+    /// Set while the lane splits a failed batch to find the message that an operator wants to skip. Contains the number
+    /// of batches that were queued behind the failed one.
     search: Option<usize>,
 }
 
@@ -119,7 +122,7 @@ impl<P: BatchProtocol> Lane<P> {
 
     /// Starts the search for the message that an operator wants to skip.
     pub fn start_search(&mut self, now: Monotonic) {
-        // The unchanged request comes first, because the remote system may have recovered.
+        // Retries the whole batch once before splitting it, because the remote system may have recovered.
         self.search
             .get_or_insert(self.batches.len().saturating_sub(1));
         self.retry_at = now;
@@ -144,7 +147,7 @@ impl<P: BatchProtocol> Lane<P> {
             starts.push(start);
             start += ends.protocol.request_len(&messages[start..]).max(1);
         }
-        // Each batch is added at the front.
+        // `add_batch` prepends to the queue, so iterate in reverse to keep the order of the messages.
         for start in starts.into_iter().rev() {
             self.add_batch(ends, now, messages.drain(start..).collect());
         }
@@ -241,8 +244,8 @@ impl<P: BatchProtocol> Lane<P> {
         }
     }
 
-    /// Handles a failure of the first batch that one of its messages may have caused. In a search for that message, it
-    /// splits the batch or skips its only message.
+    /// Handles a failure of the first batch that one of its messages may have caused. If an operator has asked to skip
+    /// that message, splits the batch or skips its only message. Otherwise schedules a retry.
     fn on_failed(&mut self, ends: &mut Ends<P>, now: Now, error: &str, after: Option<Duration>) {
         self.blocking_error = Some(error.to_owned());
         let is_searched = self.search.is_some_and(|later| self.batches.len() > later);

@@ -23,7 +23,7 @@ pub trait BatchProtocol: Send + 'static {
         Ok(())
     }
 
-    /// Returns how many of the first messages can share a request. The others are sent in later requests.
+    /// Returns how many messages at the start of `messages` can share a request. The others are sent in later requests.
     fn request_len(&self, messages: &[TransitMessage]) -> usize {
         messages.len()
     }

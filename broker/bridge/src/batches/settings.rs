@@ -22,7 +22,8 @@ const MAX_BATCH_MESSAGES: u16 = 10_000;
 const MAX_BATCH_DELAY: Duration = Duration::from_secs(3600);
 /// Maximum value of the setting `concurrency`.
 const MAX_CONCURRENCY: u16 = 256;
-/// Minimum window with concurrent requests, which leaves room for the messages of a slow topic even if batches are small.
+/// Minimum limit for unacknowledged messages from the local broker if `concurrency` is above 1. With small batches, the
+/// messages of one slow topic would otherwise use up the limit and block other topics.
 const MIN_CONCURRENT_WINDOW: u16 = 1000;
 
 /// Settings of a remote system that receives messages in batches, without those of its protocol.
@@ -40,7 +41,8 @@ pub struct BatchSettings {
     /// Maximum time that a message waits for a batch to fill. 0 sends available messages at once. At most 1 h, default
     /// 100 ms.
     pub batch_delay: Duration,
-    /// Maximum number of open requests, each with other topics. 1 to 256, default 1. Connectors always have one.
+    /// Maximum number of concurrent requests. Each topic is in at most one of them. 1 to 256, default 1. Connectors
+    /// always send one request at a time.
     pub concurrency: u16,
     /// Delay before a batch is sent again. Default 1 s, growing to 30 s. A delay that the remote system has requested
     /// replaces this delay, but can't reduce it below `restart.base`.

@@ -168,9 +168,11 @@ impl BatchSource {
         self.intake.acknowledgements().send(self.local.connection())
     }
 
-    /// Sends the acknowledgements that wait for earlier messages, so that a slow topic only fills the window with its own.
+    /// Acknowledges finished messages without waiting for earlier ones, so that a slow topic doesn't keep the messages
+    /// of other topics unacknowledged and exhaust the Receive Maximum.
     pub fn acknowledge_out_of_order(&mut self) {
-        // After a crash, a skipped message would otherwise be sent again without the later ones of its topic.
+        // Waits until all dead letters are stored, because their skipped messages are still unacknowledged. After a
+        // crash, such a message would otherwise be redelivered without the later messages of its topic.
         if !self.has_dead_letters()
             && let Some(local) = self.local.connection()
         {
@@ -190,13 +192,13 @@ impl BatchSource {
             .log_dropped_qos_0(self.context.clock.now().monotonic, refused);
     }
 
-    /// Whether dead letters wait for a local broker that can still accept them.
+    /// Whether dead letters still have to be published, and the local broker can still accept them.
     pub fn has_dead_letters(&mut self) -> bool {
         self.local.is_up() && !self.intake.dead_letters().is_empty()
     }
 
-    /// Returns the maximum time until the other methods must be called again. `others` are times at which the caller has
-    /// to act.
+    /// Returns how long the task may sleep before this source has work to do, or before the earliest of the caller's
+    /// deadlines in `others`.
     pub fn max_wait(
         &self,
         now: Now,

@@ -22,7 +22,8 @@ use crate::topics::Topics;
 pub(super) struct BatchTask<P: BatchProtocol> {
     ends: Ends<P>,
     lanes: Vec<Lane<P>>,
-    /// Messages between the mapper plugin and the lanes. Empty if there is only one lane.
+    /// Messages that the mapper plugin has processed and that wait to be assigned to a request. Always empty if
+    /// `concurrency` is 1.
     waiting: TopicQueues,
     is_stopping: bool,
 }
@@ -30,7 +31,7 @@ pub(super) struct BatchTask<P: BatchProtocol> {
 /// Event that a [`BatchTask`] waits for.
 pub(super) enum BatchEvent {
     Local(LinkEvent),
-    /// Outcomes of requests, with the indexes of their lanes.
+    /// Requests have completed. Contains the outcome of each, with the index of the `Lane` that sent it.
     Answered(Vec<(usize, Outcome)>),
 }
 
@@ -118,7 +119,8 @@ impl<P: BatchProtocol> BatchTask<P> {
             Outcome::PerMessage(outcomes) => outcomes.contains(&Outcome::Delivered),
             outcome => *outcome == Outcome::Delivered,
         };
-        // The success of one topic must not hide that another one is stuck.
+        // Reports the remote system as connected only if no other request is failing, so that a success on one topic
+        // doesn't hide that another topic is stuck.
         let mut lanes = self.lanes.iter().enumerate();
         let others_fail = lanes.any(|(other, lane)| other != index && lane.is_failing());
         if has_delivered && !others_fail && self.ends.context.status.set_connected() {
@@ -129,8 +131,9 @@ impl<P: BatchProtocol> BatchTask<P> {
         self.release_if_idle(index);
     }
 
-    /// Returns the index of the lane that an operator sees and can skip in: the one with an open search, or else the failing
-    /// one with the oldest message, preferably one whose messages can be the cause.
+    /// Returns the index of the lane whose blocking message operators see and can skip. Prefers a lane that is already
+    /// searching for the message to skip, then failing lanes in which a message can be the cause, then the lane with
+    /// the oldest message.
     fn blocked_lane(&self) -> Option<usize> {
         let lanes = self.lanes.iter().enumerate();
         let blocked = lanes.filter(|(_, it)| it.is_searching() || it.is_failing());

@@ -28,8 +28,8 @@ pub(crate) struct Connection {
     maximum_packet_size: u32,
     /// Subscriptions that were requested on this connection.
     pub subscriptions: PendingSubscriptions,
-    /// Number of PUBCOMP packets that must arrive before a message with QoS 1 or 2 can be published. See
-    /// [`Connection::release_packet_ids`].
+    /// Number of PUBCOMP packets that must arrive before a message with QoS 1 or 2 can be published. They answer the
+    /// PUBREL packets with which [`Connection::release_packet_ids`] frees the packet IDs of a previous process.
     pending_releases: u32,
     /// Number of PINGREQ packets that were sent.
     pings_sent: u64,
@@ -42,7 +42,7 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    /// Continues a connection after its CONNACK. `maximum_qos` and `retain` are what the broker supports.
+    /// Creates the state of a connection after its CONNACK. `maximum_qos` and `retain` are what the broker supports.
     pub fn new(
         wire: BufferedStream,
         client: Client,
@@ -222,8 +222,9 @@ impl Connection {
         self.subscribe_with(now, topics, BrokerSide::Local, retained, &properties);
     }
 
-    /// Requests the retained messages of the forwarded topics from the local broker. They arrive with this Subscription
-    /// Identifier. Later messages don't, except those that are published while the broker handles the request.
+    /// Requests the retained messages of the forwarded topics from the local broker. They arrive with the Subscription
+    /// Identifier `identifier`. Other messages only carry it if they are published while the broker handles the
+    /// request.
     pub fn request_retained(&mut self, now: Now, topics: &Topics, identifier: u32) {
         let (side, mut properties) = (BrokerSide::Local, PropertiesBuf::new());
         // Can't fail: the property is valid and short.

@@ -40,7 +40,7 @@ pub(crate) enum ConnectionError {
     /// The broker violated the protocol.
     #[error("the broker violated the protocol: {0}")]
     Violation(Failure),
-    /// The broker sent a packet above this size, which MQTT 3 can't announce.
+    /// The broker sent a packet above this size limit in bytes. MQTT 3 has no way to tell the broker about the limit.
     #[error(
         "the broker sent a packet of more than {0} bytes: raise limits.packet_size to receive it"
     )]
@@ -61,8 +61,8 @@ pub(crate) enum ConnectionError {
     /// The broker did not respond to a PINGREQ in time.
     #[error("{}", .0.message)]
     KeepAliveTimeout(Failure),
-    /// The broker answers PINGREQ, but no packet of a QoS 2 exchange.
-    #[error("the broker does not answer QoS 2")]
+    /// The broker answers PINGREQ, but answers no packet of a QoS 2 exchange.
+    #[error("the broker does not answer QoS 2 packets")]
     IgnoresQos2,
 }
 
@@ -87,7 +87,7 @@ impl ConnectionError {
         }
     }
 
-    /// Whether a broker may report in this way that it doesn't accept an optional part of CONNECT.
+    /// Whether this error can mean that the broker rejects an optional part of CONNECT.
     pub fn may_reject_connect(&self) -> bool {
         match self {
             ConnectionError::NoConnack(error) => is_closed_by_peer(error),
@@ -97,8 +97,8 @@ impl ConnectionError {
         }
     }
 
-    /// Whether a broker may report in this way that it doesn't accept a message. MQTT 3 has no other way than closing
-    /// the connection [MQTT-3.3.5-2].
+    /// Whether this error can mean that the broker rejects a published message. An MQTT 3 broker can only reject a
+    /// message by closing the connection [MQTT-3.3.5-2].
     pub fn may_reject_message(&self) -> bool {
         match self {
             ConnectionError::Lost(error) => is_closed_by_peer(error),

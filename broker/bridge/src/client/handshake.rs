@@ -177,7 +177,7 @@ fn refusal_code(packet: &[u8]) -> Option<u8> {
         .filter(|code| *code != 0)
 }
 
-/// Values from an accepted handshake that are needed for the connection.
+/// Values from a successful CONNACK that are needed to create the `Connection`.
 struct Accepted {
     client: Client,
     session_present: bool,

@@ -12,16 +12,18 @@ use crate::system::local_broker::{LocalBroker, PendingCommit};
 pub(super) enum Barrier {
     /// The local broker may not have received all acknowledgements.
     Closed,
-    /// The PINGREQ with this number follows the last acknowledgement.
+    /// The PINGREQ with this number was sent after the last acknowledgement. Its PINGRESP will show that the local
+    /// broker has received all acknowledgements.
     Pinged(u64),
-    /// The local broker has recorded all acknowledgements.
+    /// The local broker has recorded all acknowledgements. The future completes when they are durable.
     Recorded(PendingCommit),
     /// All acknowledgements are durable and replicated.
     Open,
 }
 
 impl Barrier {
-    /// Sends the PINGREQ, or handles its answer.
+    /// Sends a PINGREQ after the acknowledgements, and changes to `Recorded` when the local broker has answered it.
+    /// Changes back to `Closed` if there is no connection.
     pub fn advance(&mut self, local: Option<&mut Connection>, broker: &dyn LocalBroker) {
         match (&*self, local) {
             (_, None) => *self = Barrier::Closed,

@@ -11,12 +11,14 @@ use super::thread::Call;
 use crate::system::blocking::BlockingMessage;
 use crate::system::mapper::TransitMessage;
 
-/// Number of traps after which a batch is split. Its parts are split after one trap.
+/// Number of plugin traps after which a batch is split in half to find the message that causes them. The halves are
+/// split again after a single trap.
 const TRAPS_BEFORE_SPLIT: u32 = 2;
-/// Number of traps after which a single message is skipped, if other messages have passed since the first trap.
+/// Number of plugin traps after which a single message is skipped, if the plugin has processed other messages since the
+/// first trap.
 const TRAPS_WITH_EVIDENCE: u32 = 2;
-/// Number of traps after which a single message becomes a dead letter even if no other message has passed. The delays
-/// between them grow, so that a plugin that traps on all messages skips few of them.
+/// Number of plugin traps after which a single message becomes a dead letter even if the plugin has processed no other
+/// message. The retry delay grows with each trap, so that a plugin that traps on all messages loses only few.
 const TRAPS_WITHOUT_EVIDENCE: u32 = 8;
 
 /// Messages that are acknowledged together to the local broker.
@@ -31,11 +33,12 @@ pub(super) struct Batch {
     memory_bytes: usize,
     has_trapped: bool,
     was_split: bool,
-    /// Whether the remote system has answered for a message since the first trap.
+    /// Whether any message was delivered or rejected since the plugin first trapped, which shows that the plugin
+    /// doesn't trap on all messages.
     has_evidence: bool,
 }
 
-/// Messages that the plugin sees as one batch.
+/// Range of a batch's messages that is passed to the plugin in one `deliver` call.
 struct Part {
     range: Range<usize>,
     id: u64,
@@ -46,7 +49,7 @@ struct Part {
 impl Part {
     fn new(range: Range<usize>) -> Self {
         Part {
-            // The keys of the hasher come from the random numbers of the system, and differ for each part.
+            // Generates a random ID: each `RandomState` has different keys, which are seeded by the operating system.
             id: RandomState::new().hash_one(range.start),
             range,
             attempts: 0,
@@ -56,8 +59,8 @@ impl Part {
 }
 
 impl Batch {
-    /// Creates a batch of at least one message. `sizes` has the size of each message in an instance, and `max_bytes` limits
-    /// their sum in one delivery.
+    /// Creates a batch of at least one message. `sizes` has the memory that each message needs in a plugin instance,
+    /// and `max_bytes` limits their sum in one delivery.
     pub fn new(messages: Vec<TransitMessage>, sizes: &[usize], max_bytes: usize) -> Self {
         let (mut parts, mut start, mut bytes) = (VecDeque::new(), 0, 0);
         for (index, size) in sizes.iter().enumerate() {
@@ -100,7 +103,8 @@ impl Batch {
         self.messages.iter().zip(outcomes).skip(self.taken)
     }
 
-    /// Returns the messages before the next attempt with their outcomes, each only once.
+    /// Returns the messages of the completed parts of the batch, with their outcomes. Each message is returned only
+    /// once.
     pub fn take_settled(&mut self) -> impl Iterator<Item = (&TransitMessage, &MessageOutcome)> {
         let end = self
             .parts
@@ -118,8 +122,8 @@ impl Batch {
         Some(BlockingMessage::new(first, unsettled.len(), error))
     }
 
-    /// Continues the search for the blocking message after a failed attempt: splits its messages, or rejects and returns
-    /// the only one.
+    /// Narrows down which message blocks the delivery, after a failed attempt. If several messages have failed, splits
+    /// them into two deliveries. If only one has failed, marks it as rejected and returns it.
     pub fn narrow(&mut self, error: &str) -> Option<BlockingMessage> {
         let (blocking, unsettled) = (self.blocking(error)?, self.unsettled());
         if let [alone] = unsettled[..] {
@@ -130,7 +134,8 @@ impl Batch {
         None
     }
 
-    /// Returns the call for the next attempt and the number of its unsettled messages, unless the batch is finished.
+    /// Returns the plugin call for the next delivery attempt, and the number of its messages that have no final outcome
+    /// yet. Returns `None` if the batch is finished.
     pub fn next_attempt(&mut self) -> Option<(Call<Vec<MessageOutcome>>, usize)> {
         let part = self.parts.front_mut()?;
         let (id, attempt, range) = (part.id, part.attempts, part.range.clone());
@@ -153,7 +158,7 @@ impl Batch {
     /// Records the outcomes of an attempt.
     ///
     /// # Errors
-    /// The attempt must be repeated. Contains the reason for the first message that needs it.
+    /// The attempt must be repeated. Contains the reason for the first message that must be sent again.
     pub fn on_outcomes(&mut self, outcomes: Vec<MessageOutcome>) -> Result<(), String> {
         let Some(part) = self.parts.front_mut() else {
             return Ok(());
@@ -178,9 +183,10 @@ impl Batch {
         Ok(())
     }
 
-    /// Records that the instance has trapped in an attempt. Returns whether the next attempt has other messages, because
-    /// the batch was split or its only message is rejected. Unless the connector `keeps_dead_letters`, a message is only
-    /// rejected if others pass, because a plugin may trap on all messages during an outage.
+    /// Records that the plugin instance has trapped in a delivery attempt. Returns whether the next attempt contains
+    /// different messages, because the batch was split or its only message is rejected. Unless the connector
+    /// `keeps_dead_letters`, a message is only rejected if the plugin processes other messages, because a plugin may
+    /// trap on all messages during an outage.
     pub fn on_trap(&mut self, error: &str, keeps_dead_letters: bool) -> bool {
         let Some(part) = self.parts.front_mut() else {
             return false;
@@ -196,7 +202,8 @@ impl Batch {
                 return false;
             }
             self.reject_last(alone, format!("the plugin fails on this message: {error}"));
-            // The next message needs new evidence, because the plugin may now trap on all messages.
+            // The plugin may now trap on all messages, so it must process another message before the next one can be
+            // skipped early.
             self.has_evidence = false;
         } else if self.was_split || traps >= TRAPS_BEFORE_SPLIT {
             self.split(&unsettled);
@@ -213,13 +220,15 @@ impl Batch {
         range.filter(|at| self.outcomes[*at].is_none()).collect()
     }
 
-    /// Rejects the only unsettled message of the first part, which ends that part.
+    /// Marks the message at `index` as rejected, and removes the first part of the batch, in which it was the last
+    /// message without an outcome.
     fn reject_last(&mut self, index: usize, reason: String) {
         self.outcomes[index] = Some(MessageOutcome::Rejected(reason));
         self.parts.pop_front();
     }
 
-    /// Replaces the first part by two, each with half of its `unsettled` messages.
+    /// Splits the first part of the batch in two, each with half of the messages that have no outcome yet
+    /// (`unsettled`).
     fn split(&mut self, unsettled: &[usize]) {
         let (range, middle) = (self.parts[0].range.clone(), unsettled[unsettled.len() / 2]);
         self.parts[0] = Part::new(middle..range.end);

@@ -12,7 +12,7 @@ pub trait ConnectorPlugin: Send + Sync {
     /// Returns the address of the remote system for the log, without secrets.
     fn address(&self) -> String;
 
-    /// Returns the memory in bytes that a message needs in an instance.
+    /// Returns the memory in bytes that a message needs in a plugin instance.
     ///
     /// # Errors
     /// The message doesn't fit into an instance, and is skipped.
@@ -45,10 +45,11 @@ pub trait Instance {
     /// The remote system is unreachable, or the instance has failed.
     fn open(&mut self, role: Role) -> Result<(), CallError>;
 
-    /// Sends messages, and returns one outcome for each. The outcomes of settled messages are ignored.
+    /// Sends messages, and returns one outcome for each. The outcomes of the messages listed in [`Delivery::settled`]
+    /// are ignored.
     ///
     /// # Errors
-    /// No message was accepted for sure, or the instance has failed.
+    /// The remote system has confirmed none of the messages, or the instance has failed.
     fn deliver(&mut self, delivery: &Delivery<'_>) -> Result<Vec<MessageOutcome>, CallError>;
 
     /// Returns the next messages from the remote system.
@@ -67,7 +68,7 @@ pub trait Instance {
     fn close(self: Box<Self>);
 }
 
-/// Task of an instance.
+/// Direction in which a plugin instance transfers messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     /// The instance sends messages to the remote system.
@@ -83,7 +84,7 @@ pub struct Delivery<'m> {
     pub id: u64,
     /// Number of earlier attempts.
     pub attempt: u32,
-    /// At least one message.
+    /// Messages to deliver. Never empty.
     pub messages: &'m [TransitMessage],
     /// Ascending indexes of the messages that an earlier attempt has delivered or rejected.
     pub settled: &'m [u32],
@@ -105,7 +106,7 @@ pub enum MessageOutcome {
 pub struct PollLimits {
     /// Maximum number of messages.
     pub max_messages: usize,
-    /// Maximum payload size in bytes of several messages.
+    /// Maximum total payload size in bytes. A single message may exceed it.
     pub max_bytes: usize,
     /// Maximum time to wait for the first message.
     pub wait: Duration,

@@ -22,12 +22,13 @@ use crate::topics::{BrokerSide, Topics};
 /// Delay before a message is published again that the local broker has refused temporarily.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
-/// The messages of one poll on their way to the local broker.
+/// Publishes the messages that one poll of the connector's plugin has returned to the local broker.
 pub(super) struct Publisher {
     context: Context,
     topics: Topics,
     intake: Intake,
-    /// Mapped messages that must be published, by their position.
+    /// Messages that the mapper plugin has processed and that must still be published, keyed by their position in the
+    /// publishing order.
     waiting: BTreeMap<u64, TransitMessage>,
     in_flight: HashMap<PacketId, InFlight, RandomState>,
     last_position: u64,
@@ -38,7 +39,8 @@ pub(super) struct Publisher {
     refusal: &'static str,
     /// Position of the message that an operator wants to skip if the local broker refuses it again.
     to_skip: Option<u64>,
-    /// Number of the PINGREQ that follows the last QoS 0 message. Its answer limits the speed of these messages.
+    /// Number of the PINGREQ that follows the last QoS 0 message. Waiting for its PINGRESP applies backpressure to
+    /// QoS 0 messages, which have no acknowledgement.
     ping: Option<u64>,
     scratch: Vec<u8>,
 }
@@ -141,7 +143,7 @@ impl Publisher {
             self.context.status.answer_skip(&SkipOutcome::NotBlocked);
         }
         self.intake.publish_dead_letters(now, local);
-        // No message has a packet ID at its source, so this only empties the list of finished messages.
+        // Polled messages have no packet ID to acknowledge, so this call only clears the list of finished messages.
         self.intake.acknowledgements().send(None);
     }
 
@@ -180,7 +182,8 @@ impl Publisher {
                 Err(SendError::TooLarge) => {
                     self.skip(now.monotonic, &message, "too large for the local broker");
                 }
-                // Quota, QoS and RETAIN were checked, so the message has expired.
+                // The send quota, QoS and RETAIN were checked before, so the only remaining error is that the message
+                // has expired.
                 Err(_) => self.intake.drop_message(message.origin),
             }
         }
@@ -202,7 +205,8 @@ impl Publisher {
         let expires_at = |seconds: u32| now.wall + Duration::from_secs(seconds.into());
         let parts = MessageParts {
             publisher: SessionId::from_u64(position),
-            // QoS 2 would prevent no duplicates, because the remote system repeats messages that aren't committed.
+            // Uses at most QoS 1. QoS 2 couldn't prevent duplicates anyway, because the remote system redelivers
+            // messages that aren't committed.
             qos: message.qos.min(Qos::AtLeastOnce).min(local.maximum_qos),
             retain: message.retain && local.retain,
             expires: message.expiry.map(expires_at),
@@ -253,7 +257,8 @@ impl Publisher {
             self.waiting.insert(position, message);
             return;
         }
-        // Later messages that were already in flight don't end the delay of a refused one.
+        // The retry delay of a refused message doesn't end just because the broker accepts a later message that was
+        // already in flight.
         let first_waiting = self.waiting.keys().next();
         if first_waiting.is_none_or(|first| position < *first) {
             self.retry_at = None;

@@ -12,7 +12,8 @@ use super::thread::Reply;
 use crate::batches::settings::BatchSettings;
 use crate::client::connection::Connection;
 
-/// Maximum time that a poll waits for messages. A stop or a replacement waits for the running poll.
+/// Maximum time that a poll waits for messages. Kept short, because stopping the connector or replacing its plugin
+/// waits for the running poll.
 const POLL_WAIT: Duration = Duration::from_millis(500);
 /// Minimum time between the start of a poll without messages and the next poll, for plugins that don't wait.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -27,7 +28,7 @@ enum Step {
 
 /// The receiving direction of a connector.
 pub(super) struct Receiver {
-    /// Runs polls, and commits, which return no messages.
+    /// Plugin instance that runs the `poll` and `commit` calls. A `commit` returns an empty list of messages.
     pub runner: Runner<Vec<PolledMessage>>,
     pub publisher: Publisher,
     limits: PollLimits,
@@ -83,7 +84,8 @@ impl Receiver {
         if self.step == Step::Publish && self.publisher.is_finished() {
             self.step = Step::Commit;
         }
-        // A new instance has polled nothing that it could commit. The remote system sends the messages again.
+        // After the plugin is replaced, start with a poll: the new instance can't commit the messages that the old one
+        // has polled. The remote system sends them again.
         if self.step != Step::Publish && self.runner.replace_if_due(now, self.step == Step::Commit)
         {
             self.step = Step::Poll;
@@ -116,7 +118,8 @@ impl Receiver {
                 self.runner.on_success();
                 self.step = Step::Poll;
             }
-            // Only the commit counts as a success. If it keeps trapping, the same messages are repeated less and less often.
+            // Doesn't call `on_success` until the messages are committed. If the commit keeps failing, the backoff then
+            // grows, and the messages are published again less and less often.
             Some(Ok(messages)) => {
                 self.publisher.add(now, messages);
                 (self.step, self.poll_at) = (Step::Publish, now);

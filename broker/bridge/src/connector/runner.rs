@@ -14,13 +14,13 @@ use crate::system::blocking::BlockingMessage;
 use crate::system::kind::LogEvent;
 use crate::system::life_cycle::Context;
 
-/// Time for which the instance of a replaced plugin may retry its work. It is limited, because the old version or its
-/// configuration may be the reason for the retries.
+/// Maximum time for which the old instance may retry unfinished work after the plugin was replaced. It is limited,
+/// because the old version or its configuration may be what causes the failures.
 const REPLACEMENT_GRACE: Duration = Duration::from_secs(10);
 /// Maximum time for which a stopping connector waits until an instance is closed.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Result of the last calls of an instance, from worst to best.
+/// Health of a plugin instance according to its last calls. The variants are ordered from worst to best.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Health {
     /// A call other than `open` has failed. A successful `open` is no proof of recovery.
@@ -30,7 +30,7 @@ pub(super) enum Health {
     Working,
 }
 
-/// The instance of one direction of a connector. Its calls return values of type `T`.
+/// Opens, calls and replaces the plugin instance for one direction of a connector. Its calls return values of type `T`.
 pub(super) struct Runner<T> {
     context: Context,
     role: Role,
@@ -92,8 +92,9 @@ impl<T: Send + 'static> Runner<T> {
         self.reset_delay();
     }
 
-    /// Switches to the new version of the plugin, unless the instance `has_unfinished_work` and time to finish it. Never
-    /// interrupts a call other than `open`. Returns whether it has switched.
+    /// Switches to the new version of the plugin, unless the old instance `has_unfinished_work` and
+    /// [`REPLACEMENT_GRACE`] has not passed yet. Never interrupts a call other than `open`. Returns whether it has
+    /// switched.
     pub fn replace_if_due(&mut self, now: Monotonic, has_unfinished_work: bool) -> bool {
         let (is_calling, may_finish) = (self.is_calling(), self.is_open && has_unfinished_work);
         let is_due = |(_, at): &mut (_, Monotonic)| !is_calling && (!may_finish || *at <= now);
@@ -111,7 +112,8 @@ impl<T: Send + 'static> Runner<T> {
         self.reset_delay();
     }
 
-    /// Reports that the message is gone on which calls have failed, so the next successful `open` shows a recovery.
+    /// Records that the message which made calls fail was skipped. The next successful `open` then counts as a
+    /// recovery.
     pub fn on_skipped(&mut self) {
         self.health = Health::Closed;
     }
@@ -165,8 +167,8 @@ impl<T: Send + 'static> Runner<T> {
         })
     }
 
-    /// Handles a reply. Returns the result of a call other than `open`, which the caller must report with
-    /// [`Runner::on_success`] or [`Runner::on_failure`].
+    /// Handles a reply from the thread of the plugin instance. Returns the result of a call other than `open`, which
+    /// the caller must report with [`Runner::on_success`] or [`Runner::on_failure`].
     pub fn on_reply(&mut self, now: Monotonic, reply: Reply<T>) -> Option<Result<T, CallError>> {
         match reply {
             Reply::Opened(Ok(())) => {

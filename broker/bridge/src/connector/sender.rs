@@ -21,7 +21,7 @@ pub(super) struct Sender {
     /// Start of the running call.
     sent_at: Monotonic,
     barrier: Barrier,
-    /// Whether only the barrier delays the next batch.
+    /// Whether the next batch is due, and only waits until the acknowledgements of the previous batch are durable.
     waits_for_barrier: bool,
     blocking: Option<BlockingMessage>,
     search: Option<Search>,
@@ -29,11 +29,11 @@ pub(super) struct Sender {
 
 /// Search for the message that an operator wants to skip, by delivering halves of the failed messages.
 ///
-/// It never starts by itself, because the halves are new batches for the plugin, which therefore can't recognize
-/// messages that an attempt without an answer has stored.
+/// Only an operator can start the search, because it can cause duplicates: the halves get new delivery IDs, so the
+/// plugin can't recognize messages that an earlier, unanswered attempt has already stored.
 #[derive(Clone, Copy)]
 struct Search {
-    /// Number of parts of the batch behind the failed messages.
+    /// Number of parts of the batch that follow the failed part. The search ends when only these are left.
     later_parts: usize,
     /// Whether the instance was opened during the search, which shows that the remote system is reachable.
     has_new_instance: bool,
@@ -53,7 +53,8 @@ impl Sender {
             batch: None,
             in_flight: 0,
             sent_at: Monotonic(0),
-            // A previous connector of this process may have sent acknowledgements.
+            // Starts closed, because acknowledgements that an earlier run of this connector has sent may not be durable
+            // yet.
             barrier: Barrier::Closed,
             waits_for_barrier: false,
             blocking: None,
@@ -99,7 +100,8 @@ impl Sender {
             return None;
         }
         if !self.has_batch() {
-            // A dead letter delays the acknowledgements of all later messages.
+            // Starts no batch while a dead letter is pending, because no later message can be acknowledged until the
+            // dead letter is stored.
             if source.has_dead_letters() {
                 return None;
             }
@@ -168,7 +170,8 @@ impl Sender {
         let Some(batch) = &mut self.batch else {
             return;
         };
-        // A skipped message leaves the queue at once, because another message may block the rest of its batch.
+        // Acknowledges a skipped message without waiting for the end of its batch, because another message may block
+        // the rest of the batch.
         if batch.is_finished() || skipped.is_some() {
             for (message, outcome) in batch.take_settled() {
                 let intake = &mut source.intake;
@@ -205,7 +208,8 @@ impl Sender {
         self.runner.on_failure(now, text, blocking.as_ref());
         self.blocking = blocking.filter(|_| !has_other_messages);
         let search = self.search.as_mut()?;
-        // An instance may expect the identical messages after a failure.
+        // The search retries with different messages. Use a new instance, because the old one may expect a retry to
+        // contain the same messages.
         self.runner.restart();
         if std::mem::replace(&mut search.has_new_instance, true) {
             batch.narrow(text)

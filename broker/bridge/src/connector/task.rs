@@ -21,7 +21,8 @@ use crate::system::kind::LogEvent;
 use crate::system::life_cycle::{Context, GaveUp, Task};
 use crate::topics::Topics;
 
-/// Interval at which a connector checks whether its node may serve again.
+/// Interval at which a connector checks whether its node has regained its lease in the cluster, so that the connector
+/// may call its plugin again.
 const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The state of a running connector.
@@ -72,7 +73,8 @@ impl ConnectorTask {
     fn on_local_event(&mut self, now: Now, event: LinkEvent) {
         let mut publisher = self.receiver.as_mut().map(|it| &mut it.publisher);
         if let LinkEvent::Connected(established) = &event {
-            // The broker resends all messages whose acknowledgements it has missed, and they must keep their order.
+            // In a resumed session, the broker resends all unacknowledged messages. Discard the queued copies, so that
+            // the messages stay in their original order.
             if established.resumed {
                 self.source.discard_queued();
             }
@@ -122,7 +124,8 @@ impl Task for ConnectorTask {
     fn advance(&mut self, now: Now) -> Duration {
         let (source, is_stopping) = (&mut self.source, self.is_stopping);
         source.stay_connected(now, is_stopping);
-        // Without its session or its lease, this node can't know whether another one runs the connector.
+        // Calls the plugin only while the local broker is connected and this node has its cluster lease. Otherwise,
+        // another node may already run the connector.
         let may_call = source.local.is_up() && self.context.broker.may_serve();
         let is_paused = source.local.is_up() && !may_call;
         let mut times = [None; 5];
@@ -130,7 +133,7 @@ impl Task for ConnectorTask {
         if let Some(sender) = &mut self.sender {
             sender.acknowledge(now, source);
             times[1] = sender.advance(now, source, may_call, is_stopping);
-            // Creating a batch drops messages that have expired or are filtered.
+            // Acknowledges again, because creating a batch may have dropped expired or filtered messages.
             sender.acknowledge(now, source);
             times[2] = sender.runner.deadline(now.monotonic);
         }

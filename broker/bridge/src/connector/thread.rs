@@ -22,7 +22,7 @@ pub(super) enum Reply<T> {
     Called(Result<T, CallError>),
 }
 
-/// A thread with at most one instance. It handles one request at a time.
+/// A thread that owns at most one plugin instance. It handles one request at a time.
 pub(super) struct InstanceThread<T> {
     factory: Arc<dyn InstanceFactory>,
     requests: mpsc::SyncSender<Request<T>>,

@@ -9,13 +9,13 @@ use dunlin_time::Monotonic;
 
 use super::features::{Feature, Features};
 
-/// Duration of the first fallback for a feature.
+/// Time for which a bridge stops using an MQTT feature after the remote broker has rejected it for the first time.
 const FIRST_DURATION: Duration = Duration::from_secs(600);
 const MAX_DURATION: Duration = Duration::from_secs(24 * 3600);
-/// Factor by which each fallback for a feature lasts longer than the previous one.
+/// Factor by which the time without a feature grows each time the remote broker rejects that feature again.
 const GROWTH: u32 = 4;
 
-/// The fallbacks of a bridge.
+/// MQTT features that a bridge has turned off temporarily, because the remote broker has rejected them.
 #[derive(Default)]
 pub(super) struct Fallbacks([Option<Fallback>; Feature::ALL.len()]);
 
@@ -26,7 +26,8 @@ struct Fallback {
 }
 
 impl Fallbacks {
-    /// Turns a feature off. Returns whether this is the first time.
+    /// Turns off a feature that the remote broker has rejected, for a limited time. Returns whether this is its first
+    /// rejection.
     pub fn add(&mut self, now: Monotonic, feature: Feature) -> bool {
         let fallback = &mut self.0[feature as usize];
         let duration = match *fallback {

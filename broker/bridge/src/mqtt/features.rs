@@ -1,11 +1,11 @@
 //! MQTT features that some brokers reject without naming them, and that a bridge can do without.
 
-/// A feature that a bridge can do without.
+/// An optional MQTT feature that a bridge stops using if the remote broker rejects it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Feature {
     /// The RETAIN flag of messages and of the will.
     Retain,
-    /// QoS 2. The bridge uses QoS 1 instead.
+    /// QoS 2. If the remote broker rejects it, the bridge uses QoS 1.
     Qos2,
     /// The user properties that name the bridges which a message has crossed.
     LoopMarks,

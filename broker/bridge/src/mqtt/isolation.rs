@@ -39,19 +39,22 @@ use suspect::{FailedTrial, Suspect};
 
 /// Time within which a broker is expected to answer a packet, unless the Keep Alive is shorter.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
-/// Limit for the timeout of a trial, which doubles after each timeout, because a large message on a slow connection
-/// needs more time.
+/// Upper limit for the time to wait for the answer to a message that is sent alone (a trial). This time doubles after
+/// each timeout, because a large message on a slow connection needs longer.
 const MAX_TRIAL_TIMEOUT: Duration = Duration::from_secs(600);
-/// Time for which the answer to a trial shows that the connection works, so that the next trial needs no PINGREQ.
+/// Time for which the acknowledgement of a message that was sent alone counts as proof that the connection works.
+/// Within this time, the next message is sent alone without checking the connection first.
 const PROOF_LIFETIME: Duration = Duration::from_millis(100);
 
 /// Decision about the next message for the remote broker.
 pub(super) enum Admission {
     /// Send the message without these features.
     Send(Features),
-    /// Send the QoS 0 message without these features, but keep it at the front of the queue.
+    /// Send the QoS 0 message without these features, but keep it at the front of the queue until a PINGRESP shows that
+    /// the broker has accepted it.
     SendAndKeep(Features),
-    /// Remove the message that was kept, because the broker has accepted it.
+    /// Remove the QoS 0 message that [`Admission::SendAndKeep`] has left in the queue, because it now counts as
+    /// delivered.
     Delivered,
     /// Skip the message for this reason.
     Skip(String),
@@ -61,32 +64,35 @@ pub(super) enum Admission {
 
 enum Step {
     Idle,
-    /// A message waits until the earlier ones are answered and the quiet period is over.
+    /// The next message must be sent alone, and waits until all earlier messages are acknowledged and `quiet_until` has
+    /// passed.
     Waiting,
-    /// A message waits for the answer to the PINGREQ with this number.
+    /// The next message must be sent alone, and waits until the answer to the PINGREQ with this number shows that the
+    /// connection works.
     Pinging(u64),
-    /// A message waits for the acknowledgement of the [`Control`] message.
+    /// The next message must be sent alone, and waits until the broker has acknowledged the bridge's status message
+    /// ([`Control`]), which shows that the broker accepts messages at all.
     Controlling,
     Sent(Trial),
 }
 
-/// A message that was sent alone.
+/// A message that was sent alone, to test whether it makes the remote broker close the connection.
 struct Trial {
     sequence: u64,
     message: Message,
     is_status: bool,
-    /// Optional features that the message would use without the trial.
+    /// Optional MQTT features that the message uses when it is sent normally.
     features: Features,
-    /// Features that the trial omits.
+    /// Optional MQTT features that were removed from the message, to test whether the broker rejects one of them.
     omitted: Features,
     confirmation: Confirmation,
 }
 
-/// Packet that shows that the broker has accepted a trial.
+/// Packet that shows that the broker has accepted a message that was sent alone.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Confirmation {
     Acknowledgement,
-    /// The answer to a PINGREQ that is sent at this time.
+    /// The PINGRESP to a PINGREQ that will be sent at this time.
     PingAt(Monotonic),
     /// The answer to the PINGREQ with this number.
     Ping(u64),
@@ -100,25 +106,29 @@ pub(super) struct Isolation {
     skip_limit: SkipLimit,
     qos_2: Qos2Watch,
     step: Step,
-    /// Time at which the step or the connection began.
+    /// Time at which the current `step` or the connection began. The timeout for the broker's answer counts from here.
     step_since: Monotonic,
     connected_at: Monotonic,
-    /// Time before which no trial starts.
+    /// Time until which the connection must stay open before the next message is sent alone.
     quiet_until: Option<Monotonic>,
-    /// Time of the answer to the last trial, if no other message was sent since.
+    /// Time at which the broker acknowledged the last message that was sent alone. `None` if another message was sent
+    /// since.
     proven_at: Option<Monotonic>,
-    /// Time at which the last QoS 0 message was sent outside a trial on this connection.
+    /// Time at which the last QoS 0 message was sent normally, not alone, on this connection.
     qos_0_sent_at: Option<Monotonic>,
     suspect: Option<Suspect>,
-    /// Trial that ended the last connection, with the error. It only counts if the next connection attempt succeeds.
+    /// Message that was sent alone when the last connection ended, with the error. The failure only counts against the
+    /// message if the next connection attempt succeeds.
     failed: Option<(Trial, FailedTrial, String)>,
-    /// Sequence number of a message whose trials are over, and the decision about it.
+    /// Sequence number of a message that has been tested alone, and the decision whether it is skipped or counts as
+    /// delivered.
     decided: Option<(u64, Admission)>,
-    /// Features that the broker was found to reject, until the bridge takes them.
+    /// Features that the broker was found to reject, until [`Isolation::take_rejected`] returns them.
     rejected: Features,
     answer_timeout: Duration,
     trial_timeout: Duration,
-    /// Whether a trial on this connection has timed out. No more trials start, so that they can't block messages.
+    /// Whether a message that was sent alone on this connection got no answer in time. Messages are then sent normally
+    /// until the next connection, so that the search can't block them.
     is_suspended: bool,
 }
 
@@ -153,7 +163,8 @@ impl Isolation {
         !self.is_suspended && sequence <= self.search.alone_through
     }
 
-    /// Decides about the next message. `fallbacks` are the features that all messages omit.
+    /// Decides whether the next message is sent, held back or skipped. `fallbacks` are the features that all messages
+    /// omit.
     pub fn admit(
         &mut self,
         now: Monotonic,
@@ -205,7 +216,7 @@ impl Isolation {
         }
     }
 
-    /// Ends the trial of a message that was admitted, but could not be sent.
+    /// Cancels the test of a message that [`Isolation::admit`] has allowed, but that could not be sent.
     pub fn on_not_sent(&mut self) {
         self.step = Step::Idle;
     }
@@ -291,7 +302,8 @@ impl Isolation {
         self.qos_2.rejects_releases()
     }
 
-    /// Returns when to stop the trials on this connection, because the broker doesn't answer.
+    /// Returns the time at which the bridge stops sending messages alone on this connection, unless the broker answers
+    /// before.
     fn timeout_at(&self, to: &Connection) -> Option<Monotonic> {
         let is_blocking = to.client.is_paused() || !matches!(self.step, Step::Idle);
         let has_other_timer = self.quiet_until.is_some() || self.qos_2.is_waiting();
@@ -299,7 +311,8 @@ impl Isolation {
             .then(|| self.step_since + self.trial_timeout)
     }
 
-    /// Prepares the connection for a trial. Returns whether nothing else is in flight and the broker has just answered.
+    /// Prepares for sending a message alone, by checking the connection with a PINGREQ or the status message. Returns
+    /// `true` once nothing else is in flight and the broker has just answered.
     fn is_ready_for_trial(
         &mut self,
         now: Monotonic,

@@ -9,12 +9,14 @@ use std::time::Duration;
 
 use super::features::Features;
 
-/// Delay between the attempts of the first search.
+/// Delay between connection attempts in the first search for a CONNECT that the remote broker accepts.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
-/// Delay between the attempts of later searches, for brokers that limit the rate of connections.
+/// Delay between connection attempts when the search for an accepted CONNECT is repeated. Long enough for brokers that
+/// limit the rate of connections.
 const LATER_PAUSE: Duration = Duration::from_secs(2);
-/// Number of refusals from one search to the next. Most refusals have other causes, such as a wrong password, and
-/// additional attempts can get a client banned. A prime number, so that searches reach each of several addresses.
+/// Number of refused connections after which the bridge tries again to connect without optional parts of CONNECT. Most
+/// refusals have other causes, such as a wrong password, and additional attempts can get a client banned. The number is
+/// prime, so that these attempts rotate through all addresses of the remote broker.
 const SEARCH_INTERVAL: u32 = 7;
 
 /// State of the search for a CONNECT that the remote broker accepts.
@@ -22,9 +24,9 @@ const SEARCH_INTERVAL: u32 = 7;
 pub(super) struct Negotiation {
     /// Features that the current attempt omits as an experiment.
     omitted: Features,
-    /// Combinations to omit in the next attempts, the next one last.
+    /// Sets of CONNECT features to omit in the remaining connection attempts, in reverse order.
     untried: Vec<Features>,
-    /// Combination without which one attempt has succeeded.
+    /// Set of CONNECT features without which one connection attempt has succeeded. A second success must confirm it.
     candidate: Option<Features>,
     /// Number of refusals of the complete CONNECT since the last connection.
     refusals: u32,
@@ -36,7 +38,7 @@ impl Negotiation {
         self.omitted
     }
 
-    /// Whether the current attempt is part of a search.
+    /// Whether the current connection attempt is part of a search for the CONNECT features that the broker rejects.
     pub fn is_searching(&self) -> bool {
         self.omitted != Features::NONE || self.candidate.is_some()
     }
@@ -70,7 +72,8 @@ impl Negotiation {
     /// Handles an accepted connection. Returns the features that the broker rejects.
     ///
     /// # Errors
-    /// The result needs confirmation. Close the connection, and connect again after this delay.
+    /// The reduced CONNECT may have succeeded by coincidence, so the test must be repeated. Close the connection, and
+    /// connect again after this delay.
     pub fn on_accepted(&mut self) -> Result<Features, Duration> {
         if self.omitted != Features::NONE && self.candidate.is_none() {
             self.candidate = Some(std::mem::take(&mut self.omitted));

@@ -100,17 +100,18 @@ impl OutboundMessage {
         size_of::<OutboundMessage>() + self.message.memory_bytes()
     }
 
-    /// Whether the message must be counted and acknowledged to its source.
+    /// Whether the message must still be counted in the traffic statistics and acknowledged to its source.
     pub fn is_counted(&self) -> bool {
         !self.is_status && !self.is_discarded
     }
 
-    /// Returns the QoS with which the message is sent on a connection, before any fallback.
+    /// Returns the QoS of the message on the connection `to`, before features that the broker has rejected are removed.
     pub fn qos(&self, to: &Connection) -> Qos {
         self.message.qos().min(to.maximum_qos)
     }
 
-    /// Returns the optional features that the message uses on a connection, before any fallback.
+    /// Returns the optional MQTT features that the message uses on the connection `to`, including those that the broker
+    /// has rejected.
     pub fn features(&self, to: &Connection) -> Features {
         let first = self.message.properties().iter().next();
         let has_marks = to.version.has_properties() && first.as_ref().is_some_and(is_loop_mark);

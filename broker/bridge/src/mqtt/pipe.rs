@@ -99,7 +99,7 @@ impl Pipe {
         self.intake.acknowledgements()
     }
 
-    /// Returns the intake, which has the dead letters of this direction.
+    /// Returns the queue of received messages, which also holds the dead letters of this direction.
     pub fn intake(&mut self) -> &mut Intake {
         &mut self.intake
     }

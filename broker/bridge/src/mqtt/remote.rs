@@ -46,7 +46,7 @@ pub(super) struct RemoteBroker {
     omitted_in_connect: Features,
     /// Features that the last accepted CONNECT omitted.
     accepted_without: Option<Features>,
-    /// Fallbacks that the status currently shows.
+    /// Features that the status of the bridge currently lists as turned off.
     reported_fallbacks: Features,
     /// When to check whether the preferred address accepts connections again.
     probe_at: Monotonic,
@@ -67,7 +67,7 @@ pub(super) enum Reaction {
     Downgrade { resend: bool },
     /// The bridge reconnects, after a delay if all addresses have failed.
     Reconnect,
-    /// The bridge connects only once.
+    /// The bridge stops, because it is configured to connect only once.
     GiveUp(GaveUp),
 }
 
@@ -131,7 +131,7 @@ impl RemoteBroker {
         self.link.fail(error);
     }
 
-    /// Does without features that the broker has rejected. Logs each feature once.
+    /// Temporarily turns off features that the broker has rejected. Logs each feature once.
     pub fn fall_back(&mut self, now: Now, rejected: Features) {
         for feature in rejected.iter() {
             if self.fallbacks.add(now.monotonic, feature) {
@@ -140,16 +140,17 @@ impl RemoteBroker {
                     feature = feature.name(),
                     fallback = feature.fallback(),
                     setting = feature.setting(),
-                    "remote broker rejects a feature, bridge continues without it and tries it again later: use the setting to turn it off permanently"
+                    "remote broker rejects a feature, bridge continues without it and tries it again later: to turn the feature off permanently, use the setting named in this log entry"
                 );
             }
         }
     }
 
-    /// Returns the features that the bridge currently does without, and shows them in the status.
+    /// Returns the features that are turned off because the broker has rejected them, and updates their list in the
+    /// status of the bridge.
     pub fn fallbacks(&mut self, now: Now) -> Features {
         let omitted = self.fallbacks.omitted(now.monotonic);
-        // A fallback that affects CONNECT lasts until the connection ends.
+        // Features that CONNECT has omitted stay off until the connection ends, even if they are due to be tried again.
         let omitted = omitted.union(self.accepted_without.unwrap_or_default());
         if std::mem::replace(&mut self.reported_fallbacks, omitted) != omitted {
             self.status
@@ -158,7 +159,7 @@ impl RemoteBroker {
         omitted
     }
 
-    /// Returns the result of the last call of [`RemoteBroker::fallbacks`].
+    /// Returns the features that were turned off at the last call of [`RemoteBroker::fallbacks`].
     pub fn last_fallbacks(&self) -> Features {
         self.reported_fallbacks
     }
@@ -248,7 +249,8 @@ impl RemoteBroker {
         self.link.receive(now, handle_event)
     }
 
-    /// Returns a new connection, unless it was only an experiment. It is then closed, and the bridge connects again.
+    /// Returns the newly accepted connection, unless it only served to test which CONNECT features the broker rejects.
+    /// In that case, closes it and schedules a reconnect.
     pub fn keep_connection(&mut self, now: Now, mut connection: Connection) -> Option<Connection> {
         match self.negotiation.on_accepted() {
             Ok(rejected) => {
@@ -259,7 +261,7 @@ impl RemoteBroker {
             }
             Err(pause) => {
                 let output = &mut connection.wire.output;
-                // The next connection sends the PUBREL packets again.
+                // Discards the queued PUBREL packets that release old packet IDs. The next connection sends them again.
                 output.clear();
                 let state = connection
                     .client

@@ -18,7 +18,7 @@ pub(super) struct SendRules<'i> {
 }
 
 impl SendRules<'_> {
-    /// Decides about the next message.
+    /// Decides whether the next message for the remote broker is sent, held back or skipped.
     pub fn admit(
         &mut self,
         now: Now,

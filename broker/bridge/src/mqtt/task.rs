@@ -52,7 +52,8 @@ pub(super) struct BridgeTask {
     isolation: Isolation,
     /// Whether the bridge reconnects without backoff, to find out whether a message has ended the last connection.
     is_reconnecting_fast: bool,
-    /// Whether the log says that the bridge searches for a rejected message, since it last reported a connection.
+    /// Whether the search for a rejected message was already logged since the bridge last logged a successful
+    /// connection.
     has_logged_search: bool,
     /// Whether the last connection to the remote broker has failed or was lost.
     is_cut_off: bool,
@@ -104,7 +105,7 @@ impl BridgeTask {
         task
     }
 
-    /// Opens connections that are due, and closes that of an idle bridge that connects on demand.
+    /// Opens connections that are due, and closes the remote connection of an idle bridge that connects on demand.
     fn manage_connections(&mut self, now: Now) {
         let (settings, topics) = (&self.settings, &self.topics);
         self.local.connect_if_due(now, || {

@@ -80,7 +80,8 @@ impl Acknowledgements {
         true
     }
 
-    /// Makes the acknowledgement of a message wait for the `added` messages, which share its packet ID.
+    /// Makes the acknowledgement of a message wait for the messages that the mapper plugin has added after it. `added`
+    /// contains their sequence numbers.
     pub fn wait_for_added(&mut self, origin: MessageOrigin, added: Range<u64>) {
         if let Some(message) = self.find(origin) {
             message.unfinished += added.end - added.start;
@@ -189,9 +190,10 @@ impl Unacknowledged {
         self.number == number || self.added.contains(&number)
     }
 
-    /// Counts the message or an added one as finished. Returns whether all are.
+    /// Counts this message, or one that the mapper plugin has added after it, as delivered or dropped. Returns whether
+    /// all of them are finished.
     fn finish_one(&mut self) -> bool {
-        // A finished message is finished again if its source resends it.
+        // Saturates, because a message is counted as finished a second time if its source broker resends it.
         self.unfinished = self.unfinished.saturating_sub(1);
         self.unfinished == 0
     }

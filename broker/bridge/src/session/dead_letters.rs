@@ -46,8 +46,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Maximum memory use of the dead letters of one direction. The last one may exceed it.
 const MAX_BYTES: usize = 32 << 20;
-/// Number of dead letters up to which those of QoS 1 and 2 messages may exceed [`MAX_BYTES`]. With the default Receive
-/// Maximum, the bridge has this many messages in memory anyway, and may skip them at once.
+/// Number of dead letters below which skipped QoS 1 and 2 messages are queued even if [`MAX_BYTES`] is exceeded. With
+/// the default Receive Maximum, the bridge has this many messages in memory anyway, and may skip them all at once.
 const MIN_LETTERS: usize = 100;
 /// Maximum number of characters of a reason, which can contain text from the remote system.
 const MAX_REASON_CHARS: usize = 1024;
@@ -79,7 +79,8 @@ pub(crate) struct Skipped<'m> {
     pub topic: &'m str,
     pub properties: Properties<'m>,
     pub payload: &'m [u8],
-    /// Message with the ID, the timestamp and the publisher. `None` for MQTT bridges, which don't keep them.
+    /// Skipped message from which the dead letter copies the ID, the timestamp and the publisher. `None` for MQTT
+    /// bridges, which don't keep them.
     pub metadata: Option<&'m TransitMessage>,
 }
 
@@ -96,7 +97,7 @@ impl<'m> From<&'m TransitMessage> for Skipped<'m> {
 }
 
 struct DeadLetter {
-    /// Position among the dead letters.
+    /// Sequence number of the dead letter, which keeps the order when dead letters are published again.
     number: u64,
     origin: MessageOrigin,
     original_topic: String,

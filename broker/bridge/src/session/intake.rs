@@ -48,12 +48,13 @@ pub(crate) struct Intake {
     dead_letters: DeadLetters,
     dropped_qos_0: Qos0DropLog,
     acknowledgements: Acknowledgements,
-    /// `None` if the source is the remote broker, from which retained messages aren't requested again.
+    /// Recently forwarded retained messages, for recognizing duplicates. `None` if the source is the remote broker,
+    /// from which retained messages aren't requested again.
     retained: Option<RecentRetained>,
     traffic: Arc<TrafficCounters>,
     last_number: u64,
-    /// Clock for messages that were queued without a timestamp. `None` if the destination needs no timestamps, and
-    /// the source therefore sends no provenance.
+    /// Clock for messages that were queued without a timestamp. `None` if the destination needs no timestamps, and the
+    /// source therefore doesn't attach the ID, timestamp and publisher to its messages.
     clock: Option<Clock>,
 }
 
@@ -81,7 +82,7 @@ impl Intake {
         }
     }
 
-    /// Returns a queue whose messages have the timestamp 0.
+    /// Turns off timestamps for this queue: all its messages get the timestamp 0.
     pub fn without_timestamps(mut self) -> Self {
         self.clock = None;
         self
@@ -107,7 +108,8 @@ impl Intake {
             .unzip();
         let provenance = own.and_then(|own| own.provenance);
         let publish = &Publish {
-            // The local broker raises QoS 0, so that it keeps these messages until they are acknowledged.
+            // Restores the original QoS. The local broker delivers QoS 0 messages with a higher QoS here, so that it
+            // keeps them until they are acknowledged.
             qos: own.map_or(incoming.publish.qos, |own| {
                 own.qos.min(incoming.publish.qos)
             }),
@@ -178,7 +180,8 @@ impl Intake {
             user_name: provenance.and_then(|it| name(it.user_name)),
             birth: match self.source {
                 BrokerSide::Local => self.broker.birth(incoming.topic.as_str()),
-                // The latest birth may still be in this queue, so the retained one could be outdated.
+                // Messages from the remote broker get no Sparkplug birth certificate: the latest one may still be in
+                // this queue, so the one retained on the local broker could be outdated.
                 BrokerSide::Remote => None,
             },
             origin,
@@ -193,7 +196,7 @@ impl Intake {
         self.dropped_qos_0.add(&self.id, now, messages);
     }
 
-    /// Queues a message whose source is no MQTT broker, and which therefore needs no acknowledgement.
+    /// Queues a message whose source is not an MQTT broker, and which therefore needs no acknowledgement.
     pub fn push(&mut self, now: Monotonic, mut message: TransitMessage) {
         self.last_number += 1;
         (message.origin.number, message.origin.arrived) = (self.last_number, now);

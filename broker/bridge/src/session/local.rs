@@ -43,7 +43,7 @@ pub(crate) struct LocalSession {
     clock: Clock,
     link: Link,
     qos_0: Qos0Admission,
-    /// Whether the local broker was told that it has answered all SUBSCRIBE packets.
+    /// Whether `LocalBroker::on_subscribed` was called, which happens once all SUBSCRIBE packets are answered.
     is_subscribed: bool,
     /// Whether the subscriptions request [timestamps](dunlin_session::timestamp), which clusters with older nodes need.
     has_timestamps: bool,
@@ -169,8 +169,8 @@ impl LocalSession {
         self.link.connection()
     }
 
-    /// Returns the maximum time until [`LocalSession::update_broker`] and the other methods must be called again.
-    /// `others` are times at which the caller has to act.
+    /// Returns how long the task may sleep before this session has work to do, such as [`LocalSession::update_broker`],
+    /// or before the earliest of the caller's deadlines in `others`.
     pub fn max_wait(
         &self,
         now: Now,

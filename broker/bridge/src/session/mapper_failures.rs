@@ -16,11 +16,13 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 const SHORT_RETRY_DELAY: Duration = Duration::from_millis(10);
 /// Time after a skipped message in which [`SHORT_RETRY_DELAY`] applies.
 const RECENT_SKIP: Duration = Duration::from_secs(60);
-/// Number of times in a row that a message must fail although the plugin accepts the control message.
+/// Number of times in a row that the mapper plugin must fail on a message, while accepting a different test message in
+/// between, before the failing message is skipped.
 const REQUIRED_FAILURES: u32 = 3;
 /// Number of failures after which a message becomes a dead letter if the plugin has never accepted any message.
 const MAX_FAILURES_WITHOUT_CONTROL: u32 = 10;
-/// Interval at which the control message is replaced by a newer one.
+/// Interval at which the stored test message, which checks whether the mapper plugin works at all, is replaced by a
+/// newer one.
 const CONTROL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Failures of the mapper plugin in one direction.
@@ -34,9 +36,11 @@ pub(super) struct MapperFailures {
     failures: u32,
     /// Error of the last failure.
     fault: String,
-    /// Number of failures in a row after which the plugin has accepted the control message.
+    /// Number of failures in a row after which the plugin has accepted a different test message, which shows that the
+    /// failing message is the cause.
     confirmed_failures: u32,
-    /// Copy of a message that the plugin has accepted, and the time of the copy.
+    /// Copy of a message that the plugin has accepted, and the time of the copy. After a failure, it tests whether the
+    /// plugin works at all.
     control: Option<(TransitMessage, Monotonic)>,
     last_skip: Option<Monotonic>,
 }
@@ -57,8 +61,8 @@ impl MapperFailures {
         message.origin.number <= self.alone_through
     }
 
-    /// Returns a copy of the smallest message in a batch, if a new control message is due. Pass it to
-    /// [`MapperFailures::on_success`].
+    /// Returns a copy of the smallest message in a batch, if the stored test message, which checks whether the plugin
+    /// works at all, is missing or due for replacement. Pass it to [`MapperFailures::on_success`].
     pub fn next_control(&self, now: Monotonic, batch: &[TransitMessage]) -> Option<TransitMessage> {
         let control = self.control.as_ref();
         if control.is_some_and(|(_, at)| now - *at < CONTROL_INTERVAL) {
@@ -101,8 +105,8 @@ impl MapperFailures {
         queued.nth(at).map(TransitMessage::detached_copy)
     }
 
-    /// Handles the failure of a single message. `accepted` is the control message, if the plugin has accepted it
-    /// afterwards. Returns whether to skip the message.
+    /// Handles the failure of a single message. `accepted` is the test message from [`MapperFailures::control`], if the
+    /// plugin has accepted it afterwards. Returns whether to skip the message.
     pub fn on_message_failed(
         &mut self,
         now: Monotonic,

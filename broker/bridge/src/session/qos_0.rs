@@ -53,7 +53,8 @@ impl Qos0Admission {
 /// Minimum interval between log lines about dropped QoS 0 messages.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Log for dropped QoS 0 messages, which adds up those that follow a line too closely.
+/// Rate-limited log of dropped QoS 0 messages. Drops within [`LOG_INTERVAL`] after a log line are added up and reported
+/// in the next line.
 #[derive(Default)]
 pub(super) struct Qos0DropLog {
     unlogged: u64,

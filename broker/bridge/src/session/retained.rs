@@ -38,7 +38,8 @@ impl RecentRetained {
             .insert(self.hasher.hash_one(topic), (number, payload));
     }
 
-    /// Returns whether a message is the requested copy of one that the destination gets anyway.
+    /// Returns whether a message answers the bridge's request for retained messages, and duplicates one that the bridge
+    /// is already forwarding.
     pub fn is_copy(&mut self, topic: &str, publish: &Publish<'_>) -> bool {
         // A message with DUP may have been accepted before, and must then be acknowledged like the original.
         if !publish.retain || publish.dup || !is_requested(publish) {

@@ -43,11 +43,11 @@ impl BlockingMessage {
 /// Result of a request to skip the blocking message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SkipOutcome {
-    /// This message has failed on its own, and was skipped.
+    /// This message has failed even when it was sent alone, and was skipped.
     Skipped(BlockingMessage),
-    /// No message has failed, or the failed ones have passed in another attempt.
+    /// No message has failed, or the failed messages were delivered in another attempt.
     NotBlocked,
-    /// The remote system fails without any message. Contains the error.
+    /// The remote system is unreachable, so no message is the cause and none was skipped. Contains the error.
     Unreachable(String),
 }
 
@@ -55,7 +55,8 @@ pub enum SkipOutcome {
 /// second message.
 #[derive(Debug, Default)]
 pub(crate) struct SkipRequests {
-    /// Bounded by the callers that still wait, because each request removes the others.
+    /// Reply channels of the open skip requests. Bounded by the number of callers that still wait, because each new
+    /// request removes the closed channels.
     waiting: Mutex<Vec<oneshot::Sender<SkipOutcome>>>,
     added: Notify,
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::blocking::BlockingMessage;
 
-/// For the code that [`kind!`](crate::kind) generates.
+/// Re-export of `tracing` for the code that [`kind!`](crate::kind) generates.
 #[doc(hidden)]
 pub use tracing;
 
@@ -72,12 +72,12 @@ pub enum LogEvent<'e> {
     },
     /// QoS 0 messages were dropped, because they are only kept in memory and too many are waiting.
     Qos0Dropped {
-        /// Number of messages since the last such event.
+        /// Number of QoS 0 messages that were dropped since the previous `Qos0Dropped` event.
         messages: u64,
     },
     /// Log lines about skipped messages were left out, because there were too many.
     LinesSuppressed {
-        /// Number of lines.
+        /// Number of log lines that were left out.
         lines: u64,
     },
     /// The plugin that maps messages has failed, and is called again later.

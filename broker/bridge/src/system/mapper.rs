@@ -13,8 +13,8 @@ use dunlin_time::Monotonic;
 /// removes are acknowledged to their source like delivered ones. Messages that it adds with [`TransitMessage::new`]
 /// delay the acknowledgement of the message before them, and get their timestamp and ID afterwards.
 ///
-/// After a failure, the mapper gets messages one at a time, and may get a message again whose result is not used. A
-/// message on which it keeps failing while it accepts another one is skipped.
+/// After a failure, the mapper gets messages one at a time, and may get a copy of another message as a test, whose
+/// result is discarded. A message on which it keeps failing while it accepts another one is skipped.
 pub trait Mapper: Send + Sync {
     /// Processes messages from the local broker to the remote broker or web server. For a bridge, their topics are
     /// already renamed for the remote broker.
@@ -82,8 +82,8 @@ pub struct TransitMessage {
     pub client_id: Option<Box<str>>,
     /// User name of the publisher. `None` if the publisher is anonymous, or if `client_id` is `None`.
     pub user_name: Option<Box<str>>,
-    /// Birth certificate of a Sparkplug message from the local broker. It belongs to the original topic, because a renamed
-    /// one could be that of another tenant.
+    /// Birth certificate of a Sparkplug message from the local broker. It is looked up by the original topic, because
+    /// the renamed topic could belong to another tenant.
     pub birth: Option<LazyBirth>,
     pub(crate) origin: MessageOrigin,
     /// Topic at the source broker. Only kept if the remote system has a dead-letter topic.
@@ -93,8 +93,9 @@ pub struct TransitMessage {
 /// Identifies a message at its source broker, so that it can be acknowledged there.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct MessageOrigin {
-    /// Sequence number among the messages of one direction of the bridge. 0 for messages added by the bridge, and for
-    /// those of a plugin unless an acknowledgement waits for them.
+    /// Sequence number among the messages of one direction of the bridge. 0 for messages that the bridge has created.
+    /// Also 0 for messages that a mapper plugin has added, unless the acknowledgement of a received message waits for
+    /// them.
     pub number: u64,
     /// Packet ID on the connection to the source broker, for messages with QoS 1 or 2.
     pub packet_id: Option<PacketId>,
@@ -124,7 +125,7 @@ impl TransitMessage {
         }
     }
 
-    /// Returns a copy that has no source to acknowledge.
+    /// Returns a copy of the message that is not linked to the source broker, so that nothing is acknowledged for it.
     pub(crate) fn detached_copy(&self) -> Self {
         TransitMessage {
             qos: self.qos,

@@ -54,7 +54,8 @@ pub struct StatusSnapshot {
     pub blocking: Option<BlockingMessage>,
     /// Number of QoS 1 and 2 messages that have left the queue of the local broker, but are not delivered yet.
     pub taken: u64,
-    /// Names of the MQTT features that a bridge currently does without, because the remote broker has rejected them.
+    /// Names of the MQTT features that a bridge has turned off temporarily, because the remote broker has rejected
+    /// them.
     pub fallbacks: Vec<&'static str>,
     /// Number of messages that were sent to the remote system or to the local broker, and whose receiver still has to
     /// confirm them. QoS 0 messages to MQTT brokers need no confirmation.

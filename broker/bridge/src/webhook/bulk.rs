@@ -72,7 +72,8 @@ fn outcome(Item { status, error }: Item) -> Outcome {
     match status {
         408 | 429 | 500..=599 => Outcome::Retry { error, after: None },
         _ if is_blocked => Outcome::Retry { error, after: None },
-        // Includes 409: a document with this ID exists, which a retry doesn't change.
+        // Other statuses are permanent errors. This includes 409 (Conflict): a document with this ID exists, which a
+        // retry doesn't change.
         _ => Outcome::Rejected {
             error,
             divisible: false,

@@ -46,7 +46,7 @@ impl Encoder {
     /// Checks that a message fits all templates.
     ///
     /// # Errors
-    /// The reason why it doesn't.
+    /// The message doesn't fit a template. The error says why.
     pub fn check(&self, message: &TransitMessage) -> Result<(), String> {
         if !self.templates.changes_target() && !self.templates.has_body() {
             return Ok(());
@@ -59,7 +59,7 @@ impl Encoder {
         })
     }
 
-    /// Returns how many of the first messages can share a request.
+    /// Returns how many messages at the start of `messages` can share a request.
     pub fn request_len(&self, messages: &[TransitMessage]) -> usize {
         if matches!(self.format, BodyFormat::Single | BodyFormat::Raw) {
             return 1;
@@ -108,7 +108,8 @@ impl Encoder {
     }
 }
 
-/// Refuses settings with which the errors of single documents in Elasticsearch's responses would be missed.
+/// Checks that a URL of Elasticsearch's bulk API is configured so that the webhook sees the errors of single documents
+/// in the responses.
 fn check_bulk_url(url: &str, format: BodyFormat) -> Result<(), String> {
     let (path, query) = url.split_once('?').unwrap_or((url, ""));
     match format {

@@ -11,17 +11,19 @@ const MAX_RETRY_AFTER: Duration = Duration::from_secs(600);
 /// Interprets a status code and the header Retry-After (RFC 9110, sections 15 and 10.2.3). A date in Retry-After is
 /// ignored, so that the default delay applies. `changes_target` is set if the URL or the headers depend on the message.
 ///
-/// Only statuses that a message can cause reject it. All others come from the configuration, the server or a proxy,
-/// and end when those are corrected.
+/// Messages are rejected permanently only for statuses that their content can cause. All other error statuses are
+/// retried, because they come from the configuration, the server or a proxy, and end when the cause is fixed.
 pub(crate) fn interpret(status: u16, retry_after: Option<&str>, changes_target: bool) -> Outcome {
     let mut error = format!("the server answered {status}");
     let divisible = match status {
         200..=299 => return Outcome::Delivered,
         400 | 413 | 422 => true,
-        // All messages of a request have the same URL and headers.
+        // These statuses concern the URL or the headers. All messages of a request share those, so splitting the batch
+        // wouldn't help.
         403 | 404 | 410 | 412 | 414 | 431 if changes_target => false,
-        // The resource that the message names exists. Otherwise, 409 (Conflict) means that the server still processes a
-        // request with this Idempotency-Key.
+        // With a URL or headers from the message, 409 (Conflict) means that the resource already exists, which is
+        // permanent. In other cases, the server is still processing a request with this Idempotency-Key, so the request
+        // is retried.
         409 if changes_target && retry_after.is_none() => false,
         _ => {
             if let 301..=303 | 307 | 308 = status {

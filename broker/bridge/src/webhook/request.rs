@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::target::Target;
 
-/// Contents of a request. Retries use the same ones.
+/// URL, headers and body of a webhook request. Retries send them unchanged.
 #[derive(Clone)]
 pub(crate) struct Request {
     pub target: Target,

@@ -106,7 +106,7 @@ pub(crate) fn parse(text: &str) -> Result<Uri, String> {
 /// Checks the number of configured headers.
 ///
 /// # Errors
-/// There are too many.
+/// There are more than [`MAX_FIELDS`] headers.
 pub(crate) fn check_header_count(count: usize) -> Result<(), String> {
     if count > MAX_FIELDS {
         return Err(format!("more than {MAX_FIELDS} headers"));

@@ -82,7 +82,7 @@ impl Templates {
     }
 }
 
-/// Calls a function with the input of templates for a message.
+/// Builds the values that templates can use from `message`, and passes them to `render`.
 pub(crate) fn with_input<T>(message: &TransitMessage, render: impl FnOnce(&Input<'_>) -> T) -> T {
     let properties = message.properties.as_properties();
     let user_properties = UserProperties(properties);
@@ -129,7 +129,7 @@ fn parse(text: &str, escape: Escape) -> Result<Template, ParseError> {
     Ok(template)
 }
 
-/// Returns a possible result of a valid template.
+/// Returns the text of a template with `0` in place of each placeholder, to check that its result can be valid.
 fn sample(text: &str) -> String {
     let segments = template::split(text).unwrap_or_default().into_iter();
     let texts = segments.map(|segment| match segment {
@@ -139,7 +139,8 @@ fn sample(text: &str) -> String {
     texts.collect()
 }
 
-/// Parses the end of a URL. It starts with a delimiter, so that it can't change the host or port.
+/// Parses the template that is appended to `url`. The template must start with a delimiter such as `/`, so that it
+/// can't change the host or port.
 fn path_template(url: &str, text: &str) -> Result<(String, Template), String> {
     let template = parse(text, Escape::Url).map_err(|error| error.summary())?;
     let start = match (text.chars().next(), url.contains('?')) {

@@ -16,7 +16,7 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> ReadWrite for T {}
 
 /// Space reserved in the input buffer for each read.
 const READ_BYTES: usize = 64 * 1024;
-/// Number of unsent bytes from which `BufferedStream::has_room` returns `false`, so that callers add no more output.
+/// Number of unsent bytes at which `BufferedStream::has_room` returns `false`, so that callers add no more output.
 const MAX_OUTPUT_BYTES: usize = 256 * 1024;
 /// Time limit for sending the remaining output and waiting until the peer closes the connection.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);

@@ -9,7 +9,7 @@ use rustls::client::VerifierBuilderError;
 
 use crate::pem::PemError;
 
-/// Reason why a host cannot be reached. Of several addresses, the last one is reported.
+/// Reason why a host cannot be reached. If the host has several addresses, this is the error of the last one.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
     #[error("cannot resolve {0}: {1}")]
@@ -27,7 +27,7 @@ pub enum ConnectError {
 pub enum TlsConfigError {
     #[error("tls: cannot load the CA certificates of the system: {0}")]
     SystemAuthorities(rustls_native_certs::Error),
-    #[error("tls: the system has no CA certificates; configure some")]
+    #[error("tls: the system has no CA certificates; configure a CA file")]
     NoSystemAuthorities,
     #[error("tls CA certificate {0}: {1}")]
     AuthorityFile(PathBuf, PemError),

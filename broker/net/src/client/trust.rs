@@ -147,7 +147,8 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsConfigEr
         .map_err(|problem| TlsConfigError::CertificateFile(path.into(), problem))
 }
 
-/// Verifier of rustls, with the exceptions that the user has asked for.
+/// Server certificate verifier that wraps the one of rustls. It can also accept pinned certificates and ignore the host
+/// name.
 #[derive(Debug)]
 struct Verifier {
     standard: Arc<WebPkiServerVerifier>,

@@ -23,10 +23,11 @@ pub(super) struct AddressWatch {
 
 struct Watched {
     connection: Connection,
-    /// Address that the owner of the stream knows.
+    /// Client address that was last reported to the owner of the stream.
     reported: SocketAddr,
     waker: Option<Waker>,
-    /// `None` once the client has asked for a second stream.
+    /// Log for clients that request a second QUIC stream. Set to `None` after this client's first request, so that it
+    /// is logged at most once.
     stream_limit: Option<Arc<StreamLimitLog>>,
 }
 
@@ -51,7 +52,8 @@ impl AddressWatch {
         *self.watched.lock() = None;
     }
 
-    /// Runs the driver of the connection, and wakes the caller of [`poll_change`](Self::poll_change) after a move.
+    /// Runs the driver of the connection, and wakes the caller of [`poll_change`](Self::poll_change) when the client's
+    /// address changes.
     pub async fn drive(&self, mut driver: Task) {
         poll_fn(|context| {
             let progress = driver.as_mut().poll(context);

@@ -9,15 +9,16 @@ use super::session::client_idle_timeout;
 
 /// Number of packets that the broker sends to an idle client within an idle timeout, so that one of them may be lost.
 pub(super) const PACKETS_PER_IDLE_TIMEOUT: u32 = 3;
-/// Minimum interval between two such packets, which bounds the work that a client can request.
+/// Minimum interval between two keep-alive packets. Bounds the work that a client can cause by announcing a short idle
+/// timeout.
 const MIN_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Task that sends packets to a client at regular intervals, until this value is dropped.
 pub(super) struct KeepAlive(AbortHandle);
 
 impl KeepAlive {
-    /// Starts the task, unless a PING after each `ping_interval` is enough for the client. `receive_window` is the
-    /// current flow control window of the connection.
+    /// Starts a task that sends keep-alive packets, unless quinn's PING after each `ping_interval` already prevents the
+    /// client's idle timeout. `receive_window` is the current flow control window of the connection.
     pub fn start(
         connection: &Connection,
         ping_interval: Duration,
@@ -30,8 +31,8 @@ impl KeepAlive {
         }
         let connection = connection.clone();
         let task = tokio::spawn(async move {
-            // quinn can't send a PING on request. A larger window makes it send MAX_DATA, which the client acknowledges
-            // too. The window of the only stream still bounds the buffered bytes.
+            // quinn can't send a PING on request. Increasing the receive window makes it send a MAX_DATA frame, which
+            // the client must acknowledge like a PING. The window of the only stream still bounds the buffered bytes.
             for window in receive_window + 1..=u32::MAX {
                 tokio::time::sleep(interval).await;
                 connection.set_receive_window(window.into());

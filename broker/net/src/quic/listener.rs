@@ -35,7 +35,8 @@ pub(crate) struct QuicListener {
 pub(crate) struct QuicIncoming {
     pub(super) incoming: Incoming,
     pub(super) endpoint: Arc<Endpoint>,
-    /// Counts towards [`MAX_UNVALIDATED`]. `None` if the client has proved that it receives packets at its address.
+    /// Permit that counts this handshake towards [`MAX_UNVALIDATED`]. `None` if the client has proved that it receives
+    /// packets at its address.
     pub(super) unvalidated: Option<OwnedSemaphorePermit>,
 }
 
@@ -138,7 +139,8 @@ impl QuicIncoming {
 
     /// Asks the client to repeat its attempt with a token that proves its address. Keeps no state.
     pub fn retry(self) {
-        // The error refuses the client when it is dropped. It occurs only if the client has already answered a Retry.
+        // `retry` fails only if the client has already answered a Retry packet. Dropping the error then refuses the
+        // client.
         let _ = self.incoming.retry();
     }
 }

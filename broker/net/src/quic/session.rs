@@ -17,10 +17,12 @@ use quinn_proto::transport_parameters::TransportParameters;
 /// ID of the transport parameter `max_idle_timeout` (RFC 9000, 18.2).
 const MAX_IDLE_TIMEOUT: u64 = 0x01;
 
-/// TLS configuration whose connections support [`client_idle_timeout`].
+/// Wrapper of quinn's TLS configuration that exposes each client's transport parameters, which [`client_idle_timeout`]
+/// reads.
 pub(super) struct RevealingConfig(pub Arc<QuicServerConfig>);
 
-/// Session whose handshake data is the client's transport parameters. Everything else is unchanged.
+/// Wrapper of quinn's TLS session whose `handshake_data` returns the client's transport parameters. All other methods
+/// are delegated unchanged.
 struct RevealingSession(Box<dyn Session>);
 
 /// Returns the idle timeout that the client has announced, or `None` if it has none.

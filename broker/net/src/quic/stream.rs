@@ -59,7 +59,8 @@ impl AsyncRead for QuicStream {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         Poll::Ready(match ready!(self.receive.poll_read_buf(context, buffer)) {
-            // Many clients close the connection without finishing the stream.
+            // Many clients close the connection without finishing the stream, so treat a close as the normal end of the
+            // stream.
             Ok(()) | Err(ReadError::ConnectionLost(ConnectionError::ApplicationClosed(_))) => {
                 Ok(())
             }

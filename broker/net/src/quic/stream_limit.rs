@@ -11,7 +11,7 @@ use quinn::Connection;
 /// Minimum time between two log entries of a listener.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Log of the blocked clients of one listener.
+/// Rate-limited log of the clients of one listener that are blocked, because they request a second QUIC stream.
 #[derive(Debug, Default)]
 pub(super) struct StreamLimitLog {
     logged_at: Mutex<Option<Instant>>,

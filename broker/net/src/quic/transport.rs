@@ -90,7 +90,8 @@ impl QuicTransport {
             let (watch, endpoint) = (watch.clone(), endpoint.clone());
             tokio::spawn(async move {
                 watch.drive(driver).await;
-                // A new listener can find and reuse the endpoint as long as a connection keeps its socket open.
+                // Holds the endpoint until the connection ends, so that a new listener can reuse the endpoint while
+                // connections keep its socket open.
                 drop(endpoint);
             });
         }
@@ -108,8 +109,8 @@ impl QuicTransport {
     }
 }
 
-/// Returns the time after which a client that acknowledges nothing is disconnected. TCP keepalive probes need the same
-/// time.
+/// Returns the time after which a client that acknowledges nothing is disconnected. It equals the time that TCP
+/// keepalive probes need to detect a dead client.
 fn idle_timeout(settings: &ListenerSettings) -> Duration {
     let probing = settings.tcp_keepalive.map(|time| time.saturating_mul(2));
     let minimum = settings

@@ -17,8 +17,8 @@ use tokio::io::ReadBuf;
 /// Server side of a TLS connection. It works in the caller's buffers, and keeps only bytes that are left over.
 pub(super) struct Records {
     connection: UnbufferedServerConnection,
-    /// Start of a record or of a handshake message. Complete ones are processed as soon as they arrive. Smaller than
-    /// the buffer that the caller passes to [`Records::decrypt`].
+    /// Received start of an incomplete TLS record or handshake message. Complete ones are processed as soon as they
+    /// arrive. Smaller than the buffer that the caller passes to [`Records::decrypt`].
     incomplete: Vec<u8>,
     /// Decrypted bytes that didn't fit into the reader's buffer. They come from one call of [`Records::decrypt`].
     unread: BytesMut,
@@ -28,7 +28,8 @@ pub(super) struct Records {
 
 enum InputEnd {
     CloseNotify,
-    /// The connection must not be used anymore: rustls doesn't remember all errors itself.
+    /// The connection has failed and must not be used anymore. The error is stored here, because rustls doesn't
+    /// remember all errors.
     Failed(Box<rustls::Error>),
 }
 
@@ -116,7 +117,7 @@ impl Records {
                     Ok(false)
                 }
                 ConnectionState::BlockedHandshake | ConnectionState::WriteTraffic(_) => Ok(false),
-                // Early data is not enabled.
+                // The remaining states, such as reading early data, can't occur with this configuration.
                 other => Err(rustls::Error::General(format!("unexpected {other:?}"))),
             });
             input = &mut input[discard..];
@@ -147,7 +148,8 @@ impl Records {
         encrypt: impl FnOnce(WriteTraffic<'_, ServerConnectionData>) -> Result<usize, EncryptError>,
     ) -> io::Result<usize> {
         self.end().transpose()?;
-        // rustls refers to the fragments of an incomplete handshake message by their position in the input.
+        // Passes the buffered input even for a write, because rustls refers to the fragments of an incomplete handshake
+        // message by their position in it.
         let status = self.connection.process_tls_records(&mut self.incomplete);
         debug_assert_eq!(status.discard, 0, "complete records were processed");
         let error = match status.state {
@@ -162,7 +164,7 @@ impl Records {
         Err(invalid_data(error))
     }
 
-    /// Ends the connection, and appends the alert that tells the client why to `replies`.
+    /// Marks the connection as failed, and appends the TLS alert for `error` to `replies`.
     fn fail(&mut self, error: rustls::Error, input: &mut [u8], replies: &mut BytesMut) {
         self.end = Some(InputEnd::Failed(Box::new(error)));
         // While rustls has records to send, it returns them without looking at the input.
@@ -180,7 +182,7 @@ fn append(
     replies: &mut BytesMut,
 ) -> Result<(), rustls::Error> {
     let start = replies.len();
-    // Only the error for a buffer that is too small tells the length.
+    // Encodes into an empty buffer first, because rustls reports the required length only in the resulting error.
     let mut encoded = data.encode(&mut []);
     if let Err(EncodeError::InsufficientSize(size)) = encoded {
         replies.resize(start + size.required_size, 0);

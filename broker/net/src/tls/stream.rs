@@ -19,7 +19,8 @@ use super::records::Records;
 
 /// Maximum number of received bytes that are processed at once. Also limits the size of a handshake message.
 const MAX_READ_BYTES: usize = 64 * 1024;
-/// Number of encrypted bytes that may wait for the socket before writes wait too.
+/// Maximum number of encrypted bytes that are buffered while the socket is not writable. Further writes return
+/// `Pending`.
 const MAX_UNSENT_BYTES: usize = 64 * 1024;
 /// Size of the buffer for records. Has room for the headers and tags of the largest write, and for key updates.
 const BUFFER_BYTES: usize = MAX_UNSENT_BYTES + 1024;
@@ -77,7 +78,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TlsStream<S> {
     fn poll_handshake(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         while self.records.is_handshaking() {
             let sent = self.poll_unsent(cx);
-            // The alert is lost if the client doesn't read, and the cause is more useful than the error of a write.
+            // Reports a TLS failure before looking at `sent`: the client may never read the alert, and the TLS error is
+            // more useful than a write error.
             self.records.end().transpose()?;
             ready!(sent)?;
             ready!(self.poll_receive(cx, &mut ReadBuf::new(&mut [])))?;
@@ -229,7 +231,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for TlsStream<S> {
     /// Sends close_notify and shuts down the underlying stream. Reading remains possible.
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        // A failed connection ends with its fatal alert instead.
+        // Sends close_notify only if the connection hasn't failed. A failed connection ends with its fatal alert.
         if !this.close_sent && !matches!(this.records.end(), Some(Err(_))) {
             this.close_sent = true;
             with_buffer(|buffer| {
@@ -247,7 +249,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for TlsStream<S> {
     }
 }
 
-/// Lends the thread's buffer for records to `work`.
+/// Calls `work` with the thread-local buffer for TLS records.
 fn with_buffer<T>(work: impl FnOnce(&mut [u8]) -> T) -> T {
     let mut buffer = RECORDS.take();
     buffer.resize(BUFFER_BYTES, 0);

@@ -17,8 +17,9 @@ pub enum WebSocketError {
     TooLong,
     #[error("the server did not respond with HTTP, which WebSocket requires: {0}")]
     NotHttp(httparse::Error),
-    /// Requested path, and the status code and reason of the response.
-    #[error("no WebSocket at {0}: {1} {2}")]
+    /// The server refused the upgrade. Contains the requested path, and the status code and reason phrase of the
+    /// response.
+    #[error("the server refused the WebSocket upgrade at {0}: {1} {2}")]
     Refused(String, u16, String),
     #[error("the server sent an invalid Sec-WebSocket-Accept header")]
     InvalidAccept,
@@ -102,7 +103,7 @@ mod tests {
         let refused = parse_response(b"HTTP/1.1 404 Not Found\r\n\r\n", "/x", "k");
         assert_eq!(
             refused.unwrap_err().to_string(),
-            "no WebSocket at /x: 404 Not Found"
+            "the server refused the WebSocket upgrade at /x: 404 Not Found"
         );
         assert!(parse_response(b"\x20\x02\x00\x01", "/", "k").is_err());
     }

@@ -6,12 +6,14 @@
 use crate::client::connection::Connection;
 use crate::mqtt::features::{Feature, Features};
 
-/// The status message of a bridge as a control for trials.
+/// The status message of a bridge, used to check that the remote broker accepts messages at all before a suspected
+/// message is sent alone.
 pub(super) struct Control {
     topic: String,
     /// Whether the broker has ever accepted the status message.
     pub was_accepted: bool,
-    /// Whether a connection has ended at the status message, and no trial has ended since.
+    /// Whether the last check with the status message has ended the connection. The next suspected message is then sent
+    /// without this check.
     pub has_failed: bool,
 }
 
@@ -24,7 +26,8 @@ impl Control {
         }
     }
 
-    /// Publishes the status message if it can serve as a control. Returns whether it was published.
+    /// Publishes the status message to check that the broker accepts messages, unless the broker has never accepted it,
+    /// the last check has failed, or status messages are turned off. Returns whether it was published.
     pub fn publish(&self, fallbacks: Features, to: &mut Connection) -> bool {
         let is_usable =
             self.was_accepted && !self.has_failed && !fallbacks.contains(Feature::Status);

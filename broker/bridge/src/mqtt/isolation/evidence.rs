@@ -87,9 +87,10 @@ impl Isolation {
         }
     }
 
-    /// Handles a new connection, which shows that the broker was available when the last trial failed.
-    /// `blocks_others` is set if messages on several topics are waiting. Returns a pause if a rejected message is kept,
-    /// because the broker may reject all messages.
+    /// Handles a new connection. It shows that the broker is available, so a message that was sent alone when the last
+    /// connection ended counts as the cause. `blocks_others` is set if messages on several topics are waiting. Returns
+    /// a delay if that message is retried later instead of being skipped, because the broker may be rejecting all
+    /// messages.
     pub fn on_connected(
         &mut self,
         now: Monotonic,
@@ -110,15 +111,15 @@ impl Isolation {
         pause
     }
 
-    /// Notes that the broker has accepted a message with QoS 1 or 2, in a trial or not.
+    /// Notes that the broker has accepted a message with QoS 1 or 2, whether or not it was sent alone.
     pub fn on_acknowledged(&mut self, topic: &[u8], is_status: bool) {
         self.control.was_accepted |= is_status;
         self.history.add_acknowledged(topic);
         self.skip_limit.on_accepted();
     }
 
-    /// Chooses the next trial or skips the message. Returns a pause if the message is kept although it has failed all
-    /// trials.
+    /// Records that a message which was sent alone has ended the connection, and decides whether to send it again or
+    /// skip it. Returns a delay if the message has failed all attempts, but `SkipLimit` doesn't allow skipping it yet.
     fn count_failure(
         &mut self,
         now: Monotonic,
@@ -127,7 +128,8 @@ impl Isolation {
         error: &str,
         blocks_others: bool,
     ) -> Option<Duration> {
-        // On a forbidden topic, the previous messages have already failed all trials.
+        // If the broker has rejected the previous messages on this topic, one failure is enough to count this message
+        // as rejected.
         let is_forbidden = self.history.is_forbidden(now, &trial.message);
         let suspect = self
             .suspect
@@ -138,7 +140,8 @@ impl Isolation {
         }
         self.suspect = None;
         self.search.on_result();
-        // QoS 0 messages are not kept during other outages either.
+        // Only QoS 1 and 2 messages are kept in case the broker rejects all messages. QoS 0 messages are dropped, as in
+        // any outage.
         if !trial.is_status && trial.confirmation == Confirmation::Acknowledgement {
             let topic = self.history.topic_key(&trial.message);
             let state = self.history.state(topic);

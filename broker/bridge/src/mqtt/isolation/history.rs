@@ -10,7 +10,7 @@ use foldhash::fast::RandomState;
 
 use super::skip_limit::TopicState;
 
-/// Maximum number of remembered topics of each kind. Above it, all of them are forgotten.
+/// Maximum number of entries in each collection of a [`TopicHistory`]. A full collection is cleared.
 const MAX_TOPICS: usize = 16_384;
 /// Number of messages in a row that must be rejected before their topic counts as forbidden.
 const FORBIDDEN_AFTER: u32 = 3;
@@ -20,7 +20,7 @@ const FORBIDDEN_FOR: Duration = Duration::from_secs(60);
 /// Topics on which the remote broker has rejected or accepted messages that were sent alone.
 #[derive(Default)]
 pub(super) struct TopicHistory {
-    /// Rejections since the last accepted message, by the hash of the topic.
+    /// Rejections on each topic since the broker last accepted a message on it, keyed by the hash of the topic.
     rejected: HashMap<u64, Rejections, RandomState>,
     /// Hashes of the topics, RETAIN flags and approximate sizes of accepted messages.
     accepted: HashSet<u64, RandomState>,
@@ -34,23 +34,24 @@ pub(super) struct TopicHistory {
 struct Rejections {
     count: u32,
     last: Monotonic,
-    /// Value of [`TopicHistory::acknowledgements`] at the first rejection.
+    /// Number of messages that the broker had acknowledged on all topics when it first rejected a message on this
+    /// topic.
     acknowledgements: u64,
 }
 
 impl TopicHistory {
-    /// Whether the last message on the topic of this one was rejected.
+    /// Whether the last message on the topic of `message` was rejected.
     pub fn was_rejected(&self, message: &Message) -> bool {
         !self.rejected.is_empty() && self.rejected.contains_key(&self.topic_key(message))
     }
 
-    /// Whether the broker has recently rejected several messages in a row on the topic of this one.
+    /// Whether the broker has recently rejected several messages in a row on the topic of `message`.
     pub fn is_forbidden(&self, now: Monotonic, message: &Message) -> bool {
         let rejections = self.rejected.get(&self.topic_key(message));
         rejections.is_some_and(|it| it.count >= FORBIDDEN_AFTER && now - it.last < FORBIDDEN_FOR)
     }
 
-    /// Whether the broker has accepted a message like this one.
+    /// Whether the broker has accepted a message with the same topic, RETAIN flag and approximate size as `message`.
     pub fn was_accepted(&self, message: &Message) -> bool {
         self.accepted.contains(&self.similarity_key(message))
     }
@@ -79,7 +80,7 @@ impl TopicHistory {
         self.acknowledgements += 1;
     }
 
-    /// Returns what is known about the topic with this hash.
+    /// Returns whether the broker has rejected or accepted messages on the topic with this hash.
     pub fn state(&self, key: u64) -> TopicState {
         let rejections = self.rejected.get(&key);
         if rejections.is_some_and(|it| it.acknowledgements < self.acknowledgements) {

@@ -6,14 +6,14 @@ use dunlin_time::Monotonic;
 
 use crate::client::connection::Connection;
 
-/// Number of connections in a row that the broker must end without answering a PUBREL, before the bridge stops to
-/// release packet IDs.
+/// Number of connections in a row that the broker must end without answering a PUBREL, before the bridge stops sending
+/// PUBREL packets to release the packet IDs of a previous process.
 const MAX_RELEASE_FAILURES: u8 = 3;
 
 /// Waits for the first answer of the remote broker to a packet of a QoS 2 exchange.
 #[derive(Default)]
 pub(super) struct Qos2Watch {
-    /// Whether the broker has ever answered.
+    /// Whether the broker has ever answered a packet of a QoS 2 exchange.
     is_supported: bool,
     wait: Option<Wait>,
     release_failures: u8,
@@ -21,9 +21,10 @@ pub(super) struct Qos2Watch {
 
 #[derive(Clone, Copy)]
 enum Wait {
-    /// A packet was sent, whose answer is due at this time.
+    /// A packet of a QoS 2 exchange was sent, and its answer is due at this time.
     Answer(Monotonic),
-    /// The answer is overdue. The PINGREQ with this number shows whether the connection works.
+    /// The answer to a QoS 2 packet is overdue. If the broker answers the PINGREQ with this number, the connection
+    /// works and the broker ignores QoS 2.
     Ping(u64),
 }
 
@@ -40,7 +41,8 @@ impl Qos2Watch {
         self.wait = None;
     }
 
-    /// Returns whether the broker ignores QoS 2.
+    /// Sends a PINGREQ if the answer to a QoS 2 packet is overdue. Returns `true` if the broker answers only the
+    /// PINGREQ, which shows that it ignores QoS 2.
     pub fn advance(&mut self, now: Monotonic, to: &mut Connection) -> bool {
         self.is_supported |= to.has_answered_qos_2();
         if self.is_supported || to.client.unacknowledged() == 0 && to.has_released_ids() {
@@ -61,7 +63,8 @@ impl Qos2Watch {
         self.release_failures = self.release_failures.saturating_add(weight);
     }
 
-    /// Whether the broker rejects PUBREL, so that it can't have packet IDs to release.
+    /// Whether the broker rejects PUBREL packets. It then doesn't support QoS 2, and holds no packet IDs that need to
+    /// be released.
     pub fn rejects_releases(&self) -> bool {
         !self.is_supported && self.release_failures >= MAX_RELEASE_FAILURES
     }

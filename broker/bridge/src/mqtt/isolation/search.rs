@@ -4,21 +4,24 @@ use std::time::Duration;
 
 use dunlin_time::Monotonic;
 
-/// A connection that ends within this time starts a search at once.
+/// If a connection ends within this time after its CONNACK, the bridge immediately starts to search for a message that
+/// the broker rejects.
 const YOUNG_CONNECTION: Duration = Duration::from_secs(10);
-/// A connection that lasts this long ends a search.
+/// Time for which a connection must stay open to end the search for messages that the broker rejects.
 const STABLE_CONNECTION: Duration = Duration::from_secs(600);
-/// Maximum number of reconnects without backoff that may pass without a result.
+/// Maximum number of reconnects without backoff in a row that find no rejected message or feature.
 const MAX_FAST_RECONNECTS: u32 = 32;
 /// Delay before a reconnect without backoff, which limits the rate of connections.
 const MIN_PAUSE: Duration = Duration::from_millis(100);
-/// Limit for the delay, which doubles when a reconnect fails, because some brokers limit the rate of connections.
+/// Maximum delay before a reconnect during the search for a rejected message. The delay doubles when a reconnect fails,
+/// because some brokers limit the rate of connections.
 const MAX_PAUSE: Duration = Duration::from_millis(3200);
 /// Maximum number of unanswered messages that are sent alone after a lost connection.
 const MAX_ISOLATED: u64 = 1000;
-/// Maximum time that trials of QoS 0 messages may take after a lost connection.
+/// Total time that the bridge may spend sending QoS 0 messages one at a time after a lost connection.
 const QOS_0_TIME: Duration = Duration::from_secs(10);
-/// Number of lost connections without a result, after which trials of QoS 0 messages become more thorough.
+/// Number of lost connections without a known cause, after which the bridge tests QoS 0 messages more strictly: it
+/// waits longer after each one, and also tests those that resemble accepted messages.
 const THOROUGH_AFTER: u32 = 3;
 const MIN_SETTLE_TIME: Duration = Duration::from_millis(50);
 const MAX_SETTLE_TIME: Duration = Duration::from_millis(400);
@@ -30,12 +33,13 @@ pub(super) struct Search {
     has_recent_loss: bool,
     /// Messages up to this sequence number are sent alone.
     pub alone_through: u64,
-    /// Remaining time for trials of QoS 0 messages.
+    /// Remaining time that the bridge may spend sending QoS 0 messages one at a time.
     pub qos_0_time: Duration,
     /// Delay from a QoS 0 message to the PINGREQ that confirms it. Some brokers check messages in the background, and
     /// answer a PINGREQ before they close the connection.
     pub settle_time: Duration,
-    /// Number of lost connections since the last result that don't continue the trials of a suspect.
+    /// Number of lost connections since a rejected message or feature was last found. Excludes repeated failures of a
+    /// message that is already suspected.
     unexplained_losses: u32,
     fast_reconnects: u32,
     pause: Duration,
@@ -55,8 +59,9 @@ impl Search {
         std::mem::replace(&mut self.has_recent_loss, true) || lifetime < YOUNG_CONNECTION
     }
 
-    /// Isolates the unanswered messages with these sequence numbers, which are sorted. If `has_qos_0` is set, also
-    /// isolates future QoS 0 messages, because the one that may have caused the loss is not sent again.
+    /// Makes the bridge send the `unanswered` messages, given as sorted sequence numbers, one at a time. If `has_qos_0`
+    /// is set, future QoS 0 messages are also sent one at a time, because the one that may have caused the loss is not
+    /// sent again.
     pub fn isolate(&mut self, unanswered: &[u64], has_qos_0: bool) {
         if let (Some(first), Some(last)) = (unanswered.first(), unanswered.last()) {
             self.alone_through = self.alone_through.max(*last.min(&(first + MAX_ISOLATED)));
@@ -66,7 +71,7 @@ impl Search {
         }
     }
 
-    /// Counts a lost connection that doesn't continue the trials of a suspect.
+    /// Counts a lost connection that is not a repeated failure of an already suspected message.
     pub fn on_unexplained_loss(&mut self) {
         self.unexplained_losses = self.unexplained_losses.saturating_add(1);
         if self.unexplained_losses >= THOROUGH_AFTER {
@@ -84,13 +89,14 @@ impl Search {
         (self.fast_reconnects, self.unexplained_losses) = (0, 0);
     }
 
-    /// Returns the delay before a reconnect without backoff, or `None` if too many have led to no result.
+    /// Returns the delay before a reconnect without backoff, or `None` if too many of these reconnects have found no
+    /// rejected message or feature.
     pub fn fast_reconnect(&mut self) -> Option<Duration> {
         self.fast_reconnects = self.fast_reconnects.saturating_add(1);
         (self.fast_reconnects <= MAX_FAST_RECONNECTS).then_some(self.pause.max(MIN_PAUSE))
     }
 
-    /// Notes that the reconnect after a trial has failed.
+    /// Doubles the reconnect delay, because the reconnect after testing a message has failed.
     pub fn on_reconnect_failed(&mut self) {
         self.pause = (self.pause.max(MIN_PAUSE) * 2).min(MAX_PAUSE);
     }

@@ -8,13 +8,14 @@ use std::time::Duration;
 
 use dunlin_time::Monotonic;
 
-/// Pause after the first skipped message. Each further pause is twice as long.
+/// Time after the first skipped message before another one may be skipped, while the remote broker accepts no message.
+/// Each further pause is twice as long.
 const FIRST_PAUSE: Duration = Duration::from_secs(2);
 const MAX_PAUSE: Duration = Duration::from_secs(60);
 /// Maximum number of messages on one topic that are skipped without a pause to reach a message on another topic.
 const MAX_TO_REACH_OTHERS: u32 = 100;
 
-/// Knowledge about the topic of a rejected message.
+/// How the remote broker has treated earlier messages on the topic of a rejected message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TopicState {
     /// The broker has rejected a message on the topic, and has since accepted messages only on other topics.
@@ -35,15 +36,16 @@ pub(super) struct SkipLimit {
 
 /// Messages that were skipped since the broker has last accepted one with QoS 1 or 2.
 struct Series {
-    /// Hash of the topic, if all messages have the same one.
+    /// Hash of the topic of the skipped messages, or `None` if they have different topics.
     topic: Option<u64>,
     /// Number of messages that were skipped to reach a message on another topic.
     to_reach_others: u32,
-    /// Whether the broker has accepted a QoS 0 message during the series.
+    /// Whether the broker has accepted a QoS 0 message since the first of the skipped messages.
     accepts_qos_0: bool,
     pause: Duration,
     pause_ends: Monotonic,
-    /// Number of additional messages that the last pause has allowed to skip.
+    /// Number of additional messages that may be skipped after a pause. Grows by one with each pause of the maximum
+    /// length, if all rejected messages have one topic that the broker has never accepted.
     extra: u32,
     extra_left: u32,
 }
@@ -54,16 +56,17 @@ impl SkipLimit {
         (self.has_accepted, self.series) = (true, None);
     }
 
-    /// Notes that the connection has stayed open after a QoS 0 message. A broker with a full disk may accept these,
-    /// too, so this is only evidence against untested topics.
+    /// Notes that the connection has stayed open after a QoS 0 message. A broker with a full disk may still accept
+    /// QoS 0, so this only allows skipping messages on topics that the broker has never accepted.
     pub fn on_qos_0_accepted(&mut self) {
         if let Some(series) = &mut self.series {
             series.accepts_qos_0 = true;
         }
     }
 
-    /// Handles a message that has failed its trials. `topic` is the hash of its topic, and `blocks_others` is set if
-    /// messages on other topics are waiting. Returns how long to keep the message, or `None` to skip it now.
+    /// Handles a message that ends the connection each time it is sent alone. `topic` is the hash of its topic, and
+    /// `blocks_others` is set if messages on other topics are waiting. Returns how long to keep the message, or `None`
+    /// to skip it now.
     pub fn on_rejected(
         &mut self,
         now: Monotonic,

@@ -4,17 +4,17 @@ use std::time::Duration;
 
 use crate::mqtt::features::{Feature, Features};
 
-/// Number of trials in a row that a message must fail before it counts as rejected.
+/// Number of times in a row that a message must end the connection when it is sent alone, before it counts as rejected.
 const REQUIRED_FAILURES: u32 = 3;
-/// Time that is added to each quiet period, because timers aren't exact.
+/// Margin that is added to the wait before a suspected message is sent again, because timers aren't exact.
 const QUIET_MARGIN: Duration = Duration::from_millis(20);
 const MAX_QUIET: Duration = Duration::from_secs(60);
 
-/// A trial after which the connection has ended.
+/// An attempt to send a message alone, after which the connection has ended.
 pub(super) struct FailedTrial {
     /// Sequence number of the message.
     pub sequence: u64,
-    /// Optional features that the message would use without the trial.
+    /// Optional MQTT features that the message uses when it is sent normally.
     pub features: Features,
     /// Whether the broker has ignored a QoS 2 message, instead of closing the connection.
     pub is_ignored: bool,
@@ -22,18 +22,20 @@ pub(super) struct FailedTrial {
     pub lifetime: Duration,
 }
 
-/// A message that has failed at least one trial.
+/// A message that the remote broker may reject: the connection has ended at least once when it was sent alone.
 pub(super) struct Suspect {
     pub sequence: u64,
-    /// Features that the broker has ignored the message for.
+    /// Features that all further attempts omit, because the broker didn't answer the message with them. Can only
+    /// contain QoS 2.
     ignored: Features,
-    /// Features that the next trial omits in addition to `ignored`.
+    /// Features that the next attempt omits in addition to `ignored`, to test whether the broker rejects one of them.
     weakened: Features,
     failures: u32,
-    /// Time that a new connection must last before the next trial. It is longer than the previous connection has
-    /// lasted, which shows that the broker doesn't close all connections after some time.
+    /// Time for which a new connection must stay open before the message is sent again. It exceeds the lifetime of the
+    /// previous connection, to rule out a broker that closes all connections after a fixed time.
     pub quiet: Duration,
-    /// Whether the message has failed all trials, and is only kept because the broker may reject all messages.
+    /// Whether the message has failed all attempts, but is not skipped yet, because the broker may be rejecting all
+    /// messages.
     pub is_kept: bool,
 }
 
@@ -49,7 +51,8 @@ impl Suspect {
         }
     }
 
-    /// Creates a suspect that has failed all trials, and gets one more in its original form after `pause`.
+    /// Creates the state of a message that has failed all attempts but may not be skipped yet. It is sent once more
+    /// after `pause`, with all its features.
     pub fn kept(sequence: u64, pause: Duration) -> Self {
         Suspect {
             quiet: pause + QUIET_MARGIN,
@@ -58,12 +61,13 @@ impl Suspect {
         }
     }
 
-    /// Returns the features that the next trial omits.
+    /// Returns the MQTT features to omit when the message is next sent alone.
     pub fn omitted(&self) -> Features {
         self.ignored.union(self.weakened)
     }
 
-    /// Chooses the next trial. Returns `false` if the message has failed all of them.
+    /// Records a failed attempt, and chooses the delay and the omitted features for the next one. Returns `false` if no
+    /// variant of the message is left to try.
     pub fn on_failed(&mut self, trial: &FailedTrial) -> bool {
         self.quiet = Duration::ZERO;
         if trial.is_ignored {

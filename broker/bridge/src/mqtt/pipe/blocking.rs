@@ -12,7 +12,8 @@ use crate::system::blocking::{BlockingMessage, SkipOutcome};
 
 /// Time after which a message without an answer on an open connection counts as blocking.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
-/// Number of connections that must end at a message before it counts as blocking. Every outage ends one.
+/// Number of connections that must end while a message is in flight, before the message counts as blocking. A single
+/// lost connection is normal in any outage.
 const MIN_LOST_CONNECTIONS: u8 = 2;
 
 impl Pipe {
@@ -43,7 +44,7 @@ impl Pipe {
             }
         }
         self.pending_bytes = self.pending.iter().map(OutboundMessage::bytes).sum();
-        // Later messages on the same topic may be deferred behind the skipped one.
+        // Retries the deferred messages now, because some may only have waited for the skipped message on their topic.
         self.retry_at = now.monotonic;
         Some(SkipOutcome::Skipped(blocking))
     }

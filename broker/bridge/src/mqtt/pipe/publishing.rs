@@ -94,8 +94,9 @@ impl Pipe {
         }
     }
 
-    /// Retransmits the messages of earlier connections with their packet IDs, one at a time while they are isolated.
-    /// Returns whether the pause of the connection has ended.
+    /// Retransmits the messages of earlier connections with their packet IDs, one at a time while the bridge searches
+    /// for a message that the broker rejects. Returns whether the connection is unpaused, so that new messages may be
+    /// sent.
     fn retransmit(&mut self, now: Now, to: &mut Connection, rules: &mut SendRules<'_>) -> bool {
         while let Some(isolation) = &rules.isolation
             && self

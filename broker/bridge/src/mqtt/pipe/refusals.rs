@@ -12,7 +12,7 @@ const MIN_ATTEMPTS: u8 = 3;
 /// Minimum time between two skipped messages if the destination refuses all messages without a specific reason.
 const SKIP_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Evidence about the refusals of one destination broker.
+/// State for deciding whether a message that the destination broker has refused is retried or skipped.
 #[derive(Default)]
 pub(super) struct Refusals {
     /// Number of messages that the broker has accepted.

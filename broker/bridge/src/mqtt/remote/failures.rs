@@ -22,7 +22,8 @@ impl RemoteBroker {
         may_give_up: bool,
     ) -> Reaction {
         let ConnectionFailure { error, mut state } = failure;
-        // The failures of experiments would hide the actual error.
+        // Doesn't report refusals of the attempts that omit parts of CONNECT as a test, because they would hide the
+        // original error.
         if !self.negotiation.is_searching() || !error.may_reject_connect() {
             self.report(&error);
         }

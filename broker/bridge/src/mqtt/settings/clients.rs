@@ -45,7 +45,8 @@ impl BridgeSettings {
             username: self.local_username.clone(),
             password: self.local_password.clone(),
             maximum_inflight: self.receive_maximum,
-            // The local broker would drop larger messages, although it has acknowledged them.
+            // Sets no size limit, because the local broker would drop larger messages that it has already acknowledged
+            // to their publishers.
             maximum_packet_size: NonZeroU32::MAX,
             ..Options::default()
         };

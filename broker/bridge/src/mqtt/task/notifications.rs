@@ -14,7 +14,8 @@ impl BridgeTask {
     /// broker, if configured.
     pub(super) fn notify(&mut self, connected: bool) {
         self.notify_local(connected);
-        // Only the status 1 is queued for the remote broker, so an unacknowledged notification needn't be repeated.
+        // The remote broker only gets the status "1" (connected) from this queue, so no new notification is needed
+        // while an earlier one is unacknowledged.
         if connected
             && self.publishes_status(BrokerSide::Remote)
             && !self.egress.has_unconfirmed_status()

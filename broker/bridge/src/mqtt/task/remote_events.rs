@@ -46,8 +46,9 @@ impl BridgeTask {
         self.egress.forget_skipped(&mut connection.client);
         let is_fast = std::mem::take(&mut self.is_reconnecting_fast);
         let has_lost_session = std::mem::replace(&mut self.was_resumed, resumed) && !resumed;
-        // A broker that never resumes sessions is not assumed to have restarted during a fast reconnect. Sending the
-        // retained messages again each time would repeat the rejected ones without end.
+        // A new session suggests that the broker has restarted and lost its retained messages. This doesn't apply to
+        // reconnects in the search for a rejected message: with a broker that never resumes sessions, rejected retained
+        // messages would be sent again forever.
         let may_have_restarted = !is_fast && (!resumed || connection.version == Version::Mqtt31);
         self.resend_retained |= has_lost_session || may_have_restarted;
         let Some(connection) = self.remote.keep_connection(now, connection) else {
@@ -65,7 +66,7 @@ impl BridgeTask {
                 bridge = self.settings.name,
                 address = self.remote.address(),
                 ?pause,
-                "remote broker closes the connection at every message, pausing before the next one is skipped: check its quota and access rules, or set a notification_topic that it accepts"
+                "remote broker closes the connection at every message, bridge waits before it skips another message: check the remote broker's quota and access rules, or set a notification_topic that it accepts"
             );
         }
         self.remote

@@ -4,7 +4,8 @@ use ring::digest::{Context, SHA256};
 
 use crate::system::mapper::TransitMessage;
 
-/// Timestamp and ID of a message from the source broker, from which those of added messages are derived.
+/// Timestamp and ID of the first message in a mapper plugin's input. Messages that the plugin adds at the start of its
+/// output derive their timestamp and ID from these.
 pub(super) struct Anchor {
     timestamp: u64,
     id: Option<Box<str>>,
@@ -18,14 +19,16 @@ impl Anchor {
         }
     }
 
-    /// Completes the added messages in the output of a plugin, whose input began with this anchor. Each one depends
-    /// only on the last message before it that the plugin has kept, so the boundaries of batches don't change its ID.
+    /// Sets the timestamp and ID of the messages that the mapper plugin has added to `output`. Both are derived from
+    /// the closest preceding original message, so that they don't depend on batch boundaries, or from `self` if there
+    /// is none.
     pub fn complete_added(self, output: &mut [TransitMessage]) {
         let is_added = |message: &TransitMessage| message.origin.number == 0;
         for group in output.chunk_by_mut(|_, next| is_added(next)) {
             let (timestamp, id, added, first_position) = match group {
                 [kept, added @ ..] if !is_added(kept) => (kept.timestamp, &kept.id, added, 0),
-                // Separate positions, because other messages may be added after the same anchor.
+                // These messages precede all original ones. Their positions start at 2^63, so that their IDs differ
+                // from those of messages added after the first original message.
                 added => (self.timestamp, &self.id, added, 1 << 63),
             };
             for (message, position) in added.iter_mut().zip(first_position..) {
@@ -43,7 +46,7 @@ fn derive_id(anchor: &str, position: u64, message: &TransitMessage) -> Box<str> 
     hash.update(anchor.as_bytes());
     hash.update(&position.to_be_bytes());
     hash.update(message.topic.as_bytes());
-    // Topics don't contain U+0000.
+    // A zero byte separates topic and payload unambiguously, because topics can't contain U+0000.
     hash.update(&[0]);
     hash.update(&message.payload);
     let mut id = [0; 16];

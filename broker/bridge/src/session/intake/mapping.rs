@@ -53,7 +53,7 @@ impl Intake {
         Some(SkipOutcome::Skipped(blocking))
     }
 
-    /// Updates the lifetimes in a batch, and drops the messages that have expired.
+    /// Updates the remaining message expiry intervals in a batch, and drops the messages that have expired.
     pub fn drop_expired(&mut self, now: Monotonic, batch: &mut Vec<TransitMessage>) {
         batch.retain_mut(|message| {
             let is_alive = message.update_expiry(now);

@@ -35,8 +35,9 @@ impl QuicFailure {
     }
 }
 
-/// Converts the reason for the end of a connection. [`TlsFailure::from_io_error`] recognizes the server's TLS alerts in
-/// the result. A client certificate is only refused after the client has finished its part of the handshake.
+/// Converts a QUIC connection error to an I/O error, in which [`TlsFailure::from_io_error`] recognizes the server's TLS
+/// alerts. Alerts can arrive this late, because a server refuses a client certificate only after the client has
+/// finished its part of the handshake.
 pub(super) fn io_error(error: &ConnectionError) -> io::Error {
     let aborted = |message: &str| io::Error::new(ErrorKind::ConnectionAborted, message);
     match error {
