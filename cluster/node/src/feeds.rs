@@ -23,7 +23,7 @@ const FEEDS_VERSION: u16 = 4;
 const STREAM_NAMES_VERSION: u16 = 5;
 
 /// Interval between attempts to record the name of a stream.
-const NAME_INTERVAL: Duration = Duration::from_secs(1);
+const STREAM_NAME_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Time after which a bridge, queue or stream that was stopped for a move starts again on its old node.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -68,7 +68,7 @@ impl Placement for ClusterPlacement {
             {
                 return;
             }
-            sleep(NAME_INTERVAL).await;
+            sleep(STREAM_NAME_RETRY_INTERVAL).await;
         }
     }
 

@@ -32,4 +32,4 @@ fn node(number: u64) -> NodeInfo {
 }
 
 /// Encoding of the result of [`node`], without the node ID at the start.
-const NODE: &str = "'two' 01 'a:1' 'north' 01 03";
+const ENCODED_NODE_INFO: &str = "'two' 01 'a:1' 'north' 01 03";

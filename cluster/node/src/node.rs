@@ -220,7 +220,7 @@ impl Node {
     }
 
     /// Sends a frame on the channel for messages to all nodes that are up, if the cluster has version 4. It may be lost.
-    pub(crate) fn send_to_version_4(&self, frame: &[u8]) {
+    pub(crate) fn broadcast_if_version_4(&self, frame: &[u8]) {
         if self.routing.is_version_4() {
             for (node, _) in self.live_peers() {
                 let frame = frame.to_vec().into();

@@ -37,12 +37,13 @@ pub(crate) fn find(
 ) -> Vec<ClusterProblem> {
     let mut problems = members::find(ClusterHealth { view, peers });
     problems.extend(memory::find(&view.state, &view.memory));
-    problems.extend(files(&view.state));
-    problems.extend(damage(view));
-    problems.extend(clocks(view));
-    problems.extend(paths(&view.state, peers));
-    problems.extend(routes(view));
-    problems.extend(authority_expiry.and_then(|end| authority(end, SystemTime::now())));
+    problems.extend(differing_file_problems(&view.state));
+    problems.extend(damage_problems(view));
+    problems.extend(clock_problems(view));
+    problems.extend(path_mtu_problems(&view.state, peers));
+    problems.extend(diverged_route_problems(view));
+    problems
+        .extend(authority_expiry.and_then(|end| authority_expiry_problem(end, SystemTime::now())));
     problems
 }
 
@@ -51,7 +52,7 @@ pub(crate) fn find(
 pub(crate) fn unreachable_members(state: &ClusterState, peers: &[PeerStatus]) -> Vec<String> {
     let unreachable = peers.iter().filter_map(|peer| {
         let name = &state.member(peer.node).ok()?.node.name;
-        let duration = rounded(peer.disconnected_for?);
+        let duration = format_rounded_duration(peer.disconnected_for?);
         let why = peer.last_error.as_deref().unwrap_or("not connected yet");
         Some(format!("{name} for {duration}: {}", with_node_names(why)))
     });
@@ -60,7 +61,7 @@ pub(crate) fn unreachable_members(state: &ClusterState, peers: &[PeerStatus]) ->
 
 /// Reports configuration files that differ between nodes that are up. Nodes that have not reported
 /// file digests are ignored.
-fn files(state: &ClusterState) -> Vec<ClusterProblem> {
+fn differing_file_problems(state: &ClusterState) -> Vec<ClusterProblem> {
     let up = state
         .members()
         .filter(|member| member.status != MemberStatus::Down);
@@ -102,7 +103,7 @@ fn files(state: &ClusterState) -> Vec<ClusterProblem> {
     names.into_iter().filter_map(problem).collect()
 }
 
-fn damage(view: &ClusterView) -> Vec<ClusterProblem> {
+fn damage_problems(view: &ClusterView) -> Vec<ClusterProblem> {
     let problem = |(node, text): (&NodeId, &String)| {
         let name = &view.state.member(*node).ok()?.node.name;
         (!text.is_empty()).then(|| ClusterProblem {
@@ -114,7 +115,7 @@ fn damage(view: &ClusterView) -> Vec<ClusterProblem> {
     view.damage.iter().filter_map(problem).collect()
 }
 
-fn clocks(view: &ClusterView) -> Vec<ClusterProblem> {
+fn clock_problems(view: &ClusterView) -> Vec<ClusterProblem> {
     let problem = |(node, ahead_ms): (&NodeId, &i64)| {
         let difference = Duration::from_millis(ahead_ms.unsigned_abs());
         let name = &view.state.member(*node).ok()?.node.name;
@@ -127,7 +128,7 @@ fn clocks(view: &ClusterView) -> Vec<ClusterProblem> {
             subject: name.clone(),
             text: format!(
                 "the clock of {name} is {} {direction} that of this node: synchronize both with NTP",
-                rounded(difference)
+                format_rounded_duration(difference)
             ),
         })
     };
@@ -135,7 +136,7 @@ fn clocks(view: &ClusterView) -> Vec<ClusterProblem> {
 }
 
 /// Formats a duration in the largest unit in which its value is at least 2, or else in seconds.
-fn rounded(time: Duration) -> String {
+fn format_rounded_duration(time: Duration) -> String {
     const UNITS: [(u64, &str); 3] = [(DAY, "days"), (3_600, "hours"), (60, "minutes")];
     let seconds = time.as_secs();
     let unit = UNITS.into_iter().find(|(size, _)| seconds >= 2 * size);
@@ -143,7 +144,7 @@ fn rounded(time: Duration) -> String {
     format!("{} {unit}", (seconds + size / 2) / size)
 }
 
-fn paths(state: &ClusterState, peers: &[PeerStatus]) -> Vec<ClusterProblem> {
+fn path_mtu_problems(state: &ClusterState, peers: &[PeerStatus]) -> Vec<ClusterProblem> {
     let problem = |peer: &PeerStatus| {
         let bytes = peer
             .path_mtu
@@ -161,7 +162,7 @@ fn paths(state: &ClusterState, peers: &[PeerStatus]) -> Vec<ClusterProblem> {
     peers.iter().filter_map(problem).collect()
 }
 
-fn routes(view: &ClusterView) -> Vec<ClusterProblem> {
+fn diverged_route_problems(view: &ClusterView) -> Vec<ClusterProblem> {
     let problem = |node: &NodeId| {
         let name = &view.state.member(*node).ok()?.node.name;
         Some(ClusterProblem {
@@ -176,7 +177,7 @@ fn routes(view: &ClusterView) -> Vec<ClusterProblem> {
     view.diverged.iter().filter_map(problem).collect()
 }
 
-fn authority(end: SystemTime, now: SystemTime) -> Option<ClusterProblem> {
+fn authority_expiry_problem(end: SystemTime, now: SystemTime) -> Option<ClusterProblem> {
     let left = end.duration_since(now).unwrap_or_default();
     let ends = match left.as_secs() / DAY {
         0 => "has expired".into(),
@@ -277,9 +278,12 @@ mod tests {
 
     #[test]
     fn different_files_are_reported_with_their_nodes() {
-        assert_eq!(files(&cluster(&[Some(7), Some(7), Some(7)])), []);
+        assert_eq!(
+            differing_file_problems(&cluster(&[Some(7), Some(7), Some(7)])),
+            []
+        );
         let texts = |digests: &[Option<u8>]| {
-            let problems = files(&cluster(digests)).into_iter();
+            let problems = differing_file_problems(&cluster(digests)).into_iter();
             problems.map(|it| it.text).collect::<Vec<_>>()
         };
         let [text] = &texts(&[Some(7), Some(8), Some(7)])[..] else {
@@ -299,8 +303,8 @@ mod tests {
     fn an_authority_that_expires_soon_is_a_problem() {
         let now = SystemTime::now();
         let day = Duration::from_secs(DAY);
-        assert_eq!(authority(now + 91 * day, now), None);
-        let text = authority(now + 29 * day, now)
+        assert_eq!(authority_expiry_problem(now + 91 * day, now), None);
+        let text = authority_expiry_problem(now + 29 * day, now)
             .expect("it expires soon")
             .text;
         assert!(text.contains("expires in 29 days"), "{text}");

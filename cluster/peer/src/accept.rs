@@ -11,7 +11,8 @@ use tokio::sync::Semaphore;
 
 use crate::endpoints::close_reason::{CloseReason, LinkError, explain_connection_error};
 use crate::endpoints::connection::{
-    HANDSHAKE_TIMEOUT, LARGE, REGISTRATION, WORKER, handshake_timeout, number_from_cid,
+    HANDSHAKE_TIMEOUT, LARGE_MESSAGE_CONNECTION, REGISTRATION_CONNECTION, WORKER_CONNECTION,
+    handshake_timeout, number_from_cid,
 };
 use crate::endpoints::tls;
 use crate::identity::verify::CertifiedNode;
@@ -141,7 +142,7 @@ async fn authenticate(
     let certified = verify_peer(local, &connection)?;
     let register = alpn_protocol(&connection).as_deref() == Some(tls::REGISTRATION_ALPN);
     // Each connection number has its own limits, so a caller must not choose a number that doesn't match the protocol.
-    if register != (number == REGISTRATION) {
+    if register != (number == REGISTRATION_CONNECTION) {
         CloseReason::ProtocolViolation.close(&connection);
         return Err("peer sent a wrong connection number".into());
     }
@@ -169,7 +170,7 @@ async fn authenticate(
         CloseReason::ProtocolViolation.close(&part.connection);
         return Err("peer sent a wrong connection number".into());
     }
-    if matches!(number, LARGE | WORKER) {
+    if matches!(number, LARGE_MESSAGE_CONNECTION | WORKER_CONNECTION) {
         return Ok(Accepted::Path(peer, Box::new(part)));
     }
     let arrived = peer.incoming.try_send(part);

@@ -25,8 +25,9 @@ use tokio::sync::{oneshot, watch};
 
 use crate::endpoints::addresses::ConnectError;
 use crate::endpoints::connection::{
-    CONNECTION_COUNT, CONTROL, LARGE, MAX_CONNECTION_NUMBER, MAX_PAYLOAD_BYTES, REGISTRATION,
-    SocketCidGenerator, WORKER, handshake_timeout, random_cid, transport_config,
+    CONNECTION_COUNT, CONTROL_CONNECTION, LARGE_MESSAGE_CONNECTION, MAX_CONNECTION_NUMBER,
+    MAX_PAYLOAD_BYTES, REGISTRATION_CONNECTION, SocketCidGenerator, WORKER_CONNECTION,
+    handshake_timeout, random_cid, transport_config,
 };
 use crate::endpoints::quic_socket::QuicSocket;
 use crate::endpoints::tls::SERVER_NAME;
@@ -86,7 +87,7 @@ impl Endpoints {
         let sockets = socket::bind(address, workers)?;
         for (number, socket) in (0..).zip(sockets.quic) {
             let mut builder = Builder::new_current_thread();
-            if number != CONTROL % socket::SOCKET_COUNT {
+            if number != CONTROL_CONNECTION % socket::SOCKET_COUNT {
                 batch_packets(&mut builder);
             }
             let runtime = builder.enable_all().build()?;
@@ -130,7 +131,7 @@ impl Endpoints {
             return Ok(None);
         };
         let endpoint = |socket, server| {
-            let config = endpoint_config(WORKER, worker)?;
+            let config = endpoint_config(WORKER_CONNECTION, worker)?;
             let socket = Arc::new(QuicSocket::new(socket)?);
             quinn::Endpoint::new_with_abstract_socket(
                 config,
@@ -155,7 +156,7 @@ impl Endpoints {
     /// Returns the endpoints of a message path, as soon as its worker is attached.
     pub async fn wait_for_path(&self, path: MessagePath) -> PathEndpoint {
         let MessagePath::Worker(worker) = path else {
-            let Endpoint { quic, runtime } = self.get(LARGE).clone();
+            let Endpoint { quic, runtime } = self.get(LARGE_MESSAGE_CONNECTION).clone();
             return PathEndpoint {
                 listening: quic,
                 own_port: None,
@@ -173,7 +174,7 @@ impl Endpoints {
     }
 
     /// Returns all QUIC endpoints, including those of attached workers.
-    pub fn with_workers(&self) -> Vec<quinn::Endpoint> {
+    pub fn all_including_workers(&self) -> Vec<quinn::Endpoint> {
         let attached = self.workers.iter().filter_map(|it| it.1.borrow().clone());
         let workers = attached.flat_map(|it| it.own_port.into_iter().chain([it.listening]));
         let own = self.all.iter().map(|it| it.quic.clone());
@@ -239,8 +240,8 @@ pub(crate) async fn connect(
     connect_to_worker(endpoint, number, 0, address, tls).await
 }
 
-/// Connects to `address` from an endpoint, and completes the handshake. If `number` is [`WORKER`], `worker` selects the
-/// worker of the peer, modulo the number of its workers.
+/// Connects to `address` from an endpoint, and completes the handshake. If `number` is [`WORKER_CONNECTION`], `worker`
+/// selects the worker of the peer, modulo the number of its workers.
 pub(crate) async fn connect_to_worker(
     endpoint: &quinn::Endpoint,
     number: u8,
@@ -257,7 +258,9 @@ pub(crate) async fn connect_to_worker(
         Ok(connection) => Ok(connection),
         // No diagnosis is needed, because the control connection has already shown that the address and the packet size
         // work.
-        Err(ConnectionError::TimedOut) if !matches!(number, CONTROL | REGISTRATION) => {
+        Err(ConnectionError::TimedOut)
+            if !matches!(number, CONTROL_CONNECTION | REGISTRATION_CONNECTION) =>
+        {
             Err(ConnectError::failed(
                 "peer responds, but did not complete a handshake in time: check both nodes for overload, and the network for packet loss",
             ))

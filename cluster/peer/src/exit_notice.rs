@@ -9,7 +9,7 @@ use std::sync::{Arc, mpsc};
 
 use tokio::net::UdpSocket as AsyncSocket;
 
-use crate::resolver::{RESOLVE_TIMEOUT, literal};
+use crate::resolver::{RESOLVE_TIMEOUT, parse_ip_literal};
 use crate::transport::LinkHandler;
 
 pub use crate::transport::ExitSecret;
@@ -24,7 +24,7 @@ pub fn send(secret: &ExitSecret, addresses: &[String]) {
     let secret = *secret;
     let (running, finished) = mpsc::channel::<()>();
     for address in addresses {
-        if let Some(address) = literal(address) {
+        if let Some(address) = parse_ip_literal(address) {
             send_to(&secret, address);
             continue;
         }

@@ -10,7 +10,8 @@ use quinn::VarInt;
 
 use crate::endpoints::close_reason::CloseReason;
 use crate::endpoints::connection::{
-    BULK, CONTROL, LARGE, REGISTRATION, STREAMS, WORKER, connection_number, random_cid,
+    BULK_CONNECTION, CONTROL_CONNECTION, LARGE_MESSAGE_CONNECTION, REGISTRATION_CONNECTION,
+    STREAMS_CONNECTION, WORKER_CONNECTION, connection_number, random_cid,
 };
 use crate::endpoints::tls;
 use crate::identity::certificate::{authority_name, node_name};
@@ -34,10 +35,18 @@ fn protocol_names_and_connection_numbers_are_unchanged() {
     assert_eq!(tls::SERVER_NAME, "node.dunlin");
     let messages = [0, 1, 2].map(|stream| connection_number(Channel::Messages, stream));
     assert_eq!(messages, [0, 1, 0]);
-    assert_eq!([BULK, CONTROL, STREAMS, REGISTRATION], [2, 3, 4, 6]);
-    assert_eq!([LARGE, WORKER], [5, 7]);
+    assert_eq!(
+        [
+            BULK_CONNECTION,
+            CONTROL_CONNECTION,
+            STREAMS_CONNECTION,
+            REGISTRATION_CONNECTION
+        ],
+        [2, 3, 4, 6]
+    );
+    assert_eq!([LARGE_MESSAGE_CONNECTION, WORKER_CONNECTION], [5, 7]);
     assert_eq!(MESSAGE_PATHS, 1);
-    let id = random_cid(WORKER, 0x0102);
+    let id = random_cid(WORKER_CONNECTION, 0x0102);
     assert_eq!([id[0] & 7, id[1], id[2]], [7, 1, 2]);
 }
 

@@ -21,7 +21,8 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, UnixT
 use rustls::sign::CertifiedKey;
 
 use crate::identity::authority::{
-    ALL_TIME, Authority, CERTIFICATE_LIFETIME, MAX_CLOCK_SKEW, PublicKey, from_pem, new_key, to_pem,
+    Authority, CERTIFICATE_LIFETIME, MAX_CLOCK_SKEW, PublicKey, UNLIMITED_LIFETIME, from_pem,
+    new_key, to_pem,
 };
 use crate::identity::certificate::{parse_name, valid_until};
 use crate::identity::verify::{
@@ -52,10 +53,11 @@ impl Identity {
     }
 
     /// Generates an identity whose certificate is valid whatever time a clock shows. Its key must never be stored.
-    pub(crate) fn generate_timeless(authority: &Authority, node: NodeId) -> io::Result<Self> {
+    pub(crate) fn generate_without_expiry(authority: &Authority, node: NodeId) -> io::Result<Self> {
         let key = new_key()?;
         let public = PublicKey::from_key_pair(&key)?;
-        let certificate = authority.issue_for(node, &public, SystemTime::UNIX_EPOCH, ALL_TIME)?;
+        let certificate =
+            authority.issue_for(node, &public, SystemTime::UNIX_EPOCH, UNLIMITED_LIFETIME)?;
         Self::new(key, certificate, authority.trust().clone())
     }
 
@@ -161,7 +163,7 @@ impl Identity {
 
     /// Reads the identity from a data directory. Returns `None` if the directory contains no identity.
     pub fn load(directory: &Path) -> io::Result<Option<Self>> {
-        private_file::read_either(directory, Self::FILES, Self::from_pem)
+        private_file::read_first_intact(directory, Self::FILES, Self::from_pem)
     }
 
     /// Encodes the private key and the certificates as PEM.

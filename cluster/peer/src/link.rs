@@ -30,7 +30,8 @@ use tokio::time::{Instant, timeout};
 
 use crate::endpoints::close_reason::CloseReason;
 use crate::endpoints::connection::{
-    BULK, CONNECTION_COUNT, CONTROL, FRAME_CONNECTION_COUNT, STREAMS, channel_of,
+    BULK_CONNECTION, CONNECTION_COUNT, CONTROL_CONNECTION, FRAME_CONNECTION_COUNT,
+    STREAMS_CONNECTION, channel_of,
 };
 use crate::link::establish::{Backoff, MAX_BACKOFF, establish_link};
 use crate::link::frame_io::{read_frames, write_frames};
@@ -87,7 +88,7 @@ async fn run(
         .iter()
         .map(|part| part.connection.clone())
         .collect::<Vec<_>>();
-    let control = &link[usize::from(CONTROL)];
+    let control = &link[usize::from(CONTROL_CONNECTION)];
     let address = control.connection.remote_address();
     tracing::info!(node = %peer.node, %address, "connected to node");
     let workers = match control.hello.features & MESSAGE_PATHS {
@@ -105,10 +106,10 @@ async fn run(
     let mut readers = FuturesUnordered::new();
     for (number, part) in (0..).zip(link) {
         let runtime = &local.endpoints.get(number).runtime;
-        if number == STREAMS {
+        if number == STREAMS_CONNECTION {
             readers.push(runtime.spawn(accept(local.clone(), peer.clone(), part.connection)));
         } else {
-            if number == BULK {
+            if number == BULK_CONNECTION {
                 let connection = part.connection.clone();
                 readers.push(runtime.spawn(accept(local.clone(), peer.clone(), connection)));
             }
@@ -133,7 +134,7 @@ async fn run(
                 _ => (CloseReason::ShuttingDown, "this node is shutting down".into()),
             },
             Some(part) = arrivals.recv() => {
-                if part.hello.connection != CONTROL {
+                if part.hello.connection != CONTROL_CONNECTION {
                     // This connection belongs to an attempt that the peer has abandoned, so drop the connection.
                 } else if local.node() > peer.node || part.hello.process != process {
                     next = Some(part);
@@ -188,4 +189,4 @@ async fn accept(local: Arc<LocalNode>, peer: Arc<Peer>, connection: Connection) 
     streams::accept(connection, opened).await
 }
 
-const _: () = assert!(FRAME_CONNECTION_COUNT == STREAMS as usize);
+const _: () = assert!(FRAME_CONNECTION_COUNT == STREAMS_CONNECTION as usize);

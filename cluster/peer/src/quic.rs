@@ -11,7 +11,9 @@ use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use crate::endpoints::connection::{BULK, CONTROL, STREAMS, connection_number};
+use crate::endpoints::connection::{
+    BULK_CONNECTION, CONTROL_CONNECTION, STREAMS_CONNECTION, connection_number,
+};
 use crate::endpoints::members::{Members, Membership};
 use crate::endpoints::tls;
 use crate::endpoints::{Endpoints, Threads};
@@ -72,7 +74,11 @@ impl QuicTransport {
         let local = Arc::new(LocalNode::new(members, endpoints, handler, paths, software));
         if let Some(other) = local.endpoints.non_quic_socket.lock().take() {
             let listen = exit_notice::listen(other, local.handler.clone());
-            local.endpoints.get(CONTROL).runtime.spawn(listen);
+            local
+                .endpoints
+                .get(CONTROL_CONNECTION)
+                .runtime
+                .spawn(listen);
         }
         for endpoint in local.endpoints.all() {
             let quic = endpoint.quic.clone();
@@ -91,7 +97,11 @@ impl QuicTransport {
 
     /// Returns the address that the transport listens on, with the actual port if port 0 was requested.
     pub fn local_address(&self) -> io::Result<SocketAddr> {
-        self.local.endpoints.get(CONTROL).quic.local_addr()
+        self.local
+            .endpoints
+            .get(CONTROL_CONNECTION)
+            .quic
+            .local_addr()
     }
 
     /// Uses another certificate or other trusted CAs for new connections.
@@ -146,9 +156,13 @@ impl Transport for QuicTransport {
                 let peer = Arc::new(peer);
                 let keep = link::maintain_link(self.local.clone(), peer.clone(), arrivals);
                 running.links.retain(|link| !link.is_finished());
-                running
-                    .links
-                    .push(self.local.endpoints.get(CONTROL).runtime.spawn(keep));
+                running.links.push(
+                    self.local
+                        .endpoints
+                        .get(CONTROL_CONNECTION)
+                        .runtime
+                        .spawn(keep),
+                );
                 peer
             });
             let mut progress = peer.link_state.lock();
@@ -214,11 +228,11 @@ impl Transport for QuicTransport {
     }
 
     fn open(&self, to: NodeId) -> BoxFuture<io::Result<LinkStream>> {
-        self.open_on(STREAMS, to)
+        self.open_on(STREAMS_CONNECTION, to)
     }
 
     fn open_bulk(&self, to: NodeId) -> BoxFuture<io::Result<LinkStream>> {
-        self.open_on(BULK, to)
+        self.open_on(BULK_CONNECTION, to)
     }
 
     fn status(&self) -> Vec<PeerStatus> {
@@ -245,7 +259,7 @@ impl Transport for QuicTransport {
                 // The result is ignored, because a panic in the task was already reported when it happened.
                 let _ = link.await;
             }
-            let endpoints = local.endpoints.with_workers();
+            let endpoints = local.endpoints.all_including_workers();
             endpoints
                 .iter()
                 .for_each(|endpoint| endpoint.close(0u32.into(), b""));

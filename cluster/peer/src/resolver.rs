@@ -27,8 +27,9 @@ pub(crate) static SYSTEM_RESOLVER: LazyLock<Resolver> =
 /// Prepares to try `addresses` (`host:port`) one after another, so that an unresponsive DNS server delays the attempts
 /// only once. Starts to resolve all names, and returns the IP addresses followed by the names.
 pub fn order_for_connecting(addresses: &[String]) -> Vec<&String> {
-    let (mut literals, names): (Vec<_>, Vec<_>) =
-        addresses.iter().partition(|it| literal(it).is_some());
+    let (mut literals, names): (Vec<_>, Vec<_>) = addresses
+        .iter()
+        .partition(|it| parse_ip_literal(it).is_some());
     for name in &names {
         // An error is reported when the name is used.
         let _ = SYSTEM_RESOLVER.start(name);
@@ -38,7 +39,7 @@ pub fn order_for_connecting(addresses: &[String]) -> Vec<&String> {
 }
 
 /// Returns the socket address in `address` (`host:port`) if the host is an IP address.
-pub(crate) fn literal(address: &str) -> Option<SocketAddr> {
+pub(crate) fn parse_ip_literal(address: &str) -> Option<SocketAddr> {
     address.parse().ok()
 }
 

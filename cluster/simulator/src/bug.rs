@@ -145,22 +145,22 @@ pub enum TamperedFrame {
 }
 
 /// Types of the frames between nodes that injected bugs change. The type is the first byte of a frame.
-const APPLIED: u8 = 3;
-const RENEWED: u8 = 5;
-const CONDITION: u8 = 40;
-const CHUNK: u8 = 1;
-const BATCH: u8 = 1;
-const CONFIRMED: u8 = 2;
-const CLAIM: u8 = 16;
-const GRANTED: u8 = 17;
-const YIELDED: u8 = 19;
-const HOLDS: u8 = 21;
-const WILL_STORED: u8 = 28;
-const REMOVE_WILL: u8 = 29;
-const WILL_FORGOTTEN: u8 = 30;
-const STORE_WILL: u8 = 31;
-const INSIST: u8 = 33;
-const KEPT: u8 = 34;
+const KIND_APPLIED: u8 = 3;
+const KIND_RENEWED: u8 = 5;
+const KIND_CONDITION: u8 = 40;
+const KIND_CHUNK: u8 = 1;
+const KIND_BATCH: u8 = 1;
+const KIND_CONFIRMED: u8 = 2;
+const KIND_CLAIM: u8 = 16;
+const KIND_GRANTED: u8 = 17;
+const KIND_YIELDED: u8 = 19;
+const KIND_HOLDS: u8 = 21;
+const KIND_WILL_STORED: u8 = 28;
+const KIND_REMOVE_WILL: u8 = 29;
+const KIND_WILL_FORGOTTEN: u8 = 30;
+const KIND_STORE_WILL: u8 = 31;
+const KIND_INSIST: u8 = 33;
+const KIND_KEPT: u8 = 34;
 
 impl Bug {
     pub const ALL: [Bug; 60] = [
@@ -240,58 +240,58 @@ impl Bug {
             Bytes::from(frame)
         };
         match (self, channel, *kind) {
-            (Bug::LongLease, Channel::Control, RENEWED) => {
+            (Bug::LongLease, Channel::Control, KIND_RENEWED) => {
                 let (epoch, at) = (number(), number());
-                TamperedFrame::Frame(with(RENEWED, &[epoch, at + 60_000], &[]))
+                TamperedFrame::Frame(with(KIND_RENEWED, &[epoch, at + 60_000], &[]))
             }
-            (Bug::NoBarrier, Channel::Control, APPLIED) => {
-                TamperedFrame::Frame(with(APPLIED, &[number() + 1_000_000], &[]))
+            (Bug::NoBarrier, Channel::Control, KIND_APPLIED) => {
+                TamperedFrame::Frame(with(KIND_APPLIED, &[number() + 1_000_000], &[]))
             }
-            (Bug::FullDiskNotReported, Channel::Control, CONDITION) => TamperedFrame::Dropped,
-            (Bug::AcknowledgedEarly, Channel::Messages, BATCH) => {
+            (Bug::FullDiskNotReported, Channel::Control, KIND_CONDITION) => TamperedFrame::Dropped,
+            (Bug::AcknowledgedEarly, Channel::Messages, KIND_BATCH) => {
                 let [epoch, _, thread, batch] = [(); 4].map(|()| number());
                 match batch {
                     0 => TamperedFrame::Frame(frame),
                     _ => {
-                        let confirmed = with(CONFIRMED, &[epoch, thread, batch], &[]);
+                        let confirmed = with(KIND_CONFIRMED, &[epoch, thread, batch], &[]);
                         TamperedFrame::WithReply(frame, confirmed)
                     }
                 }
             }
-            (Bug::ConfirmedTooFar, Channel::Messages, CONFIRMED) => {
+            (Bug::ConfirmedTooFar, Channel::Messages, KIND_CONFIRMED) => {
                 let [epoch, thread] = [(); 2].map(|()| number());
-                TamperedFrame::Frame(with(CONFIRMED, &[epoch, thread, u64::MAX], &[]))
+                TamperedFrame::Frame(with(KIND_CONFIRMED, &[epoch, thread, u64::MAX], &[]))
             }
-            (Bug::StaleOwner, Channel::Messages, CLAIM) => {
-                TamperedFrame::ReplyOnly(with(GRANTED, &[number()], &[]))
+            (Bug::StaleOwner, Channel::Messages, KIND_CLAIM) => {
+                TamperedFrame::ReplyOnly(with(KIND_GRANTED, &[number()], &[]))
             }
-            (Bug::RouteLost, Channel::Bulk, CHUNK) => {
+            (Bug::RouteLost, Channel::Bulk, KIND_CHUNK) => {
                 let mut chunk = fields.bytes().unwrap_or_default().to_vec();
-                lose_route(&mut chunk);
-                let mut frame = vec![CHUNK];
+                remove_first_route(&mut chunk);
+                let mut frame = vec![KIND_CHUNK];
                 put_bytes(&chunk, &mut frame);
                 TamperedFrame::Frame(frame.into())
             }
-            (Bug::WillBackupCorrupted, Channel::Messages, kind) if kind != BATCH => {
+            (Bug::WillBackupCorrupted, Channel::Messages, kind) if kind != KIND_BATCH => {
                 TamperedFrame::Frame(replace(&frame, b"$device/", b"$ignore/"))
             }
-            (Bug::WillRemovalLost, Channel::Messages, REMOVE_WILL) => {
-                TamperedFrame::ReplyOnly(with(WILL_FORGOTTEN, &[], &frame[1..]))
+            (Bug::WillRemovalLost, Channel::Messages, KIND_REMOVE_WILL) => {
+                TamperedFrame::ReplyOnly(with(KIND_WILL_FORGOTTEN, &[], &frame[1..]))
             }
-            (Bug::WillBackupNotAwaited, Channel::Messages, STORE_WILL) => {
-                let stored = with(WILL_STORED, &[(); 4].map(|()| number()), &[]);
+            (Bug::WillBackupNotAwaited, Channel::Messages, KIND_STORE_WILL) => {
+                let stored = with(KIND_WILL_STORED, &[(); 4].map(|()| number()), &[]);
                 TamperedFrame::WithReply(frame, stored)
             }
-            (Bug::WillNotAwaited, Channel::Messages, HOLDS) => {
+            (Bug::WillNotAwaited, Channel::Messages, KIND_HOLDS) => {
                 TamperedFrame::Frame(replace(&frame, b"device-", b"ignore-"))
             }
-            (Bug::QueuedMessagesIgnored, Channel::Messages, KEPT) => {
-                TamperedFrame::Frame(with(YIELDED, &[], &frame[1..]))
+            (Bug::QueuedMessagesIgnored, Channel::Messages, KIND_KEPT) => {
+                TamperedFrame::Frame(with(KIND_YIELDED, &[], &frame[1..]))
             }
-            (Bug::ClaimNotConfirmed, Channel::Messages, CLAIM) => {
+            (Bug::ClaimNotConfirmed, Channel::Messages, KIND_CLAIM) => {
                 let (request, ends_session) = (number(), 0);
                 let rest = [fields.0, &[ends_session]].concat();
-                TamperedFrame::Frame(with(INSIST, &[request, u64::MAX], &rest))
+                TamperedFrame::Frame(with(KIND_INSIST, &[request, u64::MAX], &rest))
             }
             _ => TamperedFrame::Frame(frame),
         }
@@ -300,14 +300,14 @@ impl Bug {
 
 /// Returns the lane whose batches a frame on the channel for MQTT messages confirms, if the frame is a confirmation.
 pub fn confirmed_lane(frame: &[u8]) -> Option<u64> {
-    let mut fields = Reader(frame.strip_prefix(&[CONFIRMED])?);
+    let mut fields = Reader(frame.strip_prefix(&[KIND_CONFIRMED])?);
     let [_epoch, lane] = [(); 2].map(|()| fields.read().ok());
     lane
 }
 
 /// Returns the lane of a frame on the channel for MQTT messages, if the frame is a batch that needs a confirmation.
 pub fn batch_lane(frame: &[u8]) -> Option<u64> {
-    let mut fields = Reader(frame.strip_prefix(&[BATCH])?);
+    let mut fields = Reader(frame.strip_prefix(&[KIND_BATCH])?);
     let [_epoch, _receiver_epoch, lane, number] = [(); 4].map(|()| fields.read::<u64>().ok());
     lane.filter(|_| number != Some(0))
 }
@@ -324,7 +324,7 @@ fn replace<const N: usize>(frame: &[u8], old: &[u8; N], new: &[u8; N]) -> Bytes 
 /// Removes the first route, which describes a node's subscription, from a part of a metadata snapshot. An encoded route
 /// consists of its type, the store ID, the length of the filter, the filter (here a single character), and the
 /// subscribed QoS.
-fn lose_route(chunk: &mut Vec<u8>) {
+fn remove_first_route(chunk: &mut Vec<u8>) {
     const ROUTE: u8 = 6;
     let is_route = |part: &[u8]| matches!(part, [ROUTE, 1..=9, 1, b'a' | b'c' | b'#', _]);
     if let Some(at) = chunk.windows(5).position(is_route) {

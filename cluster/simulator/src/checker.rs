@@ -14,7 +14,7 @@ use crate::incidents::NodeIndex;
 use crate::session_stores::{ClientIds, Loss, Rollback};
 use crate::time::SimTime;
 use records::{Membership, Published, Session, SessionEnd, Subscription};
-pub use records::{Retain, SHARED, SHARED_TOPIC, SessionIndex};
+pub use records::{Retain, SHARED_FILTER, SHARED_TOPIC, SessionIndex};
 
 /// Recorded events of all clients, and the state that results from them.
 #[derive(Default)]
@@ -59,7 +59,7 @@ impl Checker {
     }
 
     /// Records that the broker may have kept a connection open until now, although its client has abandoned it.
-    pub fn still_open(&mut self, index: SessionIndex, now: SimTime) {
+    pub fn record_possibly_still_open(&mut self, index: SessionIndex, now: SimTime) {
         if let Some(end) = &mut self.sessions[index].end {
             end.noticed_at = now;
         }
@@ -89,7 +89,7 @@ impl Checker {
             active_at: SimTime::ZERO,
         };
         let session = &mut self.sessions[index];
-        if filter == SHARED {
+        if filter == SHARED_FILTER {
             session.memberships.push(Membership { qos, left_at: None });
         }
         session.subscriptions.insert(filter, subscription);
@@ -129,7 +129,7 @@ impl Checker {
         }
     }
 
-    pub fn many_nodes_down(&mut self) {
+    pub fn record_half_of_nodes_down(&mut self) {
         self.many_nodes_down_at = self.event_count;
     }
 
@@ -156,7 +156,7 @@ impl Checker {
     pub fn unsubscribing(&mut self, index: SessionIndex, filter: &'static str, now: SimTime) {
         let session = &mut self.sessions[index];
         session.subscriptions.remove(filter);
-        if filter == SHARED
+        if filter == SHARED_FILTER
             && let Some(membership) = session.memberships.last_mut()
         {
             membership.left_at = Some(now);

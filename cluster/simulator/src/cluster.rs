@@ -23,7 +23,7 @@ use crate::process::Process;
 use crate::time::SimTime;
 use crate::violation::{Violation, ViolationKind};
 use copies::Copies;
-pub use copies::Damage;
+pub use copies::MachineLossEffect;
 pub use machine::LogId;
 use machine::MachineState;
 pub use node::SimulatedNode;
@@ -116,7 +116,7 @@ impl Cluster {
         (0..self.nodes.len()).find(|node| {
             self.nodes[*node].process.as_ref().is_some_and(|process| {
                 if is_persistent {
-                    process.stores(client_id) && is_owner(*node)
+                    process.has_persistent_session(client_id) && is_owner(*node)
                 } else {
                     process.serves(client_id)
                 }

@@ -47,7 +47,7 @@ impl Trace {
     }
 
     /// Adds the length and the start of data that may be large.
-    pub(crate) fn add_start(&mut self, bytes: &[u8]) {
+    pub(crate) fn add_length_and_prefix(&mut self, bytes: &[u8]) {
         self.add(&bytes.len().to_le_bytes());
         self.add(&bytes[..bytes.len().min(128)]);
     }

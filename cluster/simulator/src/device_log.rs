@@ -45,7 +45,7 @@ impl DeviceLog {
     }
 
     /// Records that the session of a connection is on the node that the device is connected to.
-    pub fn unrelayed(&mut self, index: ConnectionIndex) {
+    pub fn record_not_relayed(&mut self, index: ConnectionIndex) {
         let connection = &mut self.0.connections[index];
         connection.owner = connection.node;
     }
@@ -154,7 +154,7 @@ impl DeviceLog {
 
     /// Returns the violation for a connection that the broker has closed as taken over, although it is the newest
     /// connection of its device.
-    pub fn taken_over(&self, index: ConnectionIndex) -> Violation {
+    pub fn takeover_violation(&self, index: ConnectionIndex) -> Violation {
         let (records, connection) = (&self.0, self.connection(index));
         let mut earlier = records.connections[..index].iter();
         let abandoned = earlier.rposition(|it| it.device == connection.device && !it.is_accepted());

@@ -84,7 +84,7 @@ impl Settings {
 }
 
 /// A step in the move of a session store or replica. Steps are short, so faults have to be aimed at them.
-pub struct Step {
+pub struct StoreMoveStep {
     /// Name of the step in the statistics.
     pub name: &'static str,
     pub machine: MachineIndex,
@@ -100,7 +100,7 @@ pub struct Environment {
     pub now: Cell<SimTime>,
     pub rng: RefCell<Rng>,
     /// Steps that have begun since the fault injection last read this list.
-    pub steps: RefCell<Vec<Step>>,
+    pub steps: RefCell<Vec<StoreMoveStep>>,
     /// Whether sessions follow their clients. Turned off before the final checks, because a move pauses deliveries.
     pub moves_sessions: Cell<bool>,
     /// Number of times that a stream has taken batches back from a reader on another node.

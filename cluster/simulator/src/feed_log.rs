@@ -16,7 +16,7 @@ use crate::violation::{Violation, ViolationKind};
 use reader::ReaderLog;
 
 /// Filter for the topics of all jobs. It starts with `$`, so the filter `#` of other clients doesn't match them.
-pub const JOBS: &str = "$jobs/#";
+pub const JOBS_FILTER: &str = "$jobs/#";
 
 /// Value of the queue's `max_deliveries`.
 pub const MAX_DELIVERIES: NonZeroU32 = NonZeroU32::new(8).unwrap();
@@ -134,7 +134,7 @@ impl FeedLog {
     }
 
     /// Returns the jobs that the cluster has promised to keep, with their numbers.
-    fn promised(&self) -> impl Iterator<Item = (u64, &Job)> {
+    fn guaranteed_jobs(&self) -> impl Iterator<Item = (u64, &Job)> {
         let numbered = (0..).zip(&self.jobs);
         numbered.filter(|(_, job)| job.is_acknowledged && !job.is_rolled_back)
     }

@@ -79,7 +79,11 @@ impl Incidents {
 
     /// Returns the outages and planned stops that overlap the time from `from` to `to`. During both, clients move to other
     /// nodes although their messages are still queued.
-    pub fn absences(&self, from: SimTime, to: SimTime) -> impl Iterator<Item = &Incident> {
+    pub fn outages_and_planned_stops(
+        &self,
+        from: SimTime,
+        to: SimTime,
+    ) -> impl Iterator<Item = &Incident> {
         let incidents = self.during(from, to);
         incidents.filter(|it| matches!(it.kind, IncidentKind::Outage | IncidentKind::Stopping))
     }

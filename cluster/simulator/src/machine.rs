@@ -15,7 +15,7 @@ use std::sync::Arc;
 use dunlin_meta::{NodeId, StoreId};
 use parking_lot::Mutex;
 
-use crate::environment::{Environment, Step};
+use crate::environment::{Environment, StoreMoveStep};
 use crate::incidents::MachineIndex;
 pub use disks::{DISK_RESERVE_BYTES, DataDirectory};
 pub use hardware::{ClockError, Hardware, SyncWait};
@@ -29,7 +29,7 @@ pub struct Machine {
     pub environment: Rc<Environment>,
     pub data: Rc<RefCell<DataDirectory>>,
     pub hardware: Rc<Hardware>,
-    pub children: Rc<RefCell<Children>>,
+    pub children: Rc<RefCell<InstanceProcesses>>,
     pub transfers: Rc<RefCell<Transfers>>,
 }
 
@@ -38,7 +38,7 @@ pub type Transfers = Vec<(StoreId, Arc<Mutex<Transfer>>)>;
 
 /// The processes of the failover instances on a machine.
 #[derive(Default)]
-pub struct Children {
+pub struct InstanceProcesses {
     /// Instances whose process loads or serves its store.
     pub running: BTreeSet<NodeId>,
     /// Requests of the machine's node, which the simulator carries out before any other process runs.
@@ -68,7 +68,7 @@ impl Machine {
     /// Records that a process on this machine has begun a step in the move of a store.
     pub fn begin_step(&self, name: &'static str, store: StoreId) {
         let machine = self.index;
-        let step = Step {
+        let step = StoreMoveStep {
             name,
             machine,
             store,

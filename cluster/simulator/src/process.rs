@@ -210,7 +210,7 @@ impl Process {
     }
 
     /// Returns whether the node has the persistent session of a client.
-    pub fn stores(&self, client_id: &str) -> bool {
+    pub fn has_persistent_session(&self, client_id: &str) -> bool {
         let session = self.router.session(client_id);
         session.is_some_and(|session| session.is_stored())
     }

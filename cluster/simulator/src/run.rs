@@ -42,7 +42,7 @@ use feed_clients::FeedClient;
 use full_disks::FullDisks;
 use stores::Stores;
 use watchers::Watchers;
-use world::{WATCHERS, World};
+use world::{WATCHER_COUNT, World};
 
 /// Parameters of a simulation run. Everything else is determined by the seed.
 #[derive(Clone, Copy, Debug)]
@@ -65,7 +65,7 @@ pub struct Outcome {
 }
 
 /// Number of devices in each run.
-const DEVICES: usize = 4;
+const DEVICE_COUNT: usize = 4;
 
 /// Time limit for the cluster to recover after all faults were repaired.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -173,7 +173,7 @@ impl Run {
             violations: Violations::default(),
             trace: Trace::default(),
             max_members,
-            watchers_subscribed_at: [SimTime::MAX; WATCHERS],
+            watchers_subscribed_at: [SimTime::MAX; WATCHER_COUNT],
             sessions_begun_at: BTreeMap::new(),
             rolled_back_sessions: BTreeSet::new(),
             accepted_at: BTreeMap::new(),
@@ -184,7 +184,7 @@ impl Run {
         let devices = if settings.features.has_quotas {
             0
         } else {
-            DEVICES
+            DEVICE_COUNT
         };
         Run {
             devices: (0..devices)
@@ -230,7 +230,7 @@ impl Run {
                 world.max_members += 1;
             }
             world.join_machines();
-            self.faults.prepare(world);
+            self.faults.maybe_back_up_data_directory(world);
             if self.faults.may_inject(world) && world.rng.one_in(12) {
                 self.faults.inject(world);
             }
@@ -241,9 +241,11 @@ impl Run {
         self.recover()?;
         stores::check_transfers(&mut self.world);
         let world = &mut self.world;
-        world
-            .devices
-            .check(WATCHERS, &world.cluster.incidents, &mut world.violations);
+        world.devices.check(
+            WATCHER_COUNT,
+            &world.cluster.incidents,
+            &mut world.violations,
+        );
         self.world.checker.check(!has_faults)?;
         self.world
             .checker
@@ -377,7 +379,7 @@ impl Run {
         loop {
             let has_advanced = self.world.cluster.step(end)?;
             self.faults.break_partly_confirmed_link(&mut self.world);
-            self.faults.aim_at_steps(&mut self.world);
+            self.faults.inject_during_store_moves(&mut self.world);
             let mut has_progress = self.watchers.poll(&mut self.world)?;
             for device in &mut self.devices {
                 has_progress |= device.poll(&mut self.world)?;
@@ -404,7 +406,7 @@ impl Run {
             .count();
         // In a cluster of up to three nodes, a single remaining node has no majority and doesn't serve clients.
         if world.max_members > 3 && nodes_down * 2 >= world.max_members {
-            world.checker.many_nodes_down();
+            world.checker.record_half_of_nodes_down();
         }
         let refused = world.clients_with_full_disk();
         world.checker.disk_full(&refused);

@@ -33,12 +33,12 @@ pub(crate) enum EvictionRequest {
 pub(crate) struct AttachingClients {
     ids: Mutex<HashMap<Arc<str>, PendingAttach>>,
     evictions: mpsc::UnboundedSender<Eviction>,
-    yields: Mutex<OpenYields>,
+    yields: Mutex<PendingYieldRequests>,
 }
 
 /// Client IDs that coordinators have asked this node to give up, each with the number of the request.
 #[derive(Default)]
-struct OpenYields {
+struct PendingYieldRequests {
     last: u64,
     by_client: HashMap<Arc<str>, u64>,
 }
@@ -112,19 +112,19 @@ impl AttachingClients {
     }
 
     /// Records a coordinator's request to give up a client ID, and returns its number.
-    pub fn open_yield(&self, client_id: Arc<str>) -> u64 {
-        let OpenYields { last, by_client } = &mut *self.yields.lock();
+    pub fn record_yield_request(&self, client_id: Arc<str>) -> u64 {
+        let PendingYieldRequests { last, by_client } = &mut *self.yields.lock();
         *last += 1;
         *by_client.entry(client_id).or_insert(*last)
     }
 
     /// Makes all requests to give up a client ID obsolete, because one was answered or the ID was granted again.
-    pub fn close_yield(&self, client_id: &str) {
+    pub fn cancel_yield_request(&self, client_id: &str) {
         self.yields.lock().by_client.remove(client_id);
     }
 
     /// Makes all requests of coordinators obsolete, because the members of the cluster have changed.
-    pub fn close_all_yields(&self) {
+    pub fn cancel_all_yield_requests(&self) {
         self.yields.lock().by_client.clear();
     }
 

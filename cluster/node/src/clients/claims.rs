@@ -106,14 +106,14 @@ impl Claims {
     }
 
     /// Keeps a client ID on this node while messages of one of its sessions wait in the queues for other nodes.
-    pub fn keep_while_queued(&self, client_id: &Arc<str>, publisher: SessionId) {
+    pub fn keep_client_id_while_queued(&self, client_id: &Arc<str>, publisher: SessionId) {
         if self.is_version_2() {
             self.queued.keep(client_id, publisher);
         }
     }
 
     /// Returns whether this node coordinates a client ID, and knows no owner.
-    pub fn is_vacant_here(&self, client_id: &str) -> bool {
+    pub fn coordinates_unowned_id(&self, client_id: &str) -> bool {
         self.coordinator_of(client_id) == self.me && !self.coordinator.lock().has_holder(client_id)
     }
 
@@ -134,7 +134,7 @@ impl Claims {
             return;
         }
         // A former coordinator must not hand over a client ID that the reports below still list.
-        self.attaching.close_all_yields();
+        self.attaching.cancel_all_yield_requests();
         let empty = |node: &NodeId| {
             let report = ClientIdReport {
                 members_id: members.id,
@@ -277,7 +277,7 @@ impl Claims {
     /// node claims or owns the ID, or if the client has an unfinished will or queued messages here.
     pub fn release(&self, client_id: &str, has_session: impl FnOnce() -> bool) {
         // The checks follow the order in which a new connection passes these stages, so that one of them finds it.
-        let last = self.requests.lock().last_unless_claimed(client_id);
+        let last = self.requests.lock().last_request_unless_claimed(client_id);
         let Some(last) = last else { return };
         if self.attaching.has(client_id) || has_session() || self.queued.contains(client_id) {
             return;

@@ -20,18 +20,18 @@ pub(crate) type Replies = Vec<(NodeId, ClaimFrame)>;
 
 pub(crate) struct ClaimCoordinator {
     members: LiveMembers,
-    holders: HashMap<String, Holder, RandomState>,
+    holders: HashMap<String, ClientIdOwner, RandomState>,
     /// Further nodes that have reported a client ID, for example because each has adopted one of the client's wills.
     /// Claims of the ID wait until these nodes have given it up.
     extra_holders: HashMap<String, BTreeSet<NodeId>, RandomState>,
     /// Latest report of each node about its client IDs. It may refer to older or newer members than
     /// `members`.
-    reports: BTreeMap<NodeId, Report>,
+    reports: BTreeMap<NodeId, ReportedClientIds>,
     /// Number of accepted claims, which orders them.
     changes: u64,
 }
 
-struct Holder {
+struct ClientIdOwner {
     node: NodeId,
     /// Request number of the owner's last claim of the client ID.
     request: u64,
@@ -42,7 +42,7 @@ struct Holder {
     claimed_at: u64,
 }
 
-impl Holder {
+impl ClientIdOwner {
     /// Makes the waiting node the owner of the client ID, after the session of the current owner
     /// has ended on the node `ended_on`. Returns the new owner and the request number of its claim.
     fn hand_over(&mut self, ended_on: NodeId) -> Option<(NodeId, u64)> {
@@ -58,7 +58,7 @@ impl Holder {
 
 /// Client IDs that a node owns or claims, as reported for one list of live nodes.
 #[derive(Default)]
-struct Report {
+struct ReportedClientIds {
     members: u64,
     /// Client IDs that are not in [`ClaimCoordinator::holders`] yet.
     holds: BTreeSet<String>,
@@ -107,9 +107,9 @@ impl ClaimCoordinator {
     ) -> Replies {
         let report = self.reports.entry(from).or_default();
         if report.members != members {
-            *report = Report {
+            *report = ReportedClientIds {
                 members,
-                ..Report::default()
+                ..ReportedClientIds::default()
             };
         }
         report.holds.extend(client_ids);
@@ -155,7 +155,7 @@ impl ClaimCoordinator {
     }
 
     /// Returns a node's report about its client IDs if it refers to the current list of live nodes.
-    fn current(&mut self, node: NodeId) -> Option<&mut Report> {
+    fn current_report(&mut self, node: NodeId) -> Option<&mut ReportedClientIds> {
         let id = self.members.id;
         let report = self.reports.get_mut(&node);
         report.filter(|report| report.members == id)
@@ -166,7 +166,7 @@ impl ClaimCoordinator {
         let nodes = self.members.nodes.clone();
         let mut have_all_reported = true;
         for node in &nodes {
-            let Some(report) = self.current(*node) else {
+            let Some(report) = self.current_report(*node) else {
                 have_all_reported = false;
                 continue;
             };
@@ -180,12 +180,12 @@ impl ClaimCoordinator {
         }
         for node in nodes {
             let claims = self
-                .current(node)
+                .current_report(node)
                 .map(|report| std::mem::take(&mut report.claims));
             for (request, claim) in claims.unwrap_or_default() {
                 if !self.extra_holders.contains_key(&claim.client_id) {
                     self.grant(node, request, claim, &mut replies);
-                } else if let Some(report) = self.current(node) {
+                } else if let Some(report) = self.current_report(node) {
                     report.claims.insert(request, claim);
                 }
             }
@@ -194,7 +194,7 @@ impl ClaimCoordinator {
     }
 
     fn add_holder(&mut self, from: NodeId, client_id: String, replies: &mut Replies) {
-        let holder = Holder {
+        let holder = ClientIdOwner {
             node: from,
             request: 0,
             next: None,
@@ -224,7 +224,7 @@ impl ClaimCoordinator {
 
     fn grant(&mut self, from: NodeId, request: u64, claim: Claim, replies: &mut Replies) {
         let client_id = claim.client_id;
-        let holder = Holder {
+        let holder = ClientIdOwner {
             node: from,
             request,
             next: None,
@@ -271,7 +271,7 @@ impl ClaimCoordinator {
         // The sender has applied a change of members that this node has not applied yet. The sender may have reported
         // the client ID to the next coordinator, or it may be a new process whose predecessor's wills are not adopted
         // yet.
-        if self.current(from).is_none() {
+        if self.current_report(from).is_none() {
             return Replies::new();
         }
         if self.remove_extra_holder(from, client_id) {
@@ -302,7 +302,7 @@ impl ClaimCoordinator {
             let is_extra = |nodes: &BTreeSet<NodeId>| nodes.contains(&from);
             let mut replies = Replies::new();
             if self.extra_holders.get(client_id).is_some_and(is_extra)
-                && self.current(from).is_some()
+                && self.current_report(from).is_some()
             {
                 let client_id = client_id.to_owned();
                 replies.push((from, ClaimFrame::Overruled { client_id }));
@@ -342,7 +342,7 @@ impl ClaimCoordinator {
         if let Some(report) = self.reports.get_mut(&from) {
             report.holds.remove(client_id);
         }
-        if self.current(from).is_none() {
+        if self.current_report(from).is_none() {
             return Replies::new();
         }
         if self.remove_extra_holder(from, client_id) {

@@ -18,7 +18,7 @@ use crate::clients::attaching::AttachingClients;
 
 /// Time for which sessions move to the nodes of their clients without the usual delay, after clients were sent to other
 /// nodes.
-const HURRY_DURATION: Duration = Duration::from_secs(60);
+const IMMEDIATE_MOVES_DURATION: Duration = Duration::from_secs(60);
 
 /// Moves of persistent sessions from and to this node.
 pub struct SessionMoves {
@@ -135,7 +135,7 @@ impl SessionMoves {
 
     /// Lets sessions follow their clients to this node without the usual delay, for some time.
     pub(crate) fn hurry(&self) {
-        self.state.lock().hurries_until = Some(Instant::now() + HURRY_DURATION);
+        self.state.lock().hurries_until = Some(Instant::now() + IMMEDIATE_MOVES_DURATION);
     }
 
     pub(crate) fn is_hurrying(&self) -> bool {

@@ -78,7 +78,7 @@ impl ClaimRequests {
 
     /// Returns the number of the last request about any client ID, or `None` if a pending request
     /// claims this client ID.
-    pub fn last_unless_claimed(&self, client_id: &str) -> Option<u64> {
+    pub fn last_request_unless_claimed(&self, client_id: &str) -> Option<u64> {
         (!self.claims.contains_key(client_id)).then_some(self.last)
     }
 

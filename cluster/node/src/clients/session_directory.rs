@@ -22,7 +22,7 @@ use tokio::time::Instant;
 const EXPECTED_BACK_WITHIN: Duration = Duration::from_secs(30);
 /// Time for which a session store still counts as expected after it is served again, because the link to its owner may
 /// come up later.
-const LINK_GRACE: Duration = Duration::from_secs(1);
+const LINK_GRACE_PERIOD: Duration = Duration::from_secs(1);
 
 /// Persistent sessions according to the metadata log, for threads that accept clients.
 #[derive(Default)]
@@ -212,7 +212,7 @@ impl SessionDirectory {
                     self.owners.insert(store, owner.node.id);
                     self.failing_over.remove(&store);
                     if let Some(mut expected) = self.expected.get_mut(&store) {
-                        expected.1 = expected.1.min(Instant::now() + LINK_GRACE);
+                        expected.1 = expected.1.min(Instant::now() + LINK_GRACE_PERIOD);
                     }
                 }
                 None => {

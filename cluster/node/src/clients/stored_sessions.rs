@@ -69,14 +69,14 @@ impl StoredSessions {
         for session in self.list() {
             let client = self.directory.client_hash(&session.client_id);
             if client.is_some_and(|client| ended.contains(&client)) {
-                self.end(&session.client_id);
+                self.delete_outdated_session(&session.client_id);
             }
         }
     }
 
     /// Deletes an outdated session on this node, before the node becomes ready for clients. Once the node is ready, the
     /// metadata log no longer remembers that the session has ended.
-    fn end(&mut self, client_id: &Arc<str>) {
+    fn delete_outdated_session(&mut self, client_id: &Arc<str>) {
         self.deadline = self.router.now().monotonic + OUTDATED_SESSION_TIMEOUT;
         self.outdated.insert(client_id.clone());
         // The client has connected to another node, so the will would follow the messages of its new connection.
@@ -88,7 +88,7 @@ impl StoredSessions {
 
     /// Returns whether all outdated connections on this node are closed and all outdated sessions are durably deleted.
     /// Also returns `true` after the timeout for this cleanup has passed.
-    pub fn are_current(&mut self) -> bool {
+    pub fn is_cleanup_complete(&mut self) -> bool {
         let router = &self.router;
         if router.now().monotonic >= self.deadline {
             self.outdated.clear();
@@ -144,7 +144,7 @@ impl StoredSessions {
                         messages,
                         "deleting session and its queued messages, the client has a newer session on another node"
                     );
-                    self.end(client_id);
+                    self.delete_outdated_session(client_id);
                 }
                 Some(_) => drop(local_clients.insert(client)),
                 None => {

@@ -159,7 +159,10 @@ impl Wills {
     }
 
     pub fn has_due_disconnect(&self, client_id: &str) -> bool {
-        self.state.lock().own.has_due(client_id, Kind::Presence)
+        self.state
+            .lock()
+            .own
+            .has_due_will(client_id, Kind::Presence)
     }
 }
 
@@ -184,7 +187,7 @@ impl Wills {
     pub fn published(&self, id: WillId, client_id: &Arc<str>) {
         let own = &mut self.state.lock().own;
         own.start_removal(id);
-        if !own.has_connected(client_id) {
+        if !own.has_will_not_yet_due(client_id) {
             self.version_1.set(client_id, None);
         }
     }
@@ -342,9 +345,9 @@ impl Wills {
             ),
             WillFrame::Remove { id } => backups.remove(from, id, &own.nodes),
             WillFrame::Stored { id, epoch } => {
-                return own.stored(id, NodeEpoch { node: from, epoch });
+                return own.handle_backup_confirmation(id, NodeEpoch { node: from, epoch });
             }
-            WillFrame::Forgotten { id } => return own.forgotten(id, from),
+            WillFrame::Forgotten { id } => return own.handle_removal_confirmation(id, from),
             frame => return self.version_1.receive(from, frame),
         };
         if let Some(response) = response {

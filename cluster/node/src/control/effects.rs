@@ -225,7 +225,7 @@ impl Effects {
         self.peers.retry();
         self.claims.retry();
         self.wills.retry();
-        self.peers.queue_for_silent();
+        self.peers.queue_for_unresponsive_nodes();
     }
 }
 

@@ -15,7 +15,7 @@ use dunlin_peer::{Channel, Transport};
 use crate::control::channel::ControlChannel;
 use crate::control::conditions::Conditions;
 use crate::control::effects::live_peers;
-use crate::control::exits::Exits;
+use crate::control::exits::PendingNodeExits;
 use crate::control::local_member::LocalMember;
 use crate::control::peer_info::PeerInfo;
 use crate::frames::control::ControlFrame;
@@ -37,7 +37,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Maximum number of events that the metadata thread handles at once. The resulting log entries
 /// share one write to disk.
-const MAX_EVENTS_PER_TURN: usize = 256;
+const MAX_EVENTS_PER_ITERATION: usize = 256;
 
 /// Time without a Raft message after which the leader is no longer shown to operators. Learners
 /// keep their leader until they hear from another one.
@@ -57,7 +57,7 @@ pub struct Metadata {
     channel: ControlChannel,
     peer_info: PeerInfo,
     conditions: Conditions,
-    exits: Exits,
+    exits: PendingNodeExits,
     leader_tasks: LeaderTasks,
     reachability: Reachability,
     slow_disks: SlowDisks,
@@ -106,7 +106,7 @@ impl Metadata {
             cached_state: Arc::default(),
             channel: ControlChannel::new(me, transport.clone()),
             conditions: Conditions::new(me, ControlChannel::new(me, transport.clone())),
-            exits: Exits::default(),
+            exits: PendingNodeExits::default(),
             peer_info,
             transport,
             leader_tasks: LeaderTasks::default(),
@@ -157,7 +157,7 @@ impl Metadata {
     /// Like [`Metadata::turn`], but reads the time after each event has arrived. With an earlier time, the leader could
     /// consider a lease expired too early.
     fn turn_with(&mut self, clock: impl Fn() -> Instant) -> Result<bool, MetadataError> {
-        for _ in 0..MAX_EVENTS_PER_TURN {
+        for _ in 0..MAX_EVENTS_PER_ITERATION {
             match self.events.try_recv() {
                 Ok(event) => self.handle(event, clock()),
                 Err(_) => break,
@@ -207,7 +207,7 @@ impl Metadata {
             self.request_lease();
             self.consensus.run(&mut self.member)?;
         }
-        self.follow_store_check(now);
+        self.poll_during_store_check(now);
         self.member.sync_retained(now);
         self.member.announce();
         let next = self.member.proposals.next_to_send(now);

@@ -13,9 +13,9 @@ use crate::metadata::proposals::Reply;
 /// The notice of an exit can overtake the log entry with which the node has stopped or was removed. So an exit only
 /// counts as unexpected once the metadata log has accepted the proposal.
 #[derive(Default)]
-pub(crate) struct Exits(BTreeMap<NodeId, Receiver<Result<(), Refusal>>>);
+pub(crate) struct PendingNodeExits(BTreeMap<NodeId, Receiver<Result<(), Refusal>>>);
 
-impl Exits {
+impl PendingNodeExits {
     /// Returns the reply channel for the proposal to mark a node as down, or `None` if an earlier proposal has no
     /// result yet.
     pub fn add(&mut self, node: NodeId) -> Option<Reply> {
@@ -50,7 +50,7 @@ mod tests {
 
     #[test]
     fn only_the_exit_of_a_node_that_was_still_up_is_unexpected() {
-        let mut exits = Exits::default();
+        let mut exits = PendingNodeExits::default();
         let stopped = Refusal::EpochEnded { newest: Epoch(1) };
         let results = [Ok(()), Err(Refusal::Removed), Err(stopped)];
         let replies = [1, 2, 3].map(|node| exits.add(id(node)).expect("the first notice"));

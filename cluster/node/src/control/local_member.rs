@@ -20,14 +20,14 @@ use tokio::sync::watch;
 
 use crate::control::channel::ControlChannel;
 use crate::control::effects::{Effects, live_peers};
-use crate::control::pauses::Pauses;
+use crate::control::pauses::PauseDetector;
 use crate::control::service::{Service, ServiceChange};
 use crate::frames::control::ControlFrame;
-use crate::joining::tokens::{admitted_nodes, use_up_later};
+use crate::joining::tokens::{admitted_nodes, consume_token_commands_for_old_admissions};
 use crate::messages::barriers::SubscriptionBarriers;
 use crate::messages::retained::RetainedSync;
 use crate::metadata::consensus::{Committed, ConsensusHandler, Outgoing};
-use crate::metadata::deleted_stores::{DeletedStore, DeletedStores, SoleCopies};
+use crate::metadata::deleted_stores::{DeletedStore, DeletedStores, UnreplicatedStores};
 use crate::metadata::error::{MetadataError, Unreadable};
 use crate::metadata::lease::LeaseEnd;
 use crate::metadata::lost_members::LostMemberRemovals;
@@ -53,7 +53,7 @@ pub(crate) struct LocalMember {
     /// Publishes [`LeaseEnd::confirmed_at`] to other threads, in milliseconds.
     pub lease_confirmed_at: Arc<AtomicU64>,
     service: Service,
-    pauses: Pauses,
+    pauses: PauseDetector,
     router: Arc<Router>,
     transport: Arc<dyn Transport>,
     channel: ControlChannel,
@@ -87,7 +87,7 @@ impl LocalMember {
             access: watch::Sender::default(),
             lease_confirmed_at: Arc::default(),
             service: Service::new(),
-            pauses: Pauses::default(),
+            pauses: PauseDetector::default(),
             router,
             channel: ControlChannel::new(me, transport.clone()),
             transport,
@@ -239,7 +239,7 @@ impl LocalMember {
             self.proposals.announce(barrier);
         } else if self.effects.must_propose_ready
             && self.retained_sync.may_serve
-            && self.effects.sessions.are_current()
+            && self.effects.sessions.is_cleanup_complete()
         {
             self.effects.must_propose_ready = false;
             self.proposals.push(Command::Ready, None);
@@ -332,7 +332,7 @@ impl LocalMember {
         let may_serve = self.effects.is_ready
             && !self.service.is_removed()
             && !self.proposals.is_partitioned
-            && self.effects.sessions.are_current();
+            && self.effects.sessions.is_cleanup_complete();
         debug_assert!(
             !may_serve || self.state_machine.owns_its_store(),
             "each session store has one owner: this node serves clients, but another node owns its store"
@@ -405,7 +405,7 @@ impl ConsensusHandler for LocalMember {
         let admitted = admitted_nodes(&proposal);
         let directory = &self.effects.directory;
         directory.note_planned_stop(&proposal, self.state_machine.state());
-        let sole_copies = SoleCopies::of(self.state_machine.state());
+        let sole_copies = UnreplicatedStores::of(self.state_machine.state());
         let removal_reply = self.lost_members.take_reply(&proposal);
         let Some(applied) = self.state_machine.apply(index, proposal) else {
             return Ok(());
@@ -429,7 +429,11 @@ impl ConsensusHandler for LocalMember {
         self.perform(applied.changes);
         if self.proposals.is_up && !admitted.is_empty() {
             let now = UnixTime(self.effects.routing.clock.read().system_ms / 1_000);
-            for command in use_up_later(self.state_machine.state(), &admitted, now) {
+            for command in consume_token_commands_for_old_admissions(
+                self.state_machine.state(),
+                &admitted,
+                now,
+            ) {
                 self.proposals.push(command, None);
             }
         }

@@ -8,10 +8,10 @@ use dunlin_time::{ClockSample, Monotonic};
 use crate::metadata::lease::{LeaseEnd, MIN_CLOCK_MARGIN};
 
 /// Time between two turns of the metadata thread above which the process counts as stalled, in percent of the lease.
-const STALL_PERCENT: u64 = 40;
+const STALL_THRESHOLD_PERCENT_OF_LEASE: u64 = 40;
 
 #[derive(Default)]
-pub(crate) struct Pauses {
+pub(crate) struct PauseDetector {
     /// Time of the boot clock at the last update, in milliseconds.
     last_update_ms: Option<u64>,
     /// Last time at which the process was found to be stalled or paused.
@@ -20,11 +20,11 @@ pub(crate) struct Pauses {
     is_paused: bool,
 }
 
-impl Pauses {
+impl PauseDetector {
     /// Checks the clocks, and logs the start and the end of a pause. `lease` is the duration of this node's leases.
     pub fn update(&mut self, end: LeaseEnd, lease: Duration, now: ClockSample) {
         let last_ms = self.last_update_ms.replace(now.boot_ms);
-        let stall_ms = lease.as_millis() as u64 * STALL_PERCENT / 100;
+        let stall_ms = lease.as_millis() as u64 * STALL_THRESHOLD_PERCENT_OF_LEASE / 100;
         let has_stalled = last_ms.is_some_and(|last| now.boot_ms.saturating_sub(last) > stall_ms);
         let remaining = end.until - now.monotonic;
         let is_past_pause = now.system_ms >= end.pause_at_ms;

@@ -14,10 +14,10 @@ use crate::frames::control::ControlFrame;
 use crate::joining::authority::NodeCredentials;
 
 /// Interval for sending the system time to other nodes.
-const CLOCK_INTERVAL: Duration = Duration::from_secs(10);
+const CLOCK_REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Interval at which a node that is not up repeats its addresses.
-const ADDRESS_INTERVAL: Duration = Duration::from_secs(2);
+const ADDRESS_REPORT_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(crate) struct PeerInfo {
     me: NodeId,
@@ -81,7 +81,7 @@ impl PeerInfo {
             self.channel.send(node, &frame);
         }
         self.channel.send(node, &self.trust());
-        self.channel.send(node, &self.system_time());
+        self.channel.send(node, &self.clock_frame());
     }
 
     pub fn disconnected(&mut self, node: NodeId) {
@@ -120,17 +120,17 @@ impl PeerInfo {
         }
         if self
             .clock_sent
-            .is_none_or(|sent| now - sent > CLOCK_INTERVAL)
+            .is_none_or(|sent| now - sent > CLOCK_REPORT_INTERVAL)
         {
             self.clock_sent = Some(now);
-            self.channel.send_to_all(state, &self.system_time());
+            self.channel.send_to_all(state, &self.clock_frame());
         }
     }
 
     /// Repeats the addresses of this node from time to time. Call it while the node is not up: the leader may only know
     /// its earlier addresses, and other nodes can only pass on the new ones once they know this node.
     pub fn repeat_addresses(&mut self, addresses: Vec<String>, now: Instant) {
-        if now - *self.addresses_sent.get_or_insert(now) >= ADDRESS_INTERVAL {
+        if now - *self.addresses_sent.get_or_insert(now) >= ADDRESS_REPORT_INTERVAL {
             self.addresses_sent = Some(now);
             // The metadata log of a new node has no members yet.
             let peers = self.transport.status().into_iter().map(|peer| peer.node);
@@ -248,7 +248,7 @@ impl PeerInfo {
         }
     }
 
-    fn system_time(&self) -> ControlFrame {
+    fn clock_frame(&self) -> ControlFrame {
         let unix_ms = self.clock.read().system_ms;
         ControlFrame::Clock { unix_ms }
     }

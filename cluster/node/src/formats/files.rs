@@ -3,7 +3,7 @@ use std::fs;
 use dunlin_meta::{Incarnation, StoreId};
 
 use super::golden::{expect_bytes, golden};
-use super::{NODE, id, node};
+use super::{ENCODED_NODE_INFO, id, node};
 use crate::joining::admission::FailoverRequest;
 use crate::joining::join::save_members;
 use crate::metadata::failover_record::FailoverRecord;
@@ -28,7 +28,7 @@ fn the_failover_record_has_the_bytes_of_version_1() {
 #[test]
 fn the_list_of_members_has_the_bytes_of_version_1() {
     let members = vec![node(2), node(300)];
-    let written = format!("02 02 {NODE} ac 02 {NODE}");
+    let written = format!("02 02 {ENCODED_NODE_INFO} ac 02 {ENCODED_NODE_INFO}");
     expect_bytes(&members, &written);
     let directory = tempfile::tempdir().expect("a directory");
     save_members(directory.path(), &members).expect("it is written");
@@ -44,7 +44,7 @@ fn failover_requests_have_the_bytes_of_version_1() {
         node: node(2),
         store: STORE,
     };
-    let written = format!("02 {NODE} 02");
+    let written = format!("02 {ENCODED_NODE_INFO} 02");
     expect_bytes(&asks, &written);
     assert_eq!(FailoverRequest::read(&golden(&written)), Ok(Some(asks)));
     assert_eq!(FailoverRequest::read(&[]), Ok(None));
@@ -61,6 +61,6 @@ fn the_roster_has_the_bytes_of_version_5() {
     };
     expect_bytes(
         &roster,
-        &format!("{}02 ac 02 01 02 {NODE}", "ff ".repeat(16)),
+        &format!("{}02 ac 02 01 02 {ENCODED_NODE_INFO}", "ff ".repeat(16)),
     );
 }

@@ -33,11 +33,12 @@ pub struct NodeMemory {
 
 impl NodeMemory {
     /// Share of `limits.memory` above which a node refuses new persistent sessions.
-    pub(crate) const MAX_PERCENT: u64 = 85;
+    pub(crate) const MAX_MEMORY_USE_PERCENT: u64 = 85;
 
     /// Returns whether the node would still accept new persistent sessions if it used `more_bytes` in addition.
     pub(crate) fn has_room_for(&self, more_bytes: u64) -> bool {
-        self.used_bytes.saturating_add(more_bytes) <= self.limit_bytes / 100 * Self::MAX_PERCENT
+        self.used_bytes.saturating_add(more_bytes)
+            <= self.limit_bytes / 100 * Self::MAX_MEMORY_USE_PERCENT
     }
 }
 

@@ -24,20 +24,20 @@ pub(crate) struct BatchHeader {
     pub number: u64,
 }
 
-const BATCH: u8 = 1;
-const CONFIRMED: u8 = 2;
-const BUSY: u8 = 3;
+const KIND_BATCH: u8 = 1;
+const KIND_CONFIRMED: u8 = 2;
+const KIND_BUSY: u8 = 3;
 /// Since cluster version 4.
-const PAUSE: u8 = 4;
+const KIND_PAUSE: u8 = 4;
 /// Since cluster version 4.
-const REFUSE: u8 = 5;
+const KIND_REFUSE: u8 = 5;
 /// Since cluster version 4.
-const MEMBERS: u8 = 6;
+const KIND_MEMBERS: u8 = 6;
 /// Since cluster version 4.
-const USAGE: u8 = 7;
+const KIND_USAGE: u8 = 7;
 const HAS_EXPIRY: u8 = 8;
 const RETAIN: u8 = 4;
-const SHARED: u8 = 16;
+const HAS_SHARED_SUBSCRIPTION: u8 = 16;
 /// Since cluster version 4.
 const HAS_PROVENANCE: u8 = 32;
 const RETAINED_ONLY: u8 = 64;
@@ -50,7 +50,7 @@ const REMOTE_STORE: u16 = u16::MAX;
 
 impl BatchHeader {
     pub fn put(self, out: &mut Vec<u8>) {
-        out.push(BATCH);
+        out.push(KIND_BATCH);
         self.epoch.put(out);
         self.receiver_epoch.put(out);
         self.thread.put(out);
@@ -93,7 +93,7 @@ pub(crate) enum MessageFrame<'f> {
 }
 
 pub(crate) fn encode_confirmed(epoch: Epoch, thread: u16, number: u64) -> Vec<u8> {
-    let mut out = vec![CONFIRMED];
+    let mut out = vec![KIND_CONFIRMED];
     epoch.put(&mut out);
     thread.put(&mut out);
     number.put(&mut out);
@@ -101,7 +101,7 @@ pub(crate) fn encode_confirmed(epoch: Epoch, thread: u16, number: u64) -> Vec<u8
 }
 
 pub(crate) fn encode_busy(subscription: &str) -> Vec<u8> {
-    let mut out = vec![BUSY];
+    let mut out = vec![KIND_BUSY];
     put_bytes(subscription.as_bytes(), &mut out);
     out
 }
@@ -113,19 +113,19 @@ pub(crate) fn encode_pause(level: Option<WaitLevel>, publishers: &[u64]) -> Vec<
         Some(WaitLevel::Full) => 1,
         Some(WaitLevel::Overflowing) => 2,
     };
-    let mut out = vec![PAUSE, level];
+    let mut out = vec![KIND_PAUSE, level];
     publishers.to_vec().put(&mut out);
     out
 }
 
 pub(crate) fn encode_refusal(filters: &[Box<str>]) -> Vec<u8> {
-    let mut out = vec![REFUSE];
+    let mut out = vec![KIND_REFUSE];
     filters.to_vec().put(&mut out);
     out
 }
 
 pub(crate) fn encode_members(groups: &[(&str, MemberCounts)]) -> Vec<u8> {
-    let mut out = vec![MEMBERS];
+    let mut out = vec![KIND_MEMBERS];
     for (subscription, counts) in groups {
         put_bytes(subscription.as_bytes(), &mut out);
         u64::from(counts.connected).put(&mut out);
@@ -135,7 +135,7 @@ pub(crate) fn encode_members(groups: &[(&str, MemberCounts)]) -> Vec<u8> {
 }
 
 pub(crate) fn encode_usage(store: u16, tenants: &[(&str, TenantUsage)]) -> Vec<u8> {
-    let mut out = vec![USAGE];
+    let mut out = vec![KIND_USAGE];
     store.put(&mut out);
     for (name, usage) in tenants {
         put_bytes(name.as_bytes(), &mut out);
@@ -149,7 +149,7 @@ pub(crate) fn encode_usage(store: u16, tenants: &[(&str, TenantUsage)]) -> Vec<u
 pub(crate) fn read_message_frame(frame: &[u8]) -> Result<MessageFrame<'_>, DecodeError> {
     let mut input = Reader(frame);
     match input.byte()? {
-        BATCH => {
+        KIND_BATCH => {
             let header = BatchHeader {
                 epoch: input.read()?,
                 receiver_epoch: input.read()?,
@@ -158,10 +158,10 @@ pub(crate) fn read_message_frame(frame: &[u8]) -> Result<MessageFrame<'_>, Decod
             };
             Ok(MessageFrame::Batch(header, input))
         }
-        BUSY => Ok(MessageFrame::Busy {
+        KIND_BUSY => Ok(MessageFrame::Busy {
             subscription: input.text()?,
         }),
-        PAUSE => {
+        KIND_PAUSE => {
             let level = match input.byte()? {
                 0 => None,
                 1 => Some(WaitLevel::Full),
@@ -173,10 +173,10 @@ pub(crate) fn read_message_frame(frame: &[u8]) -> Result<MessageFrame<'_>, Decod
             let publishers = publishers.collect();
             Ok(MessageFrame::Pause { level, publishers })
         }
-        REFUSE => Ok(MessageFrame::Refuse {
+        KIND_REFUSE => Ok(MessageFrame::Refuse {
             filters: input.read()?,
         }),
-        MEMBERS => {
+        KIND_MEMBERS => {
             let count =
                 |number: u64| u32::try_from(number).map_err(|_| DecodeError("too many members"));
             let mut groups = Vec::new();
@@ -187,7 +187,7 @@ pub(crate) fn read_message_frame(frame: &[u8]) -> Result<MessageFrame<'_>, Decod
             }
             Ok(MessageFrame::Members(groups))
         }
-        USAGE => {
+        KIND_USAGE => {
             let (store, mut tenants) = (input.read()?, Vec::new());
             while !input.is_empty() {
                 let name = input.text()?;
@@ -200,7 +200,7 @@ pub(crate) fn read_message_frame(frame: &[u8]) -> Result<MessageFrame<'_>, Decod
             }
             Ok(MessageFrame::Usage { store, tenants })
         }
-        CONFIRMED => Ok(MessageFrame::Confirmed {
+        KIND_CONFIRMED => Ok(MessageFrame::Confirmed {
             epoch: input.read()?,
             thread: input.read()?,
             number: input.read()?,
@@ -236,7 +236,7 @@ pub(crate) fn put_message(
     let flags = message.qos as u8
         | (u8::from(envelope.stamp.is_some()) * RETAIN)
         | (u8::from(message.retain && envelope.stamp.is_none()) * RETAIN_FLAG_ONLY)
-        | (u8::from(envelope.shared.is_some()) * SHARED)
+        | (u8::from(envelope.shared.is_some()) * HAS_SHARED_SUBSCRIPTION)
         | (u8::from(envelope.recipients == Recipients::RetainedOnly) * RETAINED_ONLY)
         | (u8::from(!message.provenance.is_empty()) * HAS_PROVENANCE)
         | (u8::from(expiry.is_some()) * HAS_EXPIRY);
@@ -294,7 +294,7 @@ pub(crate) fn read_message<'f>(
         0 => None,
         _ => Some(input.read()?),
     };
-    let shared = match flags & SHARED {
+    let shared = match flags & HAS_SHARED_SUBSCRIPTION {
         0 => None,
         _ => {
             let tries = input.byte()?;

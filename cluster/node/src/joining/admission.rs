@@ -15,7 +15,7 @@ use dunlin_peer::{
 use crate::joining::authority::NodeCredentials;
 use crate::joining::error::AdmissionError;
 use crate::joining::tokens::{
-    MAX_TOKEN_NODES, TokenMatch, derive_node_id, look_up, unix_time, use_up,
+    MAX_TOKEN_NODES, TokenMatch, consume_token_commands, derive_node_id, look_up, unix_time,
 };
 use crate::metadata::handle::{MetadataHandle, ProposeError};
 use crate::metadata::view::ClusterView;
@@ -48,10 +48,13 @@ impl AdmissionRegistrar {
         let authority = self.credentials.authority();
         let authority = authority.ok_or(AdmissionError::NotAVoter)?;
         let node = match request.applicant {
-            Applicant::Member(member) => self.member_or_instance(member, &request.details).await?,
+            Applicant::Member(member) => {
+                self.resolve_certificate_subject(member, &request.details)
+                    .await?
+            }
             Applicant::New(token) => {
                 let token = TokenHash(token);
-                let now = self.credentials.created_tokens.time_for(token);
+                let now = self.credentials.created_tokens.current_time_from_age(token);
                 let now = now.unwrap_or_else(|| unix_time(self.credentials.cluster_time()));
                 admit_node(&self.metadata, token, &request.details, now).await?
             }
@@ -61,13 +64,13 @@ impl AdmissionRegistrar {
             certificate: certificate
                 .map_err(|error| AdmissionError::Certificate(error.to_string()))?,
             trust,
-            answer: members(&self.metadata).await?,
+            answer: encode_member_list(&self.metadata).await?,
         })
     }
 
     /// Returns the node for which a member requests a certificate: the member itself, or a failover
     /// instance, which is added to the cluster.
-    async fn member_or_instance(
+    async fn resolve_certificate_subject(
         &self,
         member: NodeId,
         details: &[u8],
@@ -97,7 +100,7 @@ impl CertificateIssuer for AdmissionRegistrar {
 }
 
 /// Encodes the list of members for a joining node.
-async fn members(metadata: &MetadataHandle) -> Result<Bytes, AdmissionError> {
+async fn encode_member_list(metadata: &MetadataHandle) -> Result<Bytes, AdmissionError> {
     let state = view(metadata).await?.state;
     let members = state.members().map(|member| member.node.clone());
     let mut out = Vec::new();
@@ -160,7 +163,7 @@ async fn add_member(
         let node = node.clone();
         let commands = match (token_match, replaced_members.next()) {
             (TokenMatch::Seat(seat), _) => {
-                let [revoke, mark] = use_up(&state, token, seat, now);
+                let [revoke, mark] = consume_token_commands(&state, token, seat, now);
                 let token = seat;
                 vec![Command::Join { node, token, now }, revoke, mark]
             }

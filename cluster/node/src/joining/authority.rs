@@ -83,7 +83,7 @@ impl NodeCredentials {
             // After a crash, the file with the authority may be newer than the list of trusted
             // authorities in the file with the node's identity.
             authority.update_trust(authority_with_key.trust());
-            authority.hold(authority_with_key);
+            authority.set_authority_in_memory(authority_with_key);
         }
         authority
     }
@@ -105,12 +105,12 @@ impl NodeCredentials {
             return Ok(None);
         }
         if self.authority().is_none() {
-            self.hold(authority);
+            self.set_authority_in_memory(authority);
         }
         Ok(Some(token))
     }
 
-    fn hold(&self, authority: Authority) {
+    fn set_authority_in_memory(&self, authority: Authority) {
         let authority = authority.with_cluster(self.identity.load().cluster());
         self.authority_with_key.store(Some(Arc::new(authority)));
     }
@@ -266,7 +266,7 @@ impl NodeCredentials {
         let _guard = self.saving.lock();
         authority.save(&self.directory)?;
         self.update_trust(authority.trust());
-        self.hold(authority);
+        self.set_authority_in_memory(authority);
         self.changes.notify_one();
         Ok(())
     }

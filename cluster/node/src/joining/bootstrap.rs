@@ -39,7 +39,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 const NEW_NODE_RESPONSE: &str = "in no cluster yet: ";
 
 /// Text after the ID in that response, followed by the number of the node's [`InitialData`]. Missing before 0.3.0.
-const DATA_PREFIX: &str = ", data ";
+const INITIAL_DATA_PREFIX: &str = ", data ";
 
 /// Data that a node has before it is in a cluster. A node with data creates the cluster, because clients would otherwise
 /// find a cluster without their sessions and users.
@@ -108,7 +108,7 @@ pub async fn join_or_bootstrap(
             break false;
         }
         if last_logged.is_none_or(|last_logged: Instant| last_logged.elapsed() > LOG_INTERVAL) {
-            let waiting_for = missing_seeds(&responses);
+            let waiting_for = describe_awaited_seeds(&responses);
             let message = "not in a cluster yet, refusing clients until the other nodes in cluster.join respond";
             // Nodes never start at exactly the same time, so the first message is no warning.
             if last_logged.replace(Instant::now()).is_none() {
@@ -145,7 +145,7 @@ enum SeedResponse {
 impl SeedResponse {
     fn parse(error: String) -> Self {
         match error.split_once(NEW_NODE_RESPONSE) {
-            Some((_, text)) => match text.split_once(DATA_PREFIX) {
+            Some((_, text)) => match text.split_once(INITIAL_DATA_PREFIX) {
                 Some((id, data)) => SeedResponse::NewNode(id.into(), data.parse().ok()),
                 None => SeedResponse::NewNode(text.into(), None),
             },
@@ -153,7 +153,7 @@ impl SeedResponse {
         }
     }
 
-    fn new_id(&self) -> Option<&str> {
+    fn temporary_node_id(&self) -> Option<&str> {
         match self {
             SeedResponse::NewNode(id, _) => Some(id),
             SeedResponse::Failed(_) => None,
@@ -162,20 +162,20 @@ impl SeedResponse {
 }
 
 /// Returns whether this node creates the cluster: no seed is in a cluster yet, and this node is the
-/// [`creator`]. Returns false if two addresses belong to the same node, because another seed may
+/// [`bootstrap_seed`]. Returns false if two addresses belong to the same node, because another seed may
 /// then have been missed.
 fn is_first_of_new_nodes(id: NodeId, responses: &BTreeMap<&str, SeedResponse>) -> bool {
     let ids: BTreeSet<_> = responses
         .values()
-        .filter_map(SeedResponse::new_id)
+        .filter_map(SeedResponse::temporary_node_id)
         .collect();
-    let first = creator(responses).and_then(|seed| responses[seed].new_id());
+    let first = bootstrap_seed(responses).and_then(|seed| responses[seed].temporary_node_id());
     first == Some(&id.to_string()) && ids.len() == responses.len()
 }
 
 /// Returns the seed that creates the cluster: the first one among those with the most important data. If any seed
 /// doesn't report its data, returns the first of all seeds, because a node that reports no data applies that rule.
-fn creator<'a>(responses: &BTreeMap<&'a str, SeedResponse>) -> Option<&'a str> {
+fn bootstrap_seed<'a>(responses: &BTreeMap<&'a str, SeedResponse>) -> Option<&'a str> {
     let ranked = responses.iter().map(|(seed, response)| match response {
         SeedResponse::NewNode(_, data) => Some(((*data)?, *seed)),
         SeedResponse::Failed(_) => None,
@@ -188,7 +188,7 @@ fn creator<'a>(responses: &BTreeMap<&'a str, SeedResponse>) -> Option<&'a str> {
 
 /// Returns what this node is waiting for, as text for the log: the errors of seeds, a hint that two
 /// addresses belong to the same node, or else the address of the seed that creates the cluster.
-fn missing_seeds(responses: &BTreeMap<&str, SeedResponse>) -> Vec<String> {
+fn describe_awaited_seeds(responses: &BTreeMap<&str, SeedResponse>) -> Vec<String> {
     let failed = responses.values().filter_map(|response| match response {
         SeedResponse::Failed(reason) => Some(reason.clone()),
         SeedResponse::NewNode(..) => None,
@@ -196,14 +196,17 @@ fn missing_seeds(responses: &BTreeMap<&str, SeedResponse>) -> Vec<String> {
     let failed: Vec<_> = failed.collect();
     let ids: BTreeSet<_> = responses
         .values()
-        .filter_map(SeedResponse::new_id)
+        .filter_map(SeedResponse::temporary_node_id)
         .collect();
     if !failed.is_empty() {
         failed
     } else if ids.len() < responses.len() {
         vec!["two addresses in cluster.join belong to the same node".into()]
     } else {
-        creator(responses).into_iter().map(Into::into).collect()
+        bootstrap_seed(responses)
+            .into_iter()
+            .map(Into::into)
+            .collect()
     }
 }
 
@@ -212,7 +215,10 @@ struct NewNode(NodeId, InitialData);
 
 impl CertificateIssuer for NewNode {
     fn issue(&self, _: CertificateRequest) -> BoxFuture<Result<CertificateResponse, IssueError>> {
-        let response = format!("{NEW_NODE_RESPONSE}{}{DATA_PREFIX}{}", self.0, self.1 as u8);
+        let response = format!(
+            "{NEW_NODE_RESPONSE}{}{INITIAL_DATA_PREFIX}{}",
+            self.0, self.1 as u8
+        );
         Box::pin(async { Err(response.into()) })
     }
 }
@@ -259,16 +265,16 @@ mod tests {
         let all = BTreeMap::from([("a:1", new(7)), ("b:1", new(5))]);
         assert!(is_first_of_new_nodes(id(7), &all));
         assert!(!is_first_of_new_nodes(id(5), &all));
-        assert_eq!(missing_seeds(&all), ["a:1"]);
+        assert_eq!(describe_awaited_seeds(&all), ["a:1"]);
         let failed = SeedResponse::parse("b:1: no answer".into());
         let unresponsive = BTreeMap::from([("a:1", new(7)), ("b:1", failed)]);
         assert!(!is_first_of_new_nodes(id(7), &unresponsive));
-        assert_eq!(missing_seeds(&unresponsive), ["b:1: no answer"]);
+        assert_eq!(describe_awaited_seeds(&unresponsive), ["b:1: no answer"]);
         assert!(!is_first_of_new_nodes(id(7), &BTreeMap::new()));
         let one = BTreeMap::from([("a:1", new(7)), ("b:1", new(7))]);
         assert!(!is_first_of_new_nodes(id(7), &one));
         assert_eq!(
-            missing_seeds(&one),
+            describe_awaited_seeds(&one),
             ["two addresses in cluster.join belong to the same node"]
         );
     }

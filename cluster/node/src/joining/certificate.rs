@@ -76,7 +76,7 @@ pub(crate) async fn keep_valid(
             // other nodes may already have certificates of the newest authority.
             Ok(Identity::clone(&identity).with_trust(trust.clone()))
         } else if may_renew || !identity.is_signed_by_newest() {
-            renewed(&identity, &authority, &metadata).await
+            obtain_renewed_identity(&identity, &authority, &metadata).await
         } else {
             let overlap = trust.overlap_end();
             let overlap = overlap.and_then(|end| end.duration_since(now).ok());
@@ -151,7 +151,7 @@ async fn is_alone(metadata: &MetadataHandle) -> bool {
 
 /// Returns a new certificate for this node, issued by the node itself if it has the key of the
 /// current certificate authority, or else by another node.
-async fn renewed(
+async fn obtain_renewed_identity(
     identity: &Identity,
     authority: &NodeCredentials,
     metadata: &MetadataHandle,
@@ -159,7 +159,7 @@ async fn renewed(
     let next = match authority.authority() {
         Some(issuer) => Identity::generate(&issuer, identity.node(), authority.renewal_time())
             .map_err(|error| error.to_string())?,
-        None => renew_at_any(&addresses(metadata).await, identity).await?,
+        None => renew_via_any_member(&member_addresses(metadata).await, identity).await?,
     };
     authority.update_trust(next.trust());
     let next = next.with_trust(authority.trust());
@@ -171,7 +171,10 @@ async fn renewed(
     }
 }
 
-async fn renew_at_any(addresses: &[String], identity: &Identity) -> Result<Identity, String> {
+async fn renew_via_any_member(
+    addresses: &[String],
+    identity: &Identity,
+) -> Result<Identity, String> {
     let mut refusals = Vec::new();
     for address in dunlin_peer::order_for_connecting(addresses) {
         match renew(address, identity, Bytes::new()).await {
@@ -183,7 +186,7 @@ async fn renew_at_any(addresses: &[String], identity: &Identity) -> Result<Ident
 }
 
 /// Returns the addresses of all cluster members.
-async fn addresses(metadata: &MetadataHandle) -> Vec<String> {
+async fn member_addresses(metadata: &MetadataHandle) -> Vec<String> {
     let Some(view) = metadata.view().await else {
         return Vec::new();
     };

@@ -20,11 +20,11 @@ pub(crate) struct FirstToken {
 }
 
 impl FirstToken {
-    pub const FILES: [MirroredFile; 2] = [Self::TOKEN, Self::NODES];
-    const TOKEN: MirroredFile = MirroredFile("token");
+    pub const FILES: [MirroredFile; 2] = [Self::TOKEN_FILE, Self::NODE_COUNT_FILE];
+    const TOKEN_FILE: MirroredFile = MirroredFile("token");
     /// File with the number of nodes that the token admits. Missing if version 0.1.0 created the
     /// token.
-    const NODES: MirroredFile = MirroredFile("token-nodes");
+    const NODE_COUNT_FILE: MirroredFile = MirroredFile("token-nodes");
 
     /// Reads the cluster's first join token from the directory. Returns `None` if there is none,
     /// for example because it is already in the metadata log.
@@ -33,10 +33,10 @@ impl FirstToken {
             let text = file.read(directory)?.map(String::from_utf8);
             text.transpose().map_err(io::Error::other)
         };
-        let Some(token) = read(Self::TOKEN)? else {
+        let Some(token) = read(Self::TOKEN_FILE)? else {
             return Ok(None);
         };
-        let nodes = read(Self::NODES)?.map(|text| text.trim().parse());
+        let nodes = read(Self::NODE_COUNT_FILE)?.map(|text| text.trim().parse());
         Ok(Some(FirstToken {
             token: token.parse().map_err(io::Error::other)?,
             nodes: nodes.transpose().map_err(io::Error::other)?.unwrap_or(1),
@@ -44,8 +44,8 @@ impl FirstToken {
     }
 
     pub fn save(&self, directory: &Path) -> io::Result<()> {
-        Self::NODES.write(directory, self.nodes.to_string().as_bytes())?;
-        Self::TOKEN.write(directory, self.token.to_string().as_bytes())
+        Self::NODE_COUNT_FILE.write(directory, self.nodes.to_string().as_bytes())?;
+        Self::TOKEN_FILE.write(directory, self.token.to_string().as_bytes())
     }
 
     /// Adds the cluster's first join token to the metadata log and deletes its files. If the files

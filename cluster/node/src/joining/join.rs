@@ -19,7 +19,7 @@ use crate::settings::Settings;
 /// received the metadata log.
 pub(crate) const MEMBERS_FILE: MirroredFile = MirroredFile("members");
 /// File with the temporary ID of a joining node, until it is a member.
-const APPLICANT_FILE: &str = "applicant";
+const TEMPORARY_ID_FILE: &str = "applicant";
 
 /// Stores the list of the cluster's members for a node that starts without a metadata log.
 pub(crate) fn save_members(directory: &Path, members: &Vec<NodeInfo>) -> io::Result<()> {
@@ -97,7 +97,7 @@ pub async fn join(settings: &Settings, seeds: &[String], token: &JoinToken) -> i
 /// The ID stays the same after a crash, so members recognise a node that missed their response. The
 /// ID must be kept secret.
 fn temporary_id(directory: &Path) -> io::Result<NodeId> {
-    let known = match std::fs::read(directory.join(APPLICANT_FILE)) {
+    let known = match std::fs::read(directory.join(TEMPORARY_ID_FILE)) {
         Ok(bytes) => u64::from_str_radix(String::from_utf8_lossy(&bytes).trim(), 16).ok(),
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
         Err(error) => return Err(error),
@@ -107,7 +107,7 @@ fn temporary_id(directory: &Path) -> io::Result<NodeId> {
     }
     let id = new_node_id()?;
     create_private_directory(directory)?;
-    write_private(directory, APPLICANT_FILE, &id.to_string())?;
+    write_private(directory, TEMPORARY_ID_FILE, &id.to_string())?;
     Ok(id)
 }
 
@@ -127,7 +127,7 @@ pub(crate) async fn request_join(
     // The identity must be saved after the list of members, because its file marks the directory as
     // complete.
     identity.save(directory)?;
-    match std::fs::remove_file(directory.join(APPLICANT_FILE)) {
+    match std::fs::remove_file(directory.join(TEMPORARY_ID_FILE)) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),
     }

@@ -40,7 +40,7 @@ impl Membership {
                 let cause = unusable
                     .err()
                     .map_or_else(missing, |error| error.to_string());
-                let identity = issue_again(directory, roster, secret)?;
+                let identity = reissue_identity(directory, roster, secret)?;
                 identity.ok_or_else(|| io::Error::other(format!("{cause}: {REJOIN_ADVICE}")))?
             }
         };
@@ -72,7 +72,7 @@ fn load_members(directory: &Path) -> io::Result<Vec<NodeInfo>> {
 
 /// Creates a new certificate for a node that knows its ID and has the key of the authority. Other nodes cannot do
 /// this, because a node without a key has no proof of its ID.
-fn issue_again(
+fn reissue_identity(
     directory: &Path,
     roster: Option<&Roster>,
     secret: Option<&[u8]>,

@@ -8,13 +8,13 @@ use dunlin_time::Clock;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
-use crate::joining::tokens::{NEVER, TOKEN_LIFETIME};
+use crate::joining::tokens::{NO_EXPIRY, TOKEN_LIFETIME};
 use crate::metadata::handle::MetadataHandle;
 
 /// Interval between searches for tokens that have outlived [`TOKEN_LIFETIME`].
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// Number of tokens whose age their creator remembers. The metadata log has space for as many.
-const MAX_CREATED: usize = 1_000;
+const MAX_REMEMBERED_TOKENS: usize = 1_000;
 
 /// Join tokens that this process has created, each with the time of the cluster and of the boot clock at that moment.
 #[derive(Default)]
@@ -24,7 +24,7 @@ impl CreatedTokens {
     /// Records a token that is created at `now`.
     pub fn add(&self, token: TokenHash, now: UnixTime) {
         let mut tokens = self.0.lock();
-        if tokens.len() >= MAX_CREATED {
+        if tokens.len() >= MAX_REMEMBERED_TOKENS {
             let oldest = tokens.values().map(|(_, boot_ms)| *boot_ms).min();
             tokens.retain(|_, (_, boot_ms)| Some(*boot_ms) != oldest);
         }
@@ -33,7 +33,7 @@ impl CreatedTokens {
 
     /// Returns the current time as calculated from a token's creation time and its age, or `None` if another process
     /// has created the token.
-    pub fn time_for(&self, token: TokenHash) -> Option<UnixTime> {
+    pub fn current_time_from_age(&self, token: TokenHash) -> Option<UnixTime> {
         let (created_at, boot_ms) = *self.0.lock().get(&token)?;
         let age_ms = boot_time_ms().saturating_sub(boot_ms);
         Some(UnixTime(created_at.0 + age_ms / 1_000))
@@ -41,14 +41,14 @@ impl CreatedTokens {
 }
 
 /// Revokes the tokens that this process has known for their whole lifetime, so that no clock makes them valid again.
-pub(crate) async fn revoke_outlived(metadata: MetadataHandle) {
+pub(crate) async fn revoke_expired_tokens(metadata: MetadataHandle) {
     let mut seen = SeenTokens::default();
     loop {
         sleep(CHECK_INTERVAL).await;
         let Some(view) = metadata.view().await else {
             return;
         };
-        let outlived = seen.outlived(view.state.tokens(), Instant::now());
+        let outlived = seen.record_and_find_expired(view.state.tokens(), Instant::now());
         if view.is_up && view.hears_leader {
             for token in outlived {
                 metadata.propose_detached(Command::RevokeToken { token });
@@ -63,14 +63,14 @@ struct SeenTokens(BTreeMap<TokenHash, Instant>);
 
 impl SeenTokens {
     /// Records the current tokens, and returns those that were first seen at least [`TOKEN_LIFETIME`] ago.
-    fn outlived(
+    fn record_and_find_expired(
         &mut self,
         tokens: impl Iterator<Item = (TokenHash, UnixTime)>,
         now: Instant,
     ) -> Vec<TokenHash> {
         let known = std::mem::take(&mut self.0);
         let mut outlived = Vec::new();
-        for (token, _) in tokens.filter(|(_, expires)| *expires != NEVER) {
+        for (token, _) in tokens.filter(|(_, expires)| *expires != NO_EXPIRY) {
             let since = known.get(&token).copied().unwrap_or(now);
             self.0.insert(token, since);
             if now - since >= TOKEN_LIFETIME {
@@ -94,18 +94,21 @@ mod tests {
         let [future, permanent, newer] = [1, 2, 3].map(|byte| TokenHash([byte; 32]));
         let tokens = [
             (future, UnixTime(1 << 40)),
-            (permanent, NEVER),
+            (permanent, NO_EXPIRY),
             (newer, UnixTime(0)),
         ];
         let start = Instant::now();
         let mut seen = SeenTokens::default();
-        assert_eq!(seen.outlived(tokens.into_iter().take(2), start), []);
         assert_eq!(
-            seen.outlived(tokens.into_iter(), start + TOKEN_LIFETIME / 2),
+            seen.record_and_find_expired(tokens.into_iter().take(2), start),
             []
         );
         assert_eq!(
-            seen.outlived(tokens.into_iter(), start + TOKEN_LIFETIME),
+            seen.record_and_find_expired(tokens.into_iter(), start + TOKEN_LIFETIME / 2),
+            []
+        );
+        assert_eq!(
+            seen.record_and_find_expired(tokens.into_iter(), start + TOKEN_LIFETIME),
             [future]
         );
     }

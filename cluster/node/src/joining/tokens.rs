@@ -30,9 +30,9 @@ pub const TOKEN_LIFETIME: Duration = Duration::from_secs(24 * 60 * 60);
 pub const MAX_TOKEN_NODES: u16 = 100;
 
 /// Expiry of permanent join tokens, which are derived from `cluster.secret`.
-pub(crate) const NEVER: UnixTime = UnixTime(u64::MAX);
+pub(crate) const NO_EXPIRY: UnixTime = UnixTime(u64::MAX);
 /// Time for [`Command::AddToken`] with which the command deletes no other token as expired.
-const KEEP_OTHERS: UnixTime = UnixTime(0);
+const TIME_BEFORE_ALL_EXPIRIES: UnixTime = UnixTime(0);
 
 /// Adds a join token to the metadata log that admits this number of nodes during
 /// [`TOKEN_LIFETIME`].
@@ -44,18 +44,18 @@ pub(crate) async fn add_token(
 ) -> Result<(), ProposeError> {
     let token = TokenHash(token.hash());
     let expires = UnixTime(now.0 + TOKEN_LIFETIME.as_secs());
-    match add_seats(metadata, token, nodes, KEEP_OTHERS, expires).await {
+    match add_token_seats(metadata, token, nodes, TIME_BEFORE_ALL_EXPIRIES, expires).await {
         // The log has no space for more tokens. Nodes that restart every day never revoke a token for its age, so the
         // second attempt deletes the tokens whose expiry date has passed.
         Err(ProposeError::Refused(Refusal::LimitReached)) => {
-            add_seats(metadata, token, nodes, now, expires).await
+            add_token_seats(metadata, token, nodes, now, expires).await
         }
         result => result,
     }
 }
 
 /// Adds the seats of a token, and deletes the tokens that have expired at `now`.
-async fn add_seats(
+async fn add_token_seats(
     metadata: &MetadataHandle,
     token: TokenHash,
     nodes: u16,
@@ -63,7 +63,7 @@ async fn add_seats(
     expires: UnixTime,
 ) -> Result<(), ProposeError> {
     let add = |number| Command::AddToken {
-        token: seat(token, number),
+        token: seat_hash(token, number),
         now,
         expires,
     };
@@ -79,15 +79,15 @@ async fn add_seats(
 pub(crate) fn add_permanent_token(token: &JoinToken) -> Command {
     Command::AddToken {
         token: TokenHash(token.hash()),
-        now: KEEP_OTHERS,
-        expires: NEVER,
+        now: TIME_BEFORE_ALL_EXPIRIES,
+        expires: NO_EXPIRY,
     }
 }
 
 /// Returns the join tokens in the metadata log that do not expire. Each of them admits any number
 /// of nodes.
 pub(crate) fn permanent_tokens(state: &ClusterState) -> Vec<TokenHash> {
-    let persistent = state.tokens().filter(|(_, expires)| *expires == NEVER);
+    let persistent = state.tokens().filter(|(_, expires)| *expires == NO_EXPIRY);
     persistent.map(|(token, _)| token).collect()
 }
 
@@ -117,13 +117,15 @@ pub(crate) fn look_up(
             .token_expiry(*hash)
             .is_some_and(|expires| now < expires && expires <= latest)
     };
-    if state.token_expiry(token) == Some(NEVER) {
+    if state.token_expiry(token) == Some(NO_EXPIRY) {
         return Ok(TokenMatch::Permanent);
     }
-    let mut seats = (0..MAX_TOKEN_NODES).rev().map(|number| seat(token, number));
+    let mut seats = (0..MAX_TOKEN_NODES)
+        .rev()
+        .map(|number| seat_hash(token, number));
     match seats.find(is_valid) {
         Some(seat) => Ok(TokenMatch::Seat(seat)),
-        None if is_valid(&mark(token)) => Err(TokenError::Used),
+        None if is_valid(&used_marker_hash(token)) => Err(TokenError::Used),
         None => Err(TokenError::Invalid),
     }
 }
@@ -131,15 +133,15 @@ pub(crate) fn look_up(
 /// Returns commands that use up a seat, which admits one node with a join token. They must be in
 /// the same log entry as the command that admits the node. Otherwise, two members could admit two
 /// nodes with the same seat.
-pub(crate) fn use_up(
+pub(crate) fn consume_token_commands(
     state: &ClusterState,
     token: TokenHash,
     seat: TokenHash,
     now: UnixTime,
 ) -> [Command; 2] {
     let mark = Command::AddToken {
-        token: mark(token),
-        now: KEEP_OTHERS,
+        token: used_marker_hash(token),
+        now: TIME_BEFORE_ALL_EXPIRIES,
         expires: state.token_expiry(seat).unwrap_or(now),
     };
     [Command::RevokeToken { token: seat }, mark]
@@ -160,7 +162,7 @@ pub(crate) fn admitted_nodes(proposal: &Proposal) -> Vec<(NodeId, TokenHash)> {
 
 /// Returns commands that use up a seat of the join token for each node that a member of version
 /// 0.1.0 has admitted. `state` is the cluster state after the log entry that admitted these nodes.
-pub(crate) fn use_up_later(
+pub(crate) fn consume_token_commands_for_old_admissions(
     state: &ClusterState,
     admitted: &[(NodeId, TokenHash)],
     now: UnixTime,
@@ -170,7 +172,7 @@ pub(crate) fn use_up_later(
     };
     let left = admitted.iter().filter(is_unrevoked);
     let commands = left.filter_map(|(_, token)| match look_up(state, *token, now) {
-        Ok(TokenMatch::Seat(seat)) => Some(use_up(state, *token, seat, now)),
+        Ok(TokenMatch::Seat(seat)) => Some(consume_token_commands(state, *token, seat, now)),
         _ => None,
     });
     commands.flatten().collect()
@@ -184,7 +186,7 @@ pub(crate) fn unix_time(time: SystemTime) -> UnixTime {
 /// Derives the ID of a joining node from its token and temporary ID. The result is the same at each
 /// attempt and on each member, so a node that missed the response is recognised.
 pub(crate) fn derive_node_id(token: TokenHash, applicant: NodeId) -> NodeId {
-    let TokenHash(digest) = derive("dunlin node", token, applicant.0.get());
+    let TokenHash(digest) = derive_hash("dunlin node", token, applicant.0.get());
     let first = digest.iter().take(8);
     let id = first.fold(0, |number, byte| number << 8 | u64::from(*byte));
     NodeId(std::num::NonZeroU64::new(id).unwrap_or(std::num::NonZeroU64::MIN))
@@ -192,20 +194,20 @@ pub(crate) fn derive_node_id(token: TokenHash, applicant: NodeId) -> NodeId {
 
 /// Returns the hash for a seat, which admits one node with a join token. Seat 0 is the hash of the
 /// token itself, the only one that version 0.1.0 knows.
-fn seat(token: TokenHash, number: u16) -> TokenHash {
+fn seat_hash(token: TokenHash, number: u16) -> TokenHash {
     match number {
         0 => token,
-        _ => derive("dunlin seat", token, number.into()),
+        _ => derive_hash("dunlin seat", token, number.into()),
     }
 }
 
 /// Returns the hash that is added to the metadata log to mark a join token as used, until the token
 /// would have expired.
-fn mark(token: TokenHash) -> TokenHash {
-    derive("dunlin used", token, 0)
+fn used_marker_hash(token: TokenHash) -> TokenHash {
+    derive_hash("dunlin used", token, 0)
 }
 
-fn derive(purpose: &str, token: TokenHash, number: u64) -> TokenHash {
+fn derive_hash(purpose: &str, token: TokenHash, number: u64) -> TokenHash {
     let mut hash = Sha256::new();
     hash.update(purpose);
     hash.update(token.0);
@@ -263,7 +265,7 @@ mod tests {
             };
             log.0.apply(2, up).expect("a member");
             let add = |number| Command::AddToken {
-                token: seat(TOKEN, number),
+                token: seat_hash(TOKEN, number),
                 now: NOW,
                 expires: UnixTime(2_000),
             };
@@ -291,7 +293,7 @@ mod tests {
         let join = Command::Join { node, token, now };
         [join]
             .into_iter()
-            .chain(use_up(state, TOKEN, seat, NOW))
+            .chain(consume_token_commands(state, TOKEN, seat, NOW))
             .collect()
     }
 
@@ -342,7 +344,8 @@ mod tests {
             assert_eq!(log.write(vec![join]), []);
             // Every member newer than version 0.1.0 proposes the commands that use up the seat.
             // Repeated commands have no effect.
-            let commands = use_up_later(&log.0, &admitted_nodes(&batch), NOW);
+            let commands =
+                consume_token_commands_for_old_admissions(&log.0, &admitted_nodes(&batch), NOW);
             assert_eq!(commands.len(), 2);
             log.write(commands.clone());
             log.write(commands);
@@ -361,7 +364,10 @@ mod tests {
             commands: commands.clone(),
         };
         log.write(commands);
-        assert_eq!(use_up_later(&log.0, &admitted_nodes(&batch), NOW), []);
+        assert_eq!(
+            consume_token_commands_for_old_admissions(&log.0, &admitted_nodes(&batch), NOW),
+            []
+        );
     }
 
     #[test]
@@ -404,7 +410,7 @@ mod tests {
         log.write(vec![Command::AddToken {
             token: TOKEN,
             now: NOW,
-            expires: NEVER,
+            expires: NO_EXPIRY,
         }]);
         assert_eq!(look_up(&log.0, TOKEN, NOW), Ok(TokenMatch::Permanent));
         let join = Command::Join {
@@ -413,16 +419,19 @@ mod tests {
             now: NOW,
         };
         log.write(vec![join]);
-        assert_eq!(use_up_later(&log.0, &[(id(2), TOKEN)], NOW), []);
+        assert_eq!(
+            consume_token_commands_for_old_admissions(&log.0, &[(id(2), TOKEN)], NOW),
+            []
+        );
     }
 
     /// Members of different versions must derive the same hashes from a join token.
     #[test]
     fn derived_hashes_match_version_1() {
         let hex = |hash: &[u8]| -> String { hash.iter().map(|it| format!("{it:02x}")).collect() };
-        assert_eq!(hex(&seat(TOKEN, 0).0), "01".repeat(32));
-        assert_eq!(hex(&seat(TOKEN, 1).0[..8]), "d04346d556be1a10");
-        assert_eq!(hex(&mark(TOKEN).0[..8]), "ad1318c1fd6fe89b");
+        assert_eq!(hex(&seat_hash(TOKEN, 0).0), "01".repeat(32));
+        assert_eq!(hex(&seat_hash(TOKEN, 1).0[..8]), "d04346d556be1a10");
+        assert_eq!(hex(&used_marker_hash(TOKEN).0[..8]), "ad1318c1fd6fe89b");
         assert_eq!(derive_node_id(TOKEN, id(7)).to_string(), "22cfac2f1271db54");
     }
 }

@@ -163,17 +163,18 @@ impl Forwarder {
     }
 
     /// Sends a message for a shared subscription to another node, because no member on the node `me` has accepted it.
-    /// After `MAX_TRIES` nodes, the message visits all nodes with members once, because the only member that may read
-    /// it can be on any of them. If a node is skipped as unreachable, only the node that has skipped it may know that.
-    /// So a second round follows, in which the first node that knows of an unreachable node queues the message.
-    pub fn pass_on(
+    /// After `MAX_PREFERRED_NODES_TRIED` nodes, the message visits all nodes with members once, because the only member
+    /// that may read it can be on any of them. If a node is skipped as unreachable, only the node that has skipped it
+    /// may know that. So a second round follows, in which the first node that knows of an unreachable node queues the
+    /// message.
+    pub fn forward_to_next_group_node(
         &mut self,
         message: &MessageParts<'_>,
         group: &RemoteGroup,
         me: NodeId,
         tries: u8,
     ) -> ShareOutcome {
-        let Some(visited) = tries.checked_sub(MAX_TRIES) else {
+        let Some(visited) = tries.checked_sub(MAX_PREFERRED_NODES_TRIED) else {
             return self.send_to_group(message, group, tries);
         };
         let groups = &self.routing.groups;
@@ -222,7 +223,7 @@ impl Forwarder {
 
 /// Number of preferred nodes to which a message is sent until one has an available member of the
 /// shared subscription.
-const MAX_TRIES: u8 = 4;
+const MAX_PREFERRED_NODES_TRIED: u8 = 4;
 
 impl ports::Forwarder for Forwarder {
     fn plan(&mut self, request: PlanRequest<'_>) -> RemotePlan {

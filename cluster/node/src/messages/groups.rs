@@ -251,7 +251,7 @@ impl RemoteGroups {
 
     /// Lets the members on all nodes take turns, those with send quota first. Returns `None` if it is the turn of one of
     /// the `local` members, and otherwise the argument for [`RemoteGroups::choose`].
-    pub fn pick_in_turn(
+    pub fn pick_round_robin(
         &self,
         group: &RemoteGroup,
         local: MemberCounts,
@@ -272,7 +272,7 @@ impl RemoteGroups {
         Some(position.unwrap_or(turn))
     }
 
-    /// Like [`RemoteGroups::pick_in_turn`], but all nodes pick the same node for a key. `me` is this node.
+    /// Like [`RemoteGroups::pick_round_robin`], but all nodes pick the same node for a key. `me` is this node.
     pub fn pick_by_key(
         &self,
         group: &RemoteGroup,
@@ -300,7 +300,7 @@ impl RemoteGroups {
     /// the member's node is unresponsive or down. `turn` is the result of [`RemoteGroup::next_turn`].
     pub fn choose(&self, group: &RemoteGroup, turn: usize, qos: Qos) -> GroupDestination {
         let stores = group.stores.load();
-        let Some((store, rank)) = self.best(&stores, turn) else {
+        let Some((store, rank)) = self.preferred_store(&stores, turn) else {
             return GroupDestination::Unavailable;
         };
         match qos.min(store.qos()) {
@@ -347,14 +347,14 @@ impl RemoteGroups {
         recorded: bool,
     ) -> Option<OfflineDestination> {
         let stores = group.stores.load();
-        let (store, _) = self.best(&stores, turn)?;
+        let (store, _) = self.preferred_store(&stores, turn)?;
         let is_due = recorded || store.interest.persistent.is_some();
         is_due.then(|| group.destination(store, Qos::ExactlyOnce))
     }
 
     /// Chooses the queue for a node that has members with send quota, and that keeps a QoS 2 message on disk no matter
     /// which member gets it. Nodes where a clean session has subscribed with QoS 2 are therefore excluded.
-    pub fn choose_storing_queue(
+    pub fn choose_durable_queue(
         &self,
         group: &RemoteGroup,
         turn: usize,
@@ -363,11 +363,15 @@ impl RemoteGroups {
         stores.retain(|it| {
             it.interest.clean < Some(Qos::ExactlyOnce as u8) && it.counts(self.clock).ready > 0
         });
-        let (store, _) = self.best(&stores, turn)?;
+        let (store, _) = self.preferred_store(&stores, turn)?;
         Some(group.destination(store, Qos::ExactlyOnce))
     }
 
-    fn best<'s>(&self, stores: &'s [GroupStore], turn: usize) -> Option<(&'s GroupStore, u8)> {
+    fn preferred_store<'s>(
+        &self,
+        stores: &'s [GroupStore],
+        turn: usize,
+    ) -> Option<(&'s GroupStore, u8)> {
         let in_turn = (0..stores.len()).map(|step| &stores[turn.wrapping_add(step) % stores.len()]);
         let ranked = in_turn.filter_map(|store| Some((store, store.rank(self.clock)?)));
         ranked.min_by_key(|(_, rank)| *rank)

@@ -153,7 +153,9 @@ impl Incoming {
             let (now, us) = self.routing.clock.now_us();
             let latency = match reply {
                 Some(path) => path.round_trip().as_micros() as u64 / 2,
-                None => state.latencies.of(from, now.monotonic, &*self.transport),
+                None => state
+                    .latencies
+                    .latency_us(from, now.monotonic, &*self.transport),
             };
             let now = now.wall;
             may_wait = may_wait && lane.publishers.add_batch(us);
@@ -180,7 +182,7 @@ impl Incoming {
                         state.publish(message, envelope.stamp, origin)?
                     }
                     Some((subscription, tries)) => {
-                        self.share(state, from, message, subscription, tries)
+                        self.deliver_to_group_member(state, from, message, subscription, tries)
                     }
                 };
                 commit = commit.max(published.commit);
@@ -238,7 +240,7 @@ impl Incoming {
     }
 
     /// Delivers a message to one member of a shared subscription, on this node or another one.
-    fn share(
+    fn deliver_to_group_member(
         &self,
         state: &mut DeliveryState,
         from: NodeId,
@@ -261,7 +263,11 @@ impl Incoming {
         }
         let group = self.routing.groups.get(subscription);
         let tries = tries.saturating_add(1);
-        let share = group.map(|group| state.forwarder.pass_on(&message, &group, self.me, tries));
+        let share = group.map(|group| {
+            state
+                .forwarder
+                .forward_to_next_group_node(&message, &group, self.me, tries)
+        });
         let mut published = Published::default();
         published.commit = match share {
             Some(ShareOutcome::Sent) => Commit::default(),
@@ -289,7 +295,7 @@ impl Latencies {
     const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 
     /// Returns the latency of messages from a node in microseconds, or 0 if it is unknown.
-    fn of(&mut self, node: NodeId, now: Monotonic, transport: &dyn Transport) -> u64 {
+    fn latency_us(&mut self, node: NodeId, now: Monotonic, transport: &dyn Transport) -> u64 {
         if now >= self.next_update {
             self.next_update = now + Self::UPDATE_INTERVAL;
             let half = |time: Duration| time.as_micros() as u64 / 2;

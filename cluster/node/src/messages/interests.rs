@@ -55,7 +55,7 @@ impl FilterInterest {
         }
     }
 
-    fn of(&mut self, persistent: bool) -> &mut SubscriberCount {
+    fn subscriber_count_mut(&mut self, persistent: bool) -> &mut SubscriberCount {
         if persistent {
             &mut self.persistent
         } else {
@@ -102,7 +102,7 @@ impl InterestTable {
     pub fn add(&self, filter: &str, added: LocalInterest) -> (bool, Barrier) {
         let mut counts = self.filters.entry(filter.into()).or_default();
         let before = counts.interest();
-        let count = counts.of(added.is_persistent);
+        let count = counts.subscriber_count_mut(added.is_persistent);
         count.sessions += u32::from(!added.replaces);
         count.qos = count.qos.max(added.qos as u8);
         let is_new = counts.interest() != before;
@@ -118,7 +118,7 @@ impl InterestTable {
         let Entry::Occupied(mut entry) = self.filters.entry(filter.into()) else {
             return false;
         };
-        let count = entry.get_mut().of(persistent);
+        let count = entry.get_mut().subscriber_count_mut(persistent);
         count.sessions = count.sessions.saturating_sub(1);
         if count.sessions > 0 {
             return false;

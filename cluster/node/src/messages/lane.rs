@@ -22,10 +22,10 @@ const HEADER_SPACE: usize = 40;
 
 /// Calls of [`Lane::missing_confirmation`] (10 per second) after which a missing confirmation is
 /// requested again.
-const CALLS_BEFORE_REQUEST: u32 = 10;
+const TICKS_BEFORE_CONFIRMATION_REQUEST: u32 = 10;
 /// Calls of [`Lane::missing_confirmation`] without a confirmation after which the node counts as
 /// unresponsive.
-const CALLS_BEFORE_UNRESPONSIVE: u32 = 20;
+const TICKS_BEFORE_UNRESPONSIVE: u32 = 20;
 
 /// Publishers that wait for the same confirmation, each with the number of its messages that are
 /// confirmed by it.
@@ -33,7 +33,7 @@ pub(crate) type AckWaiters = Vec<(Arc<PendingAcks>, usize)>;
 
 /// Confirmation for which a publisher waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Awaited {
+pub(super) enum AwaitedConfirmation {
     /// The message is stored by the node or in the queue for it.
     Queue,
     /// The node itself has stored the message.
@@ -79,7 +79,7 @@ pub(super) struct Lane {
     /// Number of unconfirmed batches that were sent over the current connection.
     sent: usize,
     /// Number of calls of [`Lane::missing_confirmation`] since the last confirmation.
-    calls_without_confirmation: u32,
+    ticks_without_confirmation: u32,
     /// Copy of the link's mode in lanes whose messages can be queued. Always `Direct` in other
     /// lanes.
     pub mode: LinkMode,
@@ -104,7 +104,7 @@ impl Lane {
 
     /// Returns whether the unconfirmed batches exceed their size limit without counting the oldest batch, which may
     /// exceed the limit by itself.
-    pub fn is_full_behind_first(&self) -> bool {
+    pub fn is_full_without_oldest_batch(&self) -> bool {
         let first = self.unconfirmed.front().map_or(0, |it| it.frame.len());
         self.unconfirmed_bytes - first > MAX_UNCONFIRMED_BYTES
     }
@@ -148,24 +148,24 @@ impl Lane {
     }
 
     /// Makes `acks` wait for the confirmation of all messages that were added so far, if any is missing.
-    pub fn wait_for_all(&mut self, acks: &Arc<PendingAcks>, awaited: Awaited) {
+    pub fn wait_for_all(&mut self, acks: &Arc<PendingAcks>, awaited: AwaitedConfirmation) {
         if self.number_all_batches() > self.last {
             self.add_waiter(acks, awaited);
         } else if let Some(last) = self.unconfirmed.back_mut() {
             acks.add();
             match awaited {
-                Awaited::Queue => last.waiters.push((acks.clone(), 1)),
-                Awaited::Node => last.node_waiters.push((acks.clone(), 1)),
+                AwaitedConfirmation::Queue => last.waiters.push((acks.clone(), 1)),
+                AwaitedConfirmation::Node => last.node_waiters.push((acks.clone(), 1)),
             }
         }
     }
 
     /// Makes a publisher wait for the confirmation of the next batch.
-    pub fn add_waiter(&mut self, acks: &Arc<PendingAcks>, awaited: Awaited) {
+    pub fn add_waiter(&mut self, acks: &Arc<PendingAcks>, awaited: AwaitedConfirmation) {
         acks.add();
         let waiters = match awaited {
-            Awaited::Queue => &mut self.waiters,
-            Awaited::Node => &mut self.node_waiters,
+            AwaitedConfirmation::Queue => &mut self.waiters,
+            AwaitedConfirmation::Node => &mut self.node_waiters,
         };
         match waiters.last_mut() {
             Some((last, count)) if Arc::ptr_eq(last, acks) => *count += 1,
@@ -184,7 +184,7 @@ impl Lane {
     /// Makes `acks` wait for the confirmation of the QoS 2 messages of `publisher`, if any is missing.
     pub fn wait_for_qos_2(&mut self, publisher: SessionId, acks: &mut Option<Arc<PendingAcks>>) {
         if self.qos_2_publishers.iter().any(|it| it.0 == publisher) {
-            self.wait_for_all(acks.get_or_insert_default(), Awaited::Node);
+            self.wait_for_all(acks.get_or_insert_default(), AwaitedConfirmation::Node);
         }
     }
 
@@ -221,7 +221,7 @@ impl Lane {
         };
         let frame = self.take_frame(header);
         if is_confirmed {
-            self.keep(header, frame);
+            self.store_unconfirmed_batch(header, frame);
             self.send_unsent(send);
         } else if self.sent == self.unconfirmed.len() {
             // Batches that need no confirmation are not kept. They are only sent if all earlier
@@ -247,7 +247,7 @@ impl Lane {
         frame.into()
     }
 
-    fn keep(&mut self, header: BatchHeader, frame: Bytes) {
+    fn store_unconfirmed_batch(&mut self, header: BatchHeader, frame: Bytes) {
         let before = self.unconfirmed.back().map(|batch| batch.header.number);
         debug_assert!(
             before.is_none_or(|before| header.number == before + 1),
@@ -300,7 +300,7 @@ impl Lane {
                 self.unconfirmed_bytes,
                 batch.frame.len()
             );
-            self.calls_without_confirmation = 0;
+            self.ticks_without_confirmation = 0;
             self.unconfirmed_bytes -= batch.frame.len();
             // The node can confirm a batch that it has received over an earlier connection.
             self.sent = self.sent.saturating_sub(1);
@@ -313,11 +313,11 @@ impl Lane {
             .pop_front_if(|it| it.1 <= last)
             .is_some()
         {}
-        self.check();
+        self.assert_invariants();
         confirmed
     }
 
-    fn check(&self) {
+    fn assert_invariants(&self) {
         debug_assert!(
             self.sent <= self.unconfirmed.len(),
             "no more batches are sent than exist: {} of {}",
@@ -336,10 +336,10 @@ impl Lane {
     /// confirmation is lost if the other node's connection is full.
     pub fn missing_confirmation(&mut self) -> Option<(u16, Bytes)> {
         let last = self.unconfirmed.back()?;
-        self.calls_without_confirmation += 1;
+        self.ticks_without_confirmation += 1;
         let is_due = self
-            .calls_without_confirmation
-            .is_multiple_of(CALLS_BEFORE_REQUEST);
+            .ticks_without_confirmation
+            .is_multiple_of(TICKS_BEFORE_CONFIRMATION_REQUEST);
         if !is_due || self.sent < self.unconfirmed.len() {
             return None;
         }
@@ -348,16 +348,16 @@ impl Lane {
         Some((last.header.thread, frame.into()))
     }
 
-    /// Returns whether the node has not confirmed messages for too long. It gets `extra_calls`
+    /// Returns whether the node has not confirmed messages for too long. It gets `extra_ticks`
     /// of [`Lane::missing_confirmation`] more than usual.
-    pub fn is_unresponsive(&self, extra_calls: usize) -> bool {
-        self.calls_without_confirmation as usize >= CALLS_BEFORE_UNRESPONSIVE as usize + extra_calls
+    pub fn is_unresponsive(&self, extra_ticks: usize) -> bool {
+        self.ticks_without_confirmation as usize >= TICKS_BEFORE_UNRESPONSIVE as usize + extra_ticks
     }
 
     /// Makes the node count as unresponsive until it confirms a batch.
     pub fn set_unresponsive(&mut self) {
         // Exceeds any extra time, and leaves room to count further calls.
-        self.calls_without_confirmation = 1_000_000_000;
+        self.ticks_without_confirmation = 1_000_000_000;
     }
 
     /// Removes all unconfirmed batches and passes them to `keep`. Adds the publishers that wait for
@@ -377,6 +377,6 @@ impl Lane {
         self.qos_2_publishers.clear();
         self.has_unnumbered = false;
         self.sent = 0;
-        self.calls_without_confirmation = 0;
+        self.ticks_without_confirmation = 0;
     }
 }

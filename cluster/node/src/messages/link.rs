@@ -29,8 +29,8 @@ use parking_lot::Mutex;
 use crate::frames::control::BulkFrame;
 use crate::frames::encode;
 use crate::frames::messages::BatchHeader;
-use crate::messages::lane::Awaited;
-use crate::messages::split_lane::{LARGE_LANE, SplitLane};
+use crate::messages::lane::AwaitedConfirmation;
+use crate::messages::split_lane::{LARGE_LANE_BIT, SplitLane};
 
 pub(crate) use crate::messages::lane::{AckWaiters, LinkMode};
 pub(crate) use crate::messages::split_lane::LaneKey;
@@ -171,8 +171,8 @@ impl Link {
         };
         if let Some(acks) = acks {
             let awaited = match class {
-                DeliveryClass::Queued => Awaited::Queue,
-                _ => Awaited::Node,
+                DeliveryClass::Queued => AwaitedConfirmation::Queue,
+                _ => AwaitedConfirmation::Node,
             };
             lane.add_waiter(acks, awaited);
             if let (DeliveryClass::ExactlyOnce, Some(key)) = (class, key) {
@@ -196,7 +196,7 @@ impl Link {
     pub fn wait_until_confirmed_or_queued(&self, acks: &Arc<PendingAcks>) {
         let lanes = &self.lanes[2 * usize::from(FIRST_WORKER_THREAD)..];
         self.add_waiters(lanes, |lane, awaited| {
-            if let Awaited::Queue = awaited {
+            if let AwaitedConfirmation::Queue = awaited {
                 lane.wait_for_all(acks, awaited);
             }
         });
@@ -227,8 +227,14 @@ impl Link {
 
     /// Calls `add` for each of `lanes` that sends its messages to the node instead of queueing them, and flushes these
     /// lanes.
-    fn add_waiters(&self, lanes: &[Mutex<SplitLane>], add: impl Fn(&mut SplitLane, Awaited)) {
-        let awaited = [Awaited::Queue, Awaited::Node].into_iter().cycle();
+    fn add_waiters(
+        &self,
+        lanes: &[Mutex<SplitLane>],
+        add: impl Fn(&mut SplitLane, AwaitedConfirmation),
+    ) {
+        let awaited = [AwaitedConfirmation::Queue, AwaitedConfirmation::Node]
+            .into_iter()
+            .cycle();
         for (lane, awaited) in lanes.iter().zip(awaited) {
             let mut lane = lane.lock();
             if lane.mode() != LinkMode::Queued && self.is_up() {
@@ -260,7 +266,7 @@ impl Link {
 
     fn send_frame(&self, lane: u16, frame: Bytes) -> Result<(), SendError> {
         let path = match (lane / 2).checked_sub(FIRST_WORKER_THREAD) {
-            _ if lane & LARGE_LANE != 0 => MessagePath::Large,
+            _ if lane & LARGE_LANE_BIT != 0 => MessagePath::Large,
             // The transport uses stream 0 for threads after the last worker.
             Some(worker) => MessagePath::Worker(worker),
             // Messages use stream 0, so that they do not delay the confirmations on stream 1.
@@ -272,7 +278,7 @@ impl Link {
     /// Handles the node's confirmation of all batches up to `number` in a lane. `epoch` is the
     /// local node's epoch in which it sent them.
     pub fn confirmed(&self, epoch: Epoch, thread: u16, number: u64) {
-        let Some(lane) = self.lanes.get(usize::from(thread & !LARGE_LANE)) else {
+        let Some(lane) = self.lanes.get(usize::from(thread & !LARGE_LANE_BIT)) else {
             return;
         };
         let mut lane = lane.lock();
@@ -418,7 +424,7 @@ impl Link {
             thread: number,
             ..header
         };
-        lane.small.add_waiter(&sent, Awaited::Node);
+        lane.small.add_waiter(&sent, AwaitedConfirmation::Node);
         lane.small.add(header, |messages| messages.extend(values));
         self.flush_lane(&mut lane);
         if is_unresponsive {

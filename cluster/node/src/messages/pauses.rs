@@ -35,7 +35,7 @@ pub(super) struct FilledQueue {
 }
 
 /// Full queue, and the publishers that are paused for it.
-struct PausedFor {
+struct QueueWithPausedPublishers {
     session: Arc<Session>,
     /// Fill level that was last reported to the nodes of the publishers.
     level: WaitLevel,
@@ -47,7 +47,7 @@ struct Pauses {
     transport: Arc<dyn Transport>,
     // The size is limited by the number of messages in the overflow of the queues, because each paused publisher has
     // put a message there.
-    queues: BTreeMap<SessionId, PausedFor>,
+    queues: BTreeMap<SessionId, QueueWithPausedPublishers>,
 }
 
 /// Pauses the publishers in `filled` until their queues have space again. Returns when the channel is closed.
@@ -89,11 +89,14 @@ impl Pauses {
             publisher,
         }: FilledQueue,
     ) {
-        let paused = self.queues.entry(session.id).or_insert_with(|| PausedFor {
-            session,
-            level: WaitLevel::Full,
-            publishers: BTreeMap::new(),
-        });
+        let paused = self
+            .queues
+            .entry(session.id)
+            .or_insert_with(|| QueueWithPausedPublishers {
+                session,
+                level: WaitLevel::Full,
+                publishers: BTreeMap::new(),
+            });
         if paused.publishers.entry(node).or_default().insert(publisher) {
             send(&*self.transport, node, Some(paused.level), &[publisher]);
         }
@@ -128,7 +131,7 @@ impl Pauses {
     }
 }
 
-impl PausedFor {
+impl QueueWithPausedPublishers {
     fn announce(&self, transport: &dyn Transport, level: Option<WaitLevel>) {
         for (node, publishers) in &self.publishers {
             let publishers = Vec::from_iter(publishers.iter().copied());

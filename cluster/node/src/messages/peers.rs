@@ -83,14 +83,14 @@ impl Peers {
     pub fn set_up(&self, node: NodeId, epoch: Epoch, state: &ClusterState) {
         self.connect(node, state);
         if let Some(link) = self.routing.links.get(node) {
-            self.keep_unconfirmed(&link, Some(epoch), state);
+            self.reroute_unconfirmed(&link, Some(epoch), state);
         }
     }
 
     /// Handles that another node was marked as down.
     pub fn set_down(&self, node: NodeId, state: &ClusterState) {
         if let Some(link) = self.routing.links.get(node) {
-            self.keep_unconfirmed(&link, None, state);
+            self.reroute_unconfirmed(&link, None, state);
         }
     }
 
@@ -113,13 +113,14 @@ impl Peers {
         let serves = |owner| state.member(owner).is_ok_and(|it| it.store == store);
         let (link, interest) = match owner {
             // A node that has got its store back still has routes to the failover instance that served it.
-            Some(owner) if owner == self.me && serves(owner) => {
-                (Some(self.unserved_link(store)), Interest::default())
-            }
+            Some(owner) if owner == self.me && serves(owner) => (
+                Some(self.link_for_unserved_store(store)),
+                Interest::default(),
+            ),
             Some(owner) if serves(owner) => (self.routing.links.get(owner), interest),
             // If no node serves the session store, messages for it are queued. If the store was
             // removed, the link is only needed to find its routes in the index.
-            _ => (Some(self.unserved_link(store)), interest),
+            _ => (Some(self.link_for_unserved_store(store)), interest),
         };
         if let Some(link) = link {
             self.routing.set_route(store, &link, filter, interest);
@@ -156,7 +157,7 @@ impl Peers {
     }
 
     /// Returns the link for a session store that no node serves. The link only queues messages.
-    fn unserved_link(&mut self, store: StoreId) -> Arc<Link> {
+    fn link_for_unserved_store(&mut self, store: StoreId) -> Arc<Link> {
         let new = || {
             let link = Link::new(self.me, store, self.transport.clone(), self.threads);
             link.start_queueing(|_| ());
@@ -168,7 +169,7 @@ impl Peers {
     /// Handles that a node was marked as down or removed, or that it is up again in the epoch
     /// `next`. Messages that the node has not confirmed are queued for its persistent sessions, or
     /// sent to other members of shared subscriptions.
-    fn keep_unconfirmed(&self, link: &Arc<Link>, next: Option<Epoch>, state: &ClusterState) {
+    fn reroute_unconfirmed(&self, link: &Arc<Link>, next: Option<Epoch>, state: &ClusterState) {
         let store = state.store(link.store);
         let has_persistent_routes = store.is_some_and(|store| !store.persistent_routes.is_empty());
         let store = has_persistent_routes.then_some(link.store);
@@ -187,7 +188,7 @@ impl Peers {
                     link.finish_draining(queued);
                 }
                 let sent = link.send_retained_values(self.header(), &values, false);
-                completion.and_after(sent).confirm(waiters);
+                completion.also_wait_for(sent).confirm(waiters);
             }
             None => completion.confirm(waiters),
         }
@@ -196,7 +197,7 @@ impl Peers {
     /// Queues messages for nodes that are up but unresponsive, so that publishers do not wait for
     /// these nodes. Does nothing unless this node and the nodes that respond are a majority, because
     /// otherwise this node is probably the one that is disconnected.
-    pub fn queue_for_silent(&self) {
+    pub fn queue_for_unresponsive_nodes(&self) {
         let links = self.routing.links.load();
         let (silent, others): (Vec<_>, Vec<_>) =
             links.values().partition(|link| link.is_unresponsive());

@@ -160,12 +160,12 @@ fn plan_group(
     };
     let turn = match strategy.key(request.message) {
         Some(key) => groups.pick_by_key(group, (routing.me, local), key),
-        None if request.is_preview => groups.pick_in_turn(group, local, group.current_turn()),
-        None => groups.pick_in_turn(group, local, group.next_turn()),
+        None if request.is_preview => groups.pick_round_robin(group, local, group.current_turn()),
+        None => groups.pick_round_robin(group, local, group.next_turn()),
     }?;
     let qos = request.message.qos;
     if request.must_stay_stored && qos == Qos::ExactlyOnce {
-        let queue = groups.choose_storing_queue(group, turn);
+        let queue = groups.choose_durable_queue(group, turn);
         return Some(GroupDelivery {
             subscription: group.subscription.clone(),
             destination: queue.map_or(GroupDestination::Unavailable, GroupDestination::Queue),

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Minimum number of clients at which the map is searched for completed entries.
-const MIN_SWEPT_CLIENTS: usize = 64;
+const MIN_CLIENTS_BEFORE_CLEANUP: usize = 64;
 
 /// Missing confirmations for the messages of clients whose connections have ended.
 #[derive(Default)]
@@ -32,7 +32,7 @@ impl Reconnects {
     /// Returns a counter that completes when a client's new connection may publish, or `None` if it
     /// needn't wait. Requires a tokio runtime with time enabled.
     pub fn wait_for_earlier_messages(&self, client_id: &str) -> Option<Arc<PendingAcks>> {
-        let missing = self.missing(client_id)?;
+        let missing = self.missing_confirmations(client_id)?;
         let done = Arc::<PendingAcks>::default();
         done.add();
         let confirmed = done.clone();
@@ -44,7 +44,7 @@ impl Reconnects {
     }
 
     /// Returns the confirmations that are missing for a client's earlier connections, if any.
-    fn missing(&self, client_id: &str) -> Option<Arc<PendingAcks>> {
+    fn missing_confirmations(&self, client_id: &str) -> Option<Arc<PendingAcks>> {
         let clients = self.0.lock();
         let acks = clients.acks.get(client_id);
         acks.filter(|acks| !acks.is_complete()).cloned()
@@ -52,13 +52,13 @@ impl Reconnects {
 
     /// Records that a client's connection has ended. `request` adds the missing confirmations.
     pub fn connection_ended(&self, client_id: &Arc<str>, request: impl FnOnce(&Arc<PendingAcks>)) {
-        let acks = self.missing(client_id).unwrap_or_default();
+        let acks = self.missing_confirmations(client_id).unwrap_or_default();
         request(&acks);
         if acks.is_complete() {
             return;
         }
         let mut clients = self.0.lock();
-        if clients.acks.len() >= MIN_SWEPT_CLIENTS.max(2 * clients.len_after_sweep) {
+        if clients.acks.len() >= MIN_CLIENTS_BEFORE_CLEANUP.max(2 * clients.len_after_sweep) {
             clients.acks.retain(|_, acks| !acks.is_complete());
             clients.acks.shrink_to_fit();
             clients.len_after_sweep = clients.acks.len();
@@ -75,15 +75,18 @@ mod tests {
     fn a_client_waits_for_all_its_earlier_connections() {
         let (reconnects, client) = (Reconnects::default(), Arc::from("client"));
         reconnects.connection_ended(&client, |_| ());
-        assert!(reconnects.missing(&client).is_none());
+        assert!(reconnects.missing_confirmations(&client).is_none());
         for _ in 0..2 {
             reconnects.connection_ended(&client, |acks| acks.add());
         }
-        assert!(reconnects.missing("other").is_none());
+        assert!(reconnects.missing_confirmations("other").is_none());
         for _ in 0..2 {
-            reconnects.missing(&client).expect("missing").confirm(1);
+            reconnects
+                .missing_confirmations(&client)
+                .expect("missing")
+                .confirm(1);
         }
-        assert!(reconnects.missing(&client).is_none());
+        assert!(reconnects.missing_confirmations(&client).is_none());
     }
 
     #[test]
@@ -92,8 +95,11 @@ mod tests {
         for number in 0..1_000 {
             let client = Arc::from(number.to_string());
             reconnects.connection_ended(&client, |acks| acks.add());
-            reconnects.missing(&client).expect("missing").confirm(1);
+            reconnects
+                .missing_confirmations(&client)
+                .expect("missing")
+                .confirm(1);
         }
-        assert!(reconnects.0.lock().acks.len() <= MIN_SWEPT_CLIENTS);
+        assert!(reconnects.0.lock().acks.len() <= MIN_CLIENTS_BEFORE_CLEANUP);
     }
 }

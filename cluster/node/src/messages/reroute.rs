@@ -158,7 +158,7 @@ pub(crate) struct RerouteCompletion {
 
 impl RerouteCompletion {
     /// Also waits for these confirmations before publishers are notified.
-    pub fn and_after(mut self, acks: Arc<PendingAcks>) -> Self {
+    pub fn also_wait_for(mut self, acks: Arc<PendingAcks>) -> Self {
         self.sent.push(acks);
         self
     }

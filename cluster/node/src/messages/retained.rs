@@ -202,7 +202,11 @@ impl RetainedSync {
         let is_majority = (self.copied_nodes.len() + 1) * 2 > members().count() + 1;
         let mut ready = others.iter().filter(|(_, is_ready)| *is_ready);
         let has_all = is_majority || ready.any(|(node, _)| self.copied_nodes.contains(node));
-        if has_all && !self.is_preliminary && self.missed.is_empty() && self.offer(&others) {
+        if has_all
+            && !self.is_preliminary
+            && self.missed.is_empty()
+            && self.send_offered_messages(&others)
+        {
             self.may_serve = true;
             // A failed node may have sent its last message to only one of the others. So copying
             // continues until this node has compared its messages with those of all nodes that are
@@ -261,7 +265,7 @@ impl RetainedSync {
     }
 
     /// Sends retained messages that other nodes may be missing. Returns whether all are sent.
-    fn offer(&mut self, others: &[(NodeId, bool)]) -> bool {
+    fn send_offered_messages(&mut self, others: &[(NodeId, bool)]) -> bool {
         while !self.offers.is_empty() {
             let mut messages = Vec::new();
             let fitting = self.offers.iter().take_while(|message| {
@@ -324,7 +328,7 @@ impl RetainedSync {
                 self.requests.insert(from, after);
             }
             BulkFrame::Retained { after, messages } => {
-                self.page(from, &after, &self.read(&messages)?, now)
+                self.handle_page(from, &after, &self.read(&messages)?, now)
             }
             BulkFrame::OfferRetained { messages } => {
                 self.router.apply_retained(&self.read(&messages)?);
@@ -338,7 +342,7 @@ impl RetainedSync {
         Ok(())
     }
 
-    fn page(&mut self, from: NodeId, after: &str, messages: &[Message], now: Instant) {
+    fn handle_page(&mut self, from: NodeId, after: &str, messages: &[Message], now: Instant) {
         let Some(source) = &mut self.source else {
             return;
         };

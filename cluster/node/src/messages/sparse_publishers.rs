@@ -13,7 +13,7 @@ const MAX_MEAN_GAP_US: u64 = 2_000;
 /// Longest time between two batches in microseconds that counts for the mean, so that the mean adapts quickly.
 const MAX_COUNTED_GAP_US: u64 = 8 * MAX_MEAN_GAP_US;
 /// Minimum time in microseconds for which a publisher is remembered.
-const PERIOD_US: u64 = 100_000;
+const PUBLISHER_TRACKING_PERIOD_US: u64 = 100_000;
 /// Maximum number of publishers that are remembered per period. Further publishers don't count as sparse.
 const MAX_PUBLISHERS: usize = 1_024;
 
@@ -44,7 +44,7 @@ impl SparsePublishers {
         let gap_us = now_us.saturating_sub(self.last_batch_us);
         self.last_batch_us = now_us;
         self.mean_gap_us = (7 * self.mean_gap_us + gap_us.min(MAX_COUNTED_GAP_US)) / 8;
-        if now_us >= self.period_start_us + PERIOD_US {
+        if now_us >= self.period_start_us + PUBLISHER_TRACKING_PERIOD_US {
             self.period_start_us = now_us;
             std::mem::swap(&mut self.current, &mut self.previous);
             self.current.clear();

@@ -15,18 +15,18 @@ use dunlin_router::ports::PendingAcks;
 use dunlin_session::SessionId;
 
 use crate::frames::messages::BatchHeader;
-use crate::messages::lane::{AckWaiters, Awaited, Lane, LinkMode, MAX_BATCH_BYTES};
+use crate::messages::lane::{AckWaiters, AwaitedConfirmation, Lane, LinkMode, MAX_BATCH_BYTES};
 
 /// Bit in the number of a lane for large messages. The other bits are the number of the small lane.
-pub(super) const LARGE_LANE: u16 = 1 << 15;
+pub(super) const LARGE_LANE_BIT: u16 = 1 << 15;
 
 /// Size of unconfirmed large messages for which the node gets another 100 ms to confirm small messages, because these
 /// may have to wait for the same disk.
-const BYTES_PER_EXTRA_CALL: usize = 1 << 20;
+const BYTES_PER_EXTRA_TIMEOUT_TICK: usize = 1 << 20;
 /// Maximum extra time for small messages, in calls of [`Lane::missing_confirmation`].
-const MAX_EXTRA_CALLS: usize = 50;
+const MAX_EXTRA_TIMEOUT_TICKS: usize = 50;
 /// Size of unconfirmed large messages for which a responding node gets another 100 ms to confirm them.
-const MIN_LARGE_BYTES_PER_CALL: usize = 10_000;
+const MIN_LARGE_BYTES_PER_TICK: usize = 10_000;
 
 /// Properties of a message that select its lane.
 #[derive(Clone, Copy, Debug)]
@@ -54,7 +54,7 @@ impl SplitLane {
 
     /// Returns whether the large lane is full. It then only accepts messages that a publisher waits for.
     pub fn is_large_lane_full(&self) -> bool {
-        self.large.is_full_behind_first()
+        self.large.is_full_without_oldest_batch()
     }
 
     /// Returns the large lane, prepared for a message of `publisher`, and the header for this lane. `header` belongs to
@@ -69,12 +69,12 @@ impl SplitLane {
             self.small.add(header, |_| ());
             self.large.hold_until(self.small.number_all_batches());
         }
-        let thread = header.thread | LARGE_LANE;
+        let thread = header.thread | LARGE_LANE_BIT;
         (&mut self.large, BatchHeader { thread, ..header })
     }
 
     /// Makes `acks` wait for the confirmation of everything in both lanes. Flush afterwards.
-    pub fn wait_for_all(&mut self, acks: &Arc<PendingAcks>, awaited: Awaited) {
+    pub fn wait_for_all(&mut self, acks: &Arc<PendingAcks>, awaited: AwaitedConfirmation) {
         self.small.wait_for_all(acks, awaited);
         self.large.wait_for_all(acks, awaited);
     }
@@ -85,7 +85,7 @@ impl SplitLane {
         &mut self,
         publisher: SessionId,
         acks: &Arc<PendingAcks>,
-        awaited: Awaited,
+        awaited: AwaitedConfirmation,
     ) {
         self.small.wait_for_all(acks, awaited);
         if self.large_publishers.contains_key(&publisher) {
@@ -153,7 +153,7 @@ impl SplitLane {
 
     /// Handles a confirmation for the lane with the number `lane`, see [`Lane::confirm`].
     pub fn confirm(&mut self, lane: u16, epoch: Epoch, number: u64) -> AckWaiters {
-        if lane & LARGE_LANE == 0 {
+        if lane & LARGE_LANE_BIT == 0 {
             return self.small.confirm(epoch, number);
         }
         let waiters = self.large.confirm(epoch, number);
@@ -170,11 +170,11 @@ impl SplitLane {
     /// Returns whether the node has not confirmed messages for too long. `large_bytes` is the size of all large
     /// messages that it has not confirmed.
     pub fn is_unresponsive(&self, large_bytes: usize) -> bool {
-        let extra_calls = (large_bytes / BYTES_PER_EXTRA_CALL).min(MAX_EXTRA_CALLS);
-        self.small.is_unresponsive(extra_calls)
+        let extra_ticks = (large_bytes / BYTES_PER_EXTRA_TIMEOUT_TICK).min(MAX_EXTRA_TIMEOUT_TICKS);
+        self.small.is_unresponsive(extra_ticks)
             || self
                 .large
-                .is_unresponsive(large_bytes / MIN_LARGE_BYTES_PER_CALL)
+                .is_unresponsive(large_bytes / MIN_LARGE_BYTES_PER_TICK)
     }
 
     /// Removes all unconfirmed batches, see [`Lane::take`]. A publisher's messages in the small lane are older than

@@ -37,14 +37,16 @@ use crate::frames::control::ControlFrame;
 use crate::metadata::error::MetadataError;
 
 use catch_up::CatchUp;
-pub(crate) use disk::{Restored, create_empty, log_options, restore, set_aside};
-use elections::{ELECTION_TICKS, Succession};
+pub(crate) use disk::{
+    RestoredRaftLog, create_empty, log_options, quarantine_damaged_log, restore,
+};
+use elections::{ELECTION_TICKS, SuccessorElection};
 use entries::Entries;
 pub(crate) use message::Rejected;
 use message::nodes;
 use progress::HeartbeatCheck;
-pub(crate) use recovery::Doubt;
 use recovery::Recovery;
+pub(crate) use recovery::RecoveryReason;
 
 /// Interval between calls of [`Consensus::tick`], in milliseconds.
 pub(crate) const TICK_MS: u64 = 100;
@@ -99,7 +101,7 @@ pub(crate) struct Consensus {
     raw: RawNode<Entries>,
     disk: disk::LogFiles,
     /// Set while the voters elect a successor for a leader whose process has exited.
-    succession: Option<Succession>,
+    succession: Option<SuccessorElection>,
     catch_up: CatchUp,
     heartbeats: HeartbeatCheck,
     /// Set while this node may have forgotten entries or votes.
@@ -111,7 +113,12 @@ pub(crate) struct Consensus {
 
 impl Consensus {
     /// Creates the instance. `process` is the random number that identifies this process.
-    pub fn new(node: NodeId, process: u64, restored: Restored, log: Log) -> io::Result<Self> {
+    pub fn new(
+        node: NodeId,
+        process: u64,
+        restored: RestoredRaftLog,
+        log: Log,
+    ) -> io::Result<Self> {
         let config = Config {
             id: node.0.get(),
             election_tick: ELECTION_TICKS,
@@ -148,7 +155,7 @@ impl Consensus {
         self.raw.raft.set_randomized_election_timeout(timeout);
         self.raw.tick();
         self.catch_up.tick();
-        self.continue_succession();
+        self.continue_successor_election();
     }
 
     /// Handles that the process of a node has exited. If it was the leader, the voters elect another one without waiting
@@ -156,12 +163,12 @@ impl Consensus {
     pub fn process_exited(&mut self, node: NodeId) {
         let may_start = self.succession.is_none() && self.recovery.is_none();
         if self.leader() == Some(node) && !self.is_leader() && may_start {
-            self.succession = Some(Succession::new(&self.raw));
-            self.continue_succession();
+            self.succession = Some(SuccessorElection::new(&self.raw));
+            self.continue_successor_election();
         }
     }
 
-    fn continue_succession(&mut self) {
+    fn continue_successor_election(&mut self) {
         self.succession.take_if(|it| !it.tick(&mut self.raw));
     }
 
@@ -221,7 +228,7 @@ impl Consensus {
     /// Handles a Raft message from another node.
     pub fn receive(&mut self, from: NodeId, message: &[u8]) -> Result<Received, Rejected> {
         let mut message = message::decode(from, self.raw.raft.id, message)?;
-        if !self.admit(from, &message) {
+        if !self.should_handle_message(from, &message) {
             return Ok(Received::Handled);
         }
         match message.get_msg_type() {
@@ -238,14 +245,14 @@ impl Consensus {
                 progress::accept_retraction(&mut self.raw.raft, &message);
                 drop(self.raw.step(message));
             }
-            _ if divergence::contradicts(&self.raw.raft, &message) => {
+            _ if divergence::conflicts_with_committed_entries(&self.raw.raft, &message) => {
                 return Err(Rejected::Diverged(message.term));
             }
             MessageType::MsgAppend => {
                 let last_index = message.index + message.entries.len() as u64;
                 let earlier = self.raw.raft.msgs.len();
                 drop(self.raw.step(message));
-                divergence::confirm_only_compared(&mut self.raw.raft.msgs[earlier..], last_index);
+                divergence::limit_confirmed_index(&mut self.raw.raft.msgs[earlier..], last_index);
             }
             // Errors are ignored, because Raft tolerates lost messages.
             _ => drop(self.raw.step(message)),
@@ -262,10 +269,10 @@ impl Consensus {
         message: &[u8],
     ) -> Result<Option<u64>, Rejected> {
         let message = message::decode(from, self.raw.raft.id, message)?;
-        if !self.admit(from, &message) {
+        if !self.should_handle_message(from, &message) {
             return Ok(None);
         }
-        if divergence::contradicts(&self.raw.raft, &message) {
+        if divergence::conflicts_with_committed_entries(&self.raw.raft, &message) {
             return Err(Rejected::Diverged(message.term));
         }
         let index = message.get_snapshot().get_metadata().index;

@@ -49,14 +49,14 @@ impl DeletedStores {
 }
 
 /// Stores that have no copy except that of their owner, each with this owner.
-pub(crate) struct SoleCopies(Vec<(StoreId, NodeId)>);
+pub(crate) struct UnreplicatedStores(Vec<(StoreId, NodeId)>);
 
-impl SoleCopies {
+impl UnreplicatedStores {
     pub fn of(state: &ClusterState) -> Self {
         let stores = state.stores();
         let sole =
             stores.filter(|(_, store)| store.followers.is_empty() && store.outdated.is_empty());
-        SoleCopies(sole.map(|(id, store)| (id, store.owner)).collect())
+        UnreplicatedStores(sole.map(|(id, store)| (id, store.owner)).collect())
     }
 
     /// Returns the stores whose data is gone in the next state: they were removed, or assigned to a new, empty node.
@@ -90,7 +90,7 @@ mod tests {
         let store = member.store;
         let incarnation = state.store(store).expect("a store").incarnation;
         let mut lost_by = |command| {
-            let sole_copies = SoleCopies::of(&state);
+            let sole_copies = UnreplicatedStores::of(&state);
             apply_command(&mut state, 1, command);
             sole_copies.lost_in(&state)
         };

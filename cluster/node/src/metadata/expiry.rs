@@ -46,7 +46,7 @@ impl LeaderContact {
 
     /// Returns the last contact to a leader before the current term. Returns `None` if this process has had no such
     /// contact, although earlier processes of this node may have.
-    pub fn before(&self, term: u64) -> Option<Instant> {
+    pub fn last_contact_before_term(&self, term: u64) -> Option<Instant> {
         if term > self.term {
             self.latest
         } else {
@@ -57,16 +57,16 @@ impl LeaderContact {
 
 /// Lease that has expired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Expired {
+pub(crate) struct ExpiredLease {
     pub node: NodeId,
     pub epoch: Epoch,
     /// Duration of the lease.
     pub lease: Duration,
 }
 
-impl Expired {
+impl ExpiredLease {
     fn of(member: &Member, state: &ClusterState) -> Self {
-        Expired {
+        ExpiredLease {
             node: member.node.id,
             epoch: member.epoch,
             lease: state.lease(member.node.id),
@@ -86,7 +86,7 @@ pub(crate) struct LeaseExpiry {
     /// Time at which each of these voters has last heard from a leader of an earlier term.
     earlier_contacts: BTreeMap<NodeId, Instant>,
     /// Leases that were found to be expired in this term, and when they were last returned as such.
-    expired: BTreeMap<NodeId, (Expired, Instant)>,
+    expired: BTreeMap<NodeId, (ExpiredLease, Instant)>,
 }
 
 impl LeaseExpiry {
@@ -118,7 +118,7 @@ impl LeaseExpiry {
         state.member(node).is_ok_and(|member| {
             member.epoch == epoch
                 && member.status != MemberStatus::Down
-                && self.expired_at(Expired::of(member, state)).is_none()
+                && self.expired_at(ExpiredLease::of(member, state)).is_none()
         })
     }
 
@@ -130,10 +130,10 @@ impl LeaseExpiry {
         me: NodeId,
         listening_since: Instant,
         now: Instant,
-    ) -> Vec<Expired> {
+    ) -> Vec<ExpiredLease> {
         self.expired.retain(|node, _| state.member(*node).is_ok());
         let earlier_grants = self.last_earlier_grant().unwrap_or(listening_since);
-        let is_due = |it: &Expired| {
+        let is_due = |it: &ExpiredLease| {
             if let Some(at) = self.expired_at(*it) {
                 return now - at >= RETRY_INTERVAL;
             }
@@ -145,7 +145,10 @@ impl LeaseExpiry {
         };
         let members = state.members();
         let up = members.filter(|it| it.node.id != me && it.status != MemberStatus::Down);
-        let due: Vec<_> = up.map(|it| Expired::of(it, state)).filter(is_due).collect();
+        let due: Vec<_> = up
+            .map(|it| ExpiredLease::of(it, state))
+            .filter(is_due)
+            .collect();
         self.expired
             .extend(due.iter().map(|it| (it.node, (*it, now))));
         due
@@ -153,7 +156,7 @@ impl LeaseExpiry {
 
     /// Returns when a lease was last returned as expired. Returns `None` if the node's epoch or the duration of its
     /// lease has changed since.
-    fn expired_at(&self, lease: Expired) -> Option<Instant> {
+    fn expired_at(&self, lease: ExpiredLease) -> Option<Instant> {
         let (known, at) = self.expired.get(&lease.node)?;
         (*known == lease).then_some(*at)
     }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use dunlin_meta::{ClusterState, Command, NodeId, Proposal};
 
 use crate::metadata::consensus::Consensus;
-use crate::metadata::expiry::{Expired, LeaseExpiry, down_timeout};
+use crate::metadata::expiry::{ExpiredLease, LeaseExpiry, down_timeout};
 use crate::metadata::lease::CONFIGURABLE_SINCE_VERSION;
 use crate::metadata::proposals::Proposals;
 use crate::metadata::revocations::{Revocations, members_to_revoke};
@@ -39,7 +39,7 @@ pub(crate) struct LeaderTasks {
 }
 
 impl LeaderTasks {
-    pub fn record_heard(&mut self, node: NodeId, now: Instant) {
+    pub fn record_contact(&mut self, node: NodeId, now: Instant) {
         self.expiry.last_contact.insert(node, now);
     }
 
@@ -92,7 +92,7 @@ impl LeaderTasks {
             return;
         }
         self.note_election(consensus);
-        let voters: Vec<_> = removed(&decoded)
+        let voters: Vec<_> = nodes_removed_by(&decoded)
             .filter(|it| consensus.is_voter(*it))
             .collect();
         let successor = self.successor(consensus, &voters);
@@ -234,7 +234,7 @@ impl LeaderTasks {
 
 /// Proposes to mark a node as down whose lease has expired. The caller repeats this until the node is down.
 fn mark_down(
-    Expired { node, epoch, lease }: Expired,
+    ExpiredLease { node, epoch, lease }: ExpiredLease,
     consensus: &mut Consensus,
     state: &ClusterState,
     proposals: &mut Proposals,
@@ -262,7 +262,7 @@ fn mark_down(
 }
 
 /// Returns the nodes that a proposal removes from the cluster with [`Command::Remove`].
-fn removed(proposal: &Proposal) -> impl Iterator<Item = NodeId> {
+fn nodes_removed_by(proposal: &Proposal) -> impl Iterator<Item = NodeId> {
     proposal
         .commands()
         .iter()

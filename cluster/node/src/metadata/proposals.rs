@@ -137,7 +137,7 @@ impl Proposals {
         if !self.can_propose() {
             return;
         }
-        self.refuse_newer(version);
+        self.refuse_unsupported_commands(version);
         if self.waiting.is_empty() {
             return;
         }
@@ -176,7 +176,7 @@ impl Proposals {
 
     /// Refuses waiting commands that older members could not decode, together with all commands of
     /// the same entry.
-    fn refuse_newer(&mut self, version: u16) {
+    fn refuse_unsupported_commands(&mut self, version: u16) {
         let is_allowed = |command: &Command| command.introduced_in() <= version;
         if self.waiting.iter().all(is_allowed) {
             return;

@@ -14,10 +14,10 @@ use crate::metadata::proposals::Proposals;
 /// lease. Must be long enough for a leader to mark unresponsive nodes as down, even after a change of leader.
 const BASE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Additional time before a node closes its clients, for each other node that it is connected to.
-const EXTRA_PER_LINK: Duration = Duration::from_secs(5);
+const EXTRA_TIMEOUT_PER_LINK: Duration = Duration::from_secs(5);
 /// Additional time before the node with the lower ID closes its clients, so that only one of two
 /// disconnected nodes does so if both have the same number of links.
-const EXTRA_FOR_LOWER_ID: Duration = Duration::from_secs(2);
+const EXTRA_TIMEOUT_FOR_LOWER_ID: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
 pub(crate) struct Reachability {
@@ -92,11 +92,12 @@ impl Reachability {
             )
         };
         self.disconnected_since = disconnected_since.into_iter().map(since).collect();
-        let limit = 2 * lease + BASE_TIMEOUT + EXTRA_PER_LINK * connected_nodes.len() as u32;
+        let limit =
+            2 * lease + BASE_TIMEOUT + EXTRA_TIMEOUT_PER_LINK * connected_nodes.len() as u32;
         let mut disconnected_since = self.disconnected_since.iter();
         let unreachable = disconnected_since.find(|(node, since)| {
             let longer = if **node > me {
-                EXTRA_FOR_LOWER_ID
+                EXTRA_TIMEOUT_FOR_LOWER_ID
             } else {
                 Duration::ZERO
             };

@@ -5,15 +5,17 @@ use std::sync::Arc;
 
 use dunlin_log::{Disk, EndState, Log, LogEnd, OutdatedMark};
 
-use crate::metadata::consensus::{Doubt, Restored, log_options, restore, set_aside};
+use crate::metadata::consensus::{
+    RecoveryReason, RestoredRaftLog, log_options, quarantine_damaged_log, restore,
+};
 use crate::metadata::roster::RosterFile;
 
 /// Metadata log that earlier processes of the node have left on disk. Empty at the first start.
 pub struct SavedLog {
     pub(crate) log: Log,
-    pub(crate) restored: Restored,
+    pub(crate) restored: RestoredRaftLog,
     pub(crate) roster: RosterFile,
-    pub(crate) doubt: Option<Doubt>,
+    pub(crate) recovery_reason: Option<RecoveryReason>,
 }
 
 impl SavedLog {
@@ -44,7 +46,7 @@ impl SavedLog {
         let open = || restore(disk.clone(), log_options(process));
         let replace = || {
             mark.set()?;
-            set_aside(&*disk)?;
+            quarantine_damaged_log(&*disk)?;
             open().map_err(io::Error::other)
         };
         // The only member of a cluster starts a new log from its session store, because continuing with an older state
@@ -63,20 +65,20 @@ impl SavedLog {
         if roster.get().is_some_and(|roster| roster.index > last_index) {
             mark.set()?;
         }
-        let doubt = if mark.exists()? {
+        let recovery_reason = if mark.exists()? {
             tracing::warn!(
                 "the metadata log is damaged, incomplete or a copy, recovering it; this node keeps its sessions"
             );
-            Some(Doubt::Loss)
+            Some(RecoveryReason::Loss)
         } else {
             let is_torn = end.state == EndState::Unknown && end.is_torn;
-            (is_torn && !restored.is_empty()).then_some(Doubt::TornWrite)
+            (is_torn && !restored.is_empty()).then_some(RecoveryReason::TornWrite)
         };
         Ok(SavedLog {
             log,
             restored,
             roster,
-            doubt,
+            recovery_reason,
         })
     }
 }

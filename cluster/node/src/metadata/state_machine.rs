@@ -15,7 +15,7 @@ pub(crate) struct StateMachine {
 }
 
 /// Result of a log entry that was not refused as a whole.
-pub(crate) struct Applied {
+pub(crate) struct AppliedEntry {
     /// Changes of the cluster state, in the order in which they happened.
     pub changes: Vec<Change>,
     /// The refused commands by their position.
@@ -61,7 +61,7 @@ impl StateMachine {
 
     /// Applies the log entry at `index`. Returns `None` if the whole entry was refused, for example
     /// because it repeats an earlier one or because the proposing node was marked as down.
-    pub fn apply(&mut self, index: u64, proposal: Proposal) -> Option<Applied> {
+    pub fn apply(&mut self, index: u64, proposal: Proposal) -> Option<AppliedEntry> {
         debug_assert!(
             index > self.state.last_applied(),
             "log entries are applied once and in order: {index} follows {}",
@@ -93,9 +93,9 @@ impl StateMachine {
                 !matches!(change, Change::Up { epoch, .. } if Some(*epoch) <= epoch_before),
                 "epochs only grow: {change:?} follows {epoch_before:?}"
             );
-            self.note(change);
+            self.update_replica_status(change);
         }
-        Some(Applied {
+        Some(AppliedEntry {
             changes: changes.made,
             refused: changes.refused,
             own_sequence,
@@ -113,7 +113,7 @@ impl StateMachine {
             changes.push(change);
         });
         for change in &changes {
-            self.note(change);
+            self.update_replica_status(change);
         }
         changes
     }
@@ -126,7 +126,7 @@ impl StateMachine {
 
     /// Updates whether this node has a complete replica of its session store after a change of the
     /// cluster state.
-    fn note(&mut self, change: &Change) {
+    fn update_replica_status(&mut self, change: &Change) {
         match change {
             Change::Up { node, epoch } => {
                 let owner = own_store_owner(&self.state, *node);

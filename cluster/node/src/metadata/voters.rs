@@ -54,7 +54,7 @@ pub(crate) fn choose_voters(
     };
     let mut candidates = members.iter().filter_map(candidate).collect();
     if voters.iter().any(|voter| is_leaving(*voter)) {
-        keep_majority(&mut candidates);
+        exclude_down_voters_if_no_majority(&mut candidates);
     }
     let chosen_voters = choose(candidates, usize::from(wanted_voters));
     let is_known = |node: &NodeId| voters.contains(node) || learners.contains(node);
@@ -99,7 +99,7 @@ enum Rank {
 
 /// Leaves out the voters that are down if the others would be no majority. A voter can fail after a removal was decided, and
 /// the cluster would then stop as soon as the leaving node has lost its vote.
-fn keep_majority(candidates: &mut Vec<Candidate<'_>>) {
+fn exclude_down_voters_if_no_majority(candidates: &mut Vec<Candidate<'_>>) {
     let is_down = |candidate: &Candidate<'_>| matches!(candidate.rank, Rank::Down | Rank::Lost);
     let down = candidates.iter().filter(|candidate| is_down(candidate));
     if 2 * down.count() >= candidates.len() {
@@ -196,7 +196,7 @@ mod tests {
                 zone: "",
                 rank,
             }));
-            keep_majority(&mut candidates);
+            exclude_down_voters_if_no_majority(&mut candidates);
             let voters = choose(candidates, 5);
             assert_eq!(
                 Vec::from_iter(voters.iter().map(|node| node.0.get())),

@@ -32,7 +32,7 @@ use crate::messages::interests::InterestTable;
 use crate::messages::link::PEER_THREAD;
 use crate::messages::peers::Peers;
 use crate::messages::routing_table::RoutingTable;
-use crate::metadata::consensus::{Consensus, Restored};
+use crate::metadata::consensus::{Consensus, RestoredRaftLog};
 use crate::metadata::error::REJOIN_ADVICE;
 use crate::metadata::handle::MetadataHandle;
 use crate::metadata::proposals::Proposals;
@@ -83,14 +83,14 @@ impl NodeBuilder {
             log,
             mut restored,
             roster,
-            doubt,
+            recovery_reason,
         } = log;
         let members = roster
             .get()
             .map_or(&self.known_members, |roster| &roster.members);
         // A node without a log and without other members creates a new cluster.
         let is_bootstrap = restored.is_empty() && (members.is_empty() || roster.is_alone());
-        if is_bootstrap && doubt.is_some() && members.is_empty() {
+        if is_bootstrap && recovery_reason.is_some() && members.is_empty() {
             return Err(io::Error::other(format!(
                 "the metadata log in cluster/log is damaged, and no other file names the members: {REJOIN_ADVICE}"
             )));
@@ -129,7 +129,7 @@ impl NodeBuilder {
 
         if is_bootstrap {
             drop_queues(&router, &claims);
-            restored = Restored::bootstrap(me);
+            restored = RestoredRaftLog::bootstrap(me);
         }
         let peers = Peers::new(
             me,
@@ -177,8 +177,8 @@ impl NodeBuilder {
                 first_node,
             };
             consensus.propose(bootstrap.encode());
-        } else if let Some(doubt) = doubt {
-            consensus.begin_recovery(doubt);
+        } else if let Some(recovery_reason) = recovery_reason {
+            consensus.begin_recovery(recovery_reason);
         }
         let metadata = MetadataHandle::new(inbox.receiver.events.clone());
         let placer = SessionPlacer::new(

@@ -54,7 +54,8 @@ impl ports::Cluster for Node {
     fn publisher_ended(&self, client_id: &Arc<str>, publisher: SessionId, is_persistent: bool) {
         // This node may not own the client ID of an offline persistent session, unless a new connection ends the session.
         if !is_persistent || self.claims.attaching.has(client_id) {
-            self.claims.keep_while_queued(client_id, publisher);
+            self.claims
+                .keep_client_id_while_queued(client_id, publisher);
         }
     }
 
@@ -169,7 +170,7 @@ impl ports::Cluster for Node {
 
     fn announce_members(&self, groups: &[(&str, MemberCounts)]) {
         for part in groups.chunks(MAX_GROUPS_PER_FRAME) {
-            self.send_to_version_4(&encode_members(part));
+            self.broadcast_if_version_4(&encode_members(part));
         }
     }
 

@@ -13,7 +13,7 @@ use super::Node;
 
 /// Maximum time for which a stream waits until this node knows its own store.
 const STORE_ID_TIMEOUT: Duration = Duration::from_secs(2);
-const STORE_ID_INTERVAL: Duration = Duration::from_millis(10);
+const STORE_ID_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 impl Node {
     /// Receives another node's log over a stream, see [`receive`](dunlin_replication::ReplicaStreams::receive). `open` gets
@@ -54,7 +54,7 @@ impl Node {
                     "this node has not received the metadata log yet",
                 ));
             }
-            sleep(STORE_ID_INTERVAL).await;
+            sleep(STORE_ID_POLL_INTERVAL).await;
         }
     }
 }

@@ -19,7 +19,7 @@ use crate::joining::authority::NodeCredentials;
 use crate::joining::certificate;
 use crate::joining::membership::Membership;
 use crate::joining::recover::discard_log;
-use crate::joining::token_ages::revoke_outlived;
+use crate::joining::token_ages::revoke_expired_tokens;
 use crate::joining::tokens::add_permanent_token;
 use crate::metadata::error::MetadataError;
 use crate::metadata::failover_record::FailoverRecord;
@@ -33,7 +33,7 @@ use crate::node::scrub::repair_at_start;
 use crate::settings::Settings;
 
 /// Upper limit for the threads that publish messages in addition to the workers.
-const OTHER_THREADS: u16 = 4;
+const MAX_NON_WORKER_THREADS: u16 = 4;
 
 impl Node {
     /// Starts a node whose directory was prepared by [`bootstrap`](crate::bootstrap) or
@@ -82,7 +82,7 @@ impl Node {
         let keep_valid =
             certificate::keep_valid(transport.clone(), credentials.clone(), requests.clone());
         tokio::spawn(keep_valid);
-        tokio::spawn(revoke_outlived(requests.clone()));
+        tokio::spawn(revoke_expired_tokens(requests.clone()));
         let builder = NodeBuilder {
             info: settings.node_info(identity.node()),
             process,
@@ -92,7 +92,7 @@ impl Node {
             },
             known_members,
             credentials: credentials.clone(),
-            threads: settings.threads + OTHER_THREADS,
+            threads: settings.threads + MAX_NON_WORKER_THREADS,
             lease: settings.lease,
             checks_store: settings.checks_store,
             router: router.clone(),

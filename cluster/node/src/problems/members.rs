@@ -8,13 +8,18 @@ use crate::problems::problem::{ClusterProblem, ClusterProblemKind};
 
 /// Returns the problems of members, the most urgent first.
 pub(super) fn find(health: ClusterHealth<'_>) -> Vec<ClusterProblem> {
-    let mut problems = majority(health);
-    problems.extend(health.unavailable_stores().into_iter().map(sessions));
-    problems.extend(health.view.deleted_stores.iter().map(loss));
-    problems.extend(stalls(health));
-    problems.extend(reported(health));
+    let mut problems = leader_and_voter_problems(health);
+    problems.extend(
+        health
+            .unavailable_stores()
+            .into_iter()
+            .map(unavailable_sessions_problem),
+    );
+    problems.extend(health.view.deleted_stores.iter().map(deleted_store_problem));
+    problems.extend(stalled_disk_problems(health));
+    problems.extend(disk_and_configuration_problems(health));
     problems.extend(missing_replicas(health));
-    problems.extend(machines(health));
+    problems.extend(same_machine_problems(health));
     problems
 }
 
@@ -28,7 +33,7 @@ fn problem(kind: ClusterProblemKind, subject: &str, text: String) -> ClusterProb
 }
 
 /// Reports a missing leader, and each voter to which this node has no link.
-fn majority(health: ClusterHealth<'_>) -> Vec<ClusterProblem> {
+fn leader_and_voter_problems(health: ClusterHealth<'_>) -> Vec<ClusterProblem> {
     let (state, voters) = (&health.view.state, &health.view.voters);
     let lost = voters.iter().filter(|voter| !health.is_reachable(**voter));
     let lost = lost.filter_map(|voter| Some(state.member(*voter).ok()?.node.name.as_str()));
@@ -69,7 +74,7 @@ fn majority(health: ClusterHealth<'_>) -> Vec<ClusterProblem> {
     problems
 }
 
-fn sessions(unavailable: UnavailableStore) -> ClusterProblem {
+fn unavailable_sessions_problem(unavailable: UnavailableStore) -> ClusterProblem {
     let UnavailableStore {
         store,
         owner,
@@ -106,7 +111,7 @@ fn sessions(unavailable: UnavailableStore) -> ClusterProblem {
     problem(ClusterProblemKind::Sessions, &owner, text)
 }
 
-fn loss(deleted: &DeletedStore) -> ClusterProblem {
+fn deleted_store_problem(deleted: &DeletedStore) -> ClusterProblem {
     let DeletedStore {
         store,
         node,
@@ -149,7 +154,7 @@ fn missing_replicas(health: ClusterHealth<'_>) -> Vec<ClusterProblem> {
     missing.collect()
 }
 
-fn stalls(health: ClusterHealth<'_>) -> impl Iterator<Item = ClusterProblem> {
+fn stalled_disk_problems(health: ClusterHealth<'_>) -> impl Iterator<Item = ClusterProblem> {
     let view = health.view;
     let stalled = view
         .stalled
@@ -170,7 +175,7 @@ fn stalls(health: ClusterHealth<'_>) -> impl Iterator<Item = ClusterProblem> {
 }
 
 /// Reports full disks and rejected configurations.
-fn reported(health: ClusterHealth<'_>) -> Vec<ClusterProblem> {
+fn disk_and_configuration_problems(health: ClusterHealth<'_>) -> Vec<ClusterProblem> {
     let mut problems = Vec::new();
     for (member, condition) in health.conditions() {
         let (name, error) = (&member.node.name, &condition.configuration_error);
@@ -193,7 +198,7 @@ fn reported(health: ClusterHealth<'_>) -> Vec<ClusterProblem> {
 }
 
 /// Reports nodes whose replica is on their own machine.
-fn machines(health: ClusterHealth<'_>) -> Vec<ClusterProblem> {
+fn same_machine_problems(health: ClusterHealth<'_>) -> Vec<ClusterProblem> {
     if health.is_on_one_host() {
         return Vec::new();
     }

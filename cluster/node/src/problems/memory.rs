@@ -27,7 +27,7 @@ pub(super) fn find(
         if owners.is_empty() || own.has_room_for(added_bytes) {
             return None;
         }
-        let percent = NodeMemory::MAX_PERCENT;
+        let percent = NodeMemory::MAX_MEMORY_USE_PERCENT;
         let [used, added, limit] =
             [own.used_bytes, added_bytes, own.limit_bytes].map(|it| it.div_ceil(1 << 20));
         let text = format!(

@@ -54,7 +54,7 @@ async fn evict(
     if !node.claims().attaching.is_requested(&eviction) {
         return;
     }
-    rescue_shared_messages(&eviction.client_id, node, router, dispatch).await;
+    redistribute_shared_messages(&eviction.client_id, node, router, dispatch).await;
     while let Err(error) = end_session(&eviction, node, router, dispatch).await {
         let client_id = &eviction.client_id;
         tracing::debug!(
@@ -77,7 +77,7 @@ async fn evict(
 }
 
 /// Passes the messages for shared subscriptions to other members, if a session is the queue for a removed store.
-async fn rescue_shared_messages(
+async fn redistribute_shared_messages(
     client_id: &str,
     node: &Node,
     router: &Router,

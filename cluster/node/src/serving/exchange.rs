@@ -45,7 +45,7 @@ pub async fn exchange_queues<S>(
         };
         for (other, store) in node.live_peers() {
             if let Some(link) = node.link(other) {
-                catch_up(&link, &router).await;
+                resume_direct_delivery(&link, &router).await;
             }
             // Without a lease, this node doesn't connect. A failover instance may be serving this node's store, and
             // each attempt would end the instance's connection.
@@ -70,16 +70,17 @@ pub async fn exchange_queues<S>(
 
 /// Switches a link back from queued to direct delivery in two steps: once the queue for its node is
 /// short, and once no QoS 1 message is left in the queue.
-async fn catch_up(link: &Link, router: &Router) {
+async fn resume_direct_delivery(link: &Link, router: &Router) {
     /// Queue length below which new messages are held back instead of queued, because the node
     /// receives the rest of its queue within a moment.
-    const SHORT_QUEUE: usize = 1_000;
+    const MAX_QUEUE_LENGTH_FOR_DRAINING: usize = 1_000;
     let queue = || router.node_queue(link.store.get());
     match link.mode() {
         LinkMode::Direct => {}
         LinkMode::Queued => {
-            let is_short =
-                |queue: Arc<Session>| queue.is_connected() && queue.queue_len() < SHORT_QUEUE;
+            let is_short = |queue: Arc<Session>| {
+                queue.is_connected() && queue.queue_len() < MAX_QUEUE_LENGTH_FOR_DRAINING
+            };
             if !link.is_unresponsive() && queue().is_none_or(is_short) {
                 link.start_draining();
             }

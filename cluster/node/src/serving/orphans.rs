@@ -52,6 +52,6 @@ fn is_responsible(node: &Node, client_id: &str) -> bool {
         && !node.moves().is_moving(client_id)
         && match node.directory().owner_of_client(client_id) {
             Some(owner) => owner == node.id(),
-            None => node.claims().is_vacant_here(client_id),
+            None => node.claims().coordinates_unowned_id(client_id),
         }
 }

@@ -26,7 +26,7 @@ pub(super) async fn announce_refusals(node: Arc<Node>, router: Arc<Router>) {
             continue;
         }
         for part in filters.chunks(MAX_FILTERS_PER_FRAME) {
-            node.send_to_version_4(&encode_refusal(part));
+            node.broadcast_if_version_4(&encode_refusal(part));
         }
         // The delay lets many new filters share one announcement.
         sleep(RENEWAL_INTERVAL / 10).await;

@@ -12,22 +12,22 @@ use crate::frames::messages::encode_usage;
 use crate::node::Node;
 
 /// Interval at which changes are reported.
-const INTERVAL: Duration = Duration::from_millis(100);
+const REPORT_INTERVAL: Duration = Duration::from_millis(100);
 /// Number of intervals after which all reports are repeated, because they expire and may be lost.
-const REPEAT_AFTER: u32 = 10;
+const INTERVALS_PER_FULL_REPORT: u32 = 10;
 /// Number of intervals after which the reports of stores without a running owner are extended.
-const KEEP_EVERY: u32 = 5;
+const INTERVALS_PER_REPORT_EXTENSION: u32 = 5;
 const MAX_TENANTS_PER_FRAME: usize = 256;
 
 /// Reports the usage on this node. Never returns.
 pub(super) async fn report_usage(node: Arc<Node>, router: Arc<Router>) {
     let mut reported = BTreeMap::<Box<str>, TenantUsage>::new();
-    for round in (0..REPEAT_AFTER).cycle() {
-        sleep(INTERVAL).await;
+    for round in (0..INTERVALS_PER_FULL_REPORT).cycle() {
+        sleep(REPORT_INTERVAL).await;
         let Some(store) = node.store_id() else {
             continue;
         };
-        if round % KEEP_EVERY == 0 {
+        if round % INTERVALS_PER_REPORT_EXTENSION == 0 {
             keep_reports_of_absent_stores(&node, &router, store).await;
         }
         let accounts = router.tenants().all().into_iter();
@@ -42,7 +42,7 @@ pub(super) async fn report_usage(node: Arc<Node>, router: Arc<Router>) {
         let mut due = Vec::from_iter(changed.map(|(name, usage)| (&**name, *usage)));
         due.extend(gone.map(|name| (&**name, TenantUsage::default())));
         for part in due.chunks(MAX_TENANTS_PER_FRAME) {
-            node.send_to_version_4(&encode_usage(store.get(), part));
+            node.broadcast_if_version_4(&encode_usage(store.get(), part));
         }
         reported = current;
     }

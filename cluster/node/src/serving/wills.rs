@@ -164,7 +164,7 @@ impl WillPublisher {
                             .keep_for(store.get(), &will.client_id, will.publisher);
                     }
                 }
-                _ => claims.keep_while_queued(&will.client_id, will.publisher),
+                _ => claims.keep_client_id_while_queued(&will.client_id, will.publisher),
             }
             self.node.wills().published(will.id, &will.client_id);
         }

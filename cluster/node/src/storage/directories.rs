@@ -13,14 +13,14 @@ use dunlin_log::{END_MARK, create_private_directory, is_segment, replace_file};
 use dunlin_meta::{NodeId, StoreId};
 use dunlin_peer::Identity;
 
-const REPLICAS: &str = "copies";
-const INSTANCES: &str = "stand-ins";
+const REPLICAS_DIRECTORY: &str = "copies";
+const FAILOVER_INSTANCES_DIRECTORY: &str = "stand-ins";
 /// File in the directory of a failover instance with the ID of its session store.
 const STORE_FILE: &str = "store";
 
 /// Returns the directory for the replica of a session store, below the data directory.
 pub fn replica_directory(data: &Path, store: StoreId) -> PathBuf {
-    data.join(REPLICAS).join(store.to_string())
+    data.join(REPLICAS_DIRECTORY).join(store.to_string())
 }
 
 /// Directories of replicas and failover instances. The field is the path of the node's data directory. All methods
@@ -30,7 +30,7 @@ pub struct FailoverDirectories(pub PathBuf);
 impl FailoverDirectories {
     /// Returns the session stores that have a replica here.
     pub fn replicas(&self) -> io::Result<Vec<StoreId>> {
-        Ok(names(&self.0.join(REPLICAS))?
+        Ok(list_entry_names(&self.0.join(REPLICAS_DIRECTORY))?
             .iter()
             .filter_map(|name| parse_store(name))
             .collect())
@@ -38,7 +38,9 @@ impl FailoverDirectories {
 
     /// Returns the data directory of a failover instance.
     pub fn instance(&self, instance: NodeId) -> PathBuf {
-        self.0.join(INSTANCES).join(instance.to_string())
+        self.0
+            .join(FAILOVER_INSTANCES_DIRECTORY)
+            .join(instance.to_string())
     }
 
     /// Returns the failover instances that have a directory. First turns each replica that has got a node identity into
@@ -48,16 +50,18 @@ impl FailoverDirectories {
             let replica = replica_directory(&self.0, store);
             if let Some(identity) = Identity::load(&replica.join("cluster"))? {
                 replace_file(&replica.join(STORE_FILE), store.to_string().as_bytes())?;
-                create_private_directory(&self.0.join(INSTANCES))?;
+                create_private_directory(&self.0.join(FAILOVER_INSTANCES_DIRECTORY))?;
                 rename(&replica, &self.instance(identity.node()))?;
             }
         }
         let parse =
             |name: &String| NonZeroU64::new(u64::from_str_radix(name, 16).ok()?).map(NodeId);
-        Ok(names(&self.0.join(INSTANCES))?
-            .iter()
-            .filter_map(parse)
-            .collect())
+        Ok(
+            list_entry_names(&self.0.join(FAILOVER_INSTANCES_DIRECTORY))?
+                .iter()
+                .filter_map(parse)
+                .collect(),
+        )
     }
 
     /// Returns whether the directory of a failover instance has the log of this store.
@@ -78,8 +82,8 @@ impl FailoverDirectories {
     }
 
     fn instance_of(&self, store: StoreId) -> io::Result<Option<PathBuf>> {
-        let instances = self.0.join(INSTANCES);
-        let mut paths = names(&instances)?
+        let instances = self.0.join(FAILOVER_INSTANCES_DIRECTORY);
+        let mut paths = list_entry_names(&instances)?
             .into_iter()
             .map(|name| instances.join(name));
         Ok(paths.find(|path| store_of(path) == Some(store)))
@@ -92,7 +96,7 @@ impl FailoverDirectories {
         let Some(replica) = replica.filter(|replica| !replica.exists()) else {
             return fs::remove_dir_all(directory);
         };
-        for name in names(&directory)?
+        for name in list_entry_names(&directory)?
             .iter()
             .filter(|name| !is_segment(name) && ![STORE_FILE, END_MARK].contains(&name.as_str()))
         {
@@ -126,7 +130,7 @@ fn rename(from: &Path, to: &Path) -> io::Result<()> {
 }
 
 /// Returns the names in a directory, which may be missing.
-pub(super) fn names(directory: &Path) -> io::Result<Vec<String>> {
+pub(super) fn list_entry_names(directory: &Path) -> io::Result<Vec<String>> {
     match fs::read_dir(directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
         entries => entries?

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 use dunlin_log::{Directory, is_segment, trim_replica};
 
-use super::directories::{names, replica_directory};
+use super::directories::{list_entry_names, replica_directory};
 use crate::metadata::failover_record::{FAILOVER_FILE, FailoverRecord};
 use crate::mirrored_file::MirroredFile;
 
@@ -93,7 +93,7 @@ pub fn complete_failback(data: &Path, is_over: bool) -> io::Result<()> {
 }
 
 fn segments(directory: &Path) -> io::Result<Vec<PathBuf>> {
-    let segments = names(directory)?
+    let segments = list_entry_names(directory)?
         .into_iter()
         .filter(|name| is_segment(name));
     Ok(segments.map(|name| directory.join(name)).collect())

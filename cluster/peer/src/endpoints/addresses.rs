@@ -9,7 +9,7 @@ use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::identity::verify::CertificateRefusal;
-use crate::resolver::{Resolver, SYSTEM_RESOLVER, literal};
+use crate::resolver::{Resolver, SYSTEM_RESOLVER, parse_ip_literal};
 
 /// Maximum number of addresses tried in one attempt to connect to a node.
 const MAX_ADDRESSES: usize = 16;
@@ -77,7 +77,7 @@ where
     let mut addresses = Vec::new();
     let mut lookups = FuturesUnordered::new();
     for (index, name) in names.iter().enumerate() {
-        match literal(name) {
+        match parse_ip_literal(name) {
             Some(address) => addresses.push((index, address)),
             None => lookups.push(look_up(resolver, names, index, false)),
         }

@@ -102,12 +102,12 @@ impl<T: Into<String>> From<T> for LinkError {
 }
 
 /// TLS alerts about certificates and protocols (RFC 8446, 6).
-const REVOKED: u64 = 44;
-const EXPIRED: u64 = 45;
-const UNKNOWN_CA: u64 = 48;
-const ACCESS_DENIED: u64 = 49;
-const DECRYPT_ERROR: u64 = 51;
-const NO_PROTOCOL: u64 = 120;
+const ALERT_CERTIFICATE_REVOKED: u64 = 44;
+const ALERT_CERTIFICATE_EXPIRED: u64 = 45;
+const ALERT_UNKNOWN_CA: u64 = 48;
+const ALERT_ACCESS_DENIED: u64 = 49;
+const ALERT_DECRYPT_ERROR: u64 = 51;
+const ALERT_NO_APPLICATION_PROTOCOL: u64 = 120;
 
 /// Explains why a connection ended, or why a stream on the connection failed.
 pub(crate) fn explain_end(connection: &Connection) -> String {
@@ -122,16 +122,18 @@ pub(crate) fn explain_connection_error(error: &ConnectionError) -> String {
     let explain_alert = |code: TransportErrorCode| {
         let alert = u64::from(code).checked_sub(0x100)?;
         Some(match alert {
-            REVOKED => REMOVED_MESSAGE,
-            EXPIRED => "peer considers the certificate of this node expired: compare the clocks",
-            UNKNOWN_CA => "peer belongs to another cluster",
-            ACCESS_DENIED => {
+            ALERT_CERTIFICATE_REVOKED => REMOVED_MESSAGE,
+            ALERT_CERTIFICATE_EXPIRED => {
+                "peer considers the certificate of this node expired: compare the clocks"
+            }
+            ALERT_UNKNOWN_CA => "peer belongs to another cluster",
+            ALERT_ACCESS_DENIED => {
                 "peer doesn't know this node: is this node a member, and is the peer up to date?"
             }
             // The peer sends the alert `decrypt_error` if this node's certificate comes from a CA of the same cluster
             // that the peer doesn't trust.
-            DECRYPT_ERROR => OTHER_AUTHORITY,
-            NO_PROTOCOL => "peer uses another protocol: compare the versions",
+            ALERT_DECRYPT_ERROR => OTHER_AUTHORITY,
+            ALERT_NO_APPLICATION_PROTOCOL => "peer uses another protocol: compare the versions",
             _ => return None,
         })
     };

@@ -18,21 +18,21 @@ pub(crate) const CONNECTION_COUNT: usize = 5;
 pub(crate) const FRAME_CONNECTION_COUNT: usize = 4;
 
 /// Number of connections for MQTT messages. Their connection numbers are 0 and 1.
-const MESSAGES: u8 = 2;
-pub(crate) const BULK: u8 = 2;
+const MESSAGE_CONNECTION_COUNT: u8 = 2;
+pub(crate) const BULK_CONNECTION: u8 = 2;
 /// Connection for the frames of [`Channel::Control`]. It is established first, so it decides which attempt is kept if
 /// both nodes connect at the same time.
-pub(crate) const CONTROL: u8 = 3;
+pub(crate) const CONTROL_CONNECTION: u8 = 3;
 /// Connection for byte streams, on the same socket as connection 0. Each stream has its own small flow-control window,
 /// so a relayed MQTT client that doesn't read cannot block other traffic.
-pub(crate) const STREAMS: u8 = 4;
+pub(crate) const STREAMS_CONNECTION: u8 = 4;
 /// Connection for large messages, on the same socket as connection 1. Each node opens one after the link is up.
-pub(crate) const LARGE: u8 = 5;
+pub(crate) const LARGE_MESSAGE_CONNECTION: u8 = 5;
 /// Connection for a certificate request, which doesn't belong to a link. It uses the same socket as the bulk
 /// connection.
-pub(crate) const REGISTRATION: u8 = 6;
+pub(crate) const REGISTRATION_CONNECTION: u8 = 6;
 /// Connection between a worker of the node that opens it and a worker of the peer.
-pub(crate) const WORKER: u8 = WORKER_SOCKETS;
+pub(crate) const WORKER_CONNECTION: u8 = WORKER_SOCKETS;
 /// Largest connection number, because QUIC connection IDs have three bits for the number.
 pub(crate) const MAX_CONNECTION_NUMBER: u8 = 0b111;
 
@@ -58,17 +58,17 @@ pub(crate) const MAX_PAYLOAD_BYTES: u16 = 6_500;
 /// Returns the number of the connection that carries frames of `channel` and `stream`.
 pub(crate) fn connection_number(channel: Channel, stream: u8) -> u8 {
     match channel {
-        Channel::Messages => stream % MESSAGES,
-        Channel::Bulk => BULK,
-        Channel::Control => CONTROL,
+        Channel::Messages => stream % MESSAGE_CONNECTION_COUNT,
+        Channel::Bulk => BULK_CONNECTION,
+        Channel::Control => CONTROL_CONNECTION,
     }
 }
 
 /// Returns the channel whose frames are sent on the connection with this number.
 pub(crate) fn channel_of(number: u8) -> Channel {
     match number {
-        CONTROL => Channel::Control,
-        BULK => Channel::Bulk,
+        CONTROL_CONNECTION => Channel::Control,
+        BULK_CONNECTION => Channel::Bulk,
         _ => Channel::Messages,
     }
 }
@@ -77,17 +77,17 @@ pub(crate) fn channel_of(number: u8) -> Channel {
 /// may be in flight.
 pub(crate) fn max_buffered_bytes(number: u8) -> usize {
     match number {
-        BULK => 16 << 20,
-        CONTROL => 4 << 20,
+        BULK_CONNECTION => 16 << 20,
+        CONTROL_CONNECTION => 4 << 20,
         // Nodes that request a certificate may not be members yet, so they get little memory.
-        REGISTRATION => 64 << 10,
+        REGISTRATION_CONNECTION => 64 << 10,
         _ => 8 << 20,
     }
 }
 
 /// Returns the time limit for the handshake or the hello of the connection with this number.
 pub(crate) fn handshake_timeout(number: u8) -> Duration {
-    if number != CONTROL && usize::from(number) < CONNECTION_COUNT {
+    if number != CONTROL_CONNECTION && usize::from(number) < CONNECTION_COUNT {
         COMPLETION_TIMEOUT
     } else {
         HANDSHAKE_TIMEOUT
@@ -97,7 +97,7 @@ pub(crate) fn handshake_timeout(number: u8) -> Duration {
 pub(crate) fn transport_config(number: u8) -> Arc<quinn::TransportConfig> {
     let mut transport = quinn::TransportConfig::default();
     let idle_timeout = match number {
-        CONTROL | REGISTRATION => IDLE_TIMEOUT,
+        CONTROL_CONNECTION | REGISTRATION_CONNECTION => IDLE_TIMEOUT,
         // Only the control connection has to detect an unreachable peer. The other connections may be silent for longer
         // under load.
         _ => 8 * IDLE_TIMEOUT,
@@ -108,7 +108,7 @@ pub(crate) fn transport_config(number: u8) -> Arc<quinn::TransportConfig> {
         .mtu_discovery_config(Some(mtu_discovery()))
         .datagram_receive_buffer_size(None)
         .max_concurrent_uni_streams(VarInt::from_u32(0));
-    if number == STREAMS {
+    if number == STREAMS_CONNECTION {
         transport
             .max_concurrent_bidi_streams(VarInt::from_u32(INITIAL_MAX_STREAMS))
             .stream_receive_window(VarInt::from_u32(64 << 10))
@@ -118,7 +118,7 @@ pub(crate) fn transport_config(number: u8) -> Arc<quinn::TransportConfig> {
         let window = max_buffered_bytes(number);
         // Byte streams on the bulk connection need their own flow-control window, so that they cannot block its frames.
         let (streams, all) = match number {
-            BULK => (1 + MAX_BULK_STREAMS, 2 * window),
+            BULK_CONNECTION => (1 + MAX_BULK_STREAMS, 2 * window),
             _ => (1, window),
         };
         transport
@@ -156,12 +156,13 @@ pub(crate) fn number_from_cid(first_id: ConnectionId) -> u8 {
         .map_or(0, |first| first & MAX_CONNECTION_NUMBER)
 }
 
-/// Generates a connection ID with a connection or socket number. `worker` is only included if the number is [`WORKER`].
+/// Generates a connection ID with a connection or socket number. `worker` is only included if the number is
+/// [`WORKER_CONNECTION`].
 pub(crate) fn random_cid(number: u8, worker: u16) -> ConnectionId {
     let mut bytes = [0; 8];
     getrandom::fill(&mut bytes).expect("the system has randomness: TLS has just used it");
     bytes[0] = bytes[0] & !MAX_CONNECTION_NUMBER | number;
-    if number == WORKER {
+    if number == WORKER_CONNECTION {
         bytes[1..3].copy_from_slice(&worker.to_be_bytes());
     }
     ConnectionId::new(&bytes)
@@ -171,7 +172,7 @@ pub(crate) fn random_cid(number: u8, worker: u16) -> ConnectionId {
 #[derive(Clone, Copy)]
 pub(crate) struct SocketCidGenerator {
     pub socket: u8,
-    /// Number of the worker, if `socket` is [`WORKER`].
+    /// Number of the worker, if `socket` is [`WORKER_CONNECTION`].
     pub worker: u16,
 }
 
@@ -196,7 +197,15 @@ mod tests {
 
     #[test]
     fn connection_ids_select_the_right_socket() {
-        for number in [0, 1, BULK, CONTROL, STREAMS, LARGE, REGISTRATION] {
+        for number in [
+            0,
+            1,
+            BULK_CONNECTION,
+            CONTROL_CONNECTION,
+            STREAMS_CONNECTION,
+            LARGE_MESSAGE_CONNECTION,
+            REGISTRATION_CONNECTION,
+        ] {
             assert_eq!(number_from_cid(initial_dst_cid(number)), number);
             let socket = number % SOCKET_COUNT;
             assert_eq!(
@@ -213,8 +222,11 @@ mod tests {
                 channel_of(connection_number(Channel::Messages, stream)),
                 Channel::Messages
             );
-            assert_eq!(connection_number(Channel::Bulk, stream), BULK);
-            assert_eq!(connection_number(Channel::Control, stream), CONTROL);
+            assert_eq!(connection_number(Channel::Bulk, stream), BULK_CONNECTION);
+            assert_eq!(
+                connection_number(Channel::Control, stream),
+                CONTROL_CONNECTION
+            );
         }
     }
 }

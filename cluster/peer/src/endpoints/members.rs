@@ -53,7 +53,7 @@ impl Members {
             return Ok(());
         };
         let own = self.identity();
-        let timeless = Identity::generate_timeless(authority, own.node())?;
+        let timeless = Identity::generate_without_expiry(authority, own.node())?;
         let key = timeless.with_trust(own.trust().clone()).certified_key()?;
         self.timeless.store(Some(Arc::new(key)));
         Ok(())

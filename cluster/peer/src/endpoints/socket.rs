@@ -39,7 +39,7 @@ pub(crate) fn bind(address: SocketAddr, workers: u16) -> io::Result<Sockets> {
     let first = socket(address)?;
     first.bind(&address.into())?;
     let mut sockets = vec![first];
-    if let Err(error) = share(&mut sockets, workers) {
+    if let Err(error) = add_reuseport_sockets(&mut sockets, workers) {
         tracing::warn!(%error, "cannot distribute UDP packets among sockets, using one thread for all links to other nodes, which limits their throughput");
         sockets.truncate(1);
     }
@@ -59,7 +59,7 @@ pub(crate) fn bind_free_port(mut address: SocketAddr) -> io::Result<UdpSocket> {
     Ok(socket.into())
 }
 
-fn share(sockets: &mut Vec<Socket>, workers: u16) -> io::Result<()> {
+fn add_reuseport_sockets(sockets: &mut Vec<Socket>, workers: u16) -> io::Result<()> {
     let address = sockets[0].local_addr()?;
     sockets[0].set_reuse_port(true)?;
     for _ in 0..usize::from(SOCKET_COUNT) + usize::from(workers) {
@@ -68,7 +68,7 @@ fn share(sockets: &mut Vec<Socket>, workers: u16) -> io::Result<()> {
         socket.bind(&address)?;
         sockets.push(socket);
     }
-    steering::attach(&sockets[0], workers)
+    steering::attach_socket_selector(&sockets[0], workers)
 }
 
 fn socket(address: SocketAddr) -> io::Result<Socket> {
@@ -98,11 +98,11 @@ mod steering {
     use super::{SOCKET_COUNT, WORKER_SOCKETS};
 
     /// `SO_ATTACH_REUSEPORT_CBPF` of socket(7), which the libc crate lacks.
-    const ATTACH: libc::c_int = 51;
+    const SO_ATTACH_REUSEPORT_CBPF: libc::c_int = 51;
 
     /// Attaches a BPF program that selects a socket for each packet. Sockets are numbered in the order in which they
     /// were bound.
-    pub fn attach(socket: &Socket, workers: u16) -> io::Result<()> {
+    pub fn attach_socket_selector(socket: &Socket, workers: u16) -> io::Result<()> {
         const LOAD_BYTE: u16 = 0x30;
         const SET_OFFSET: u16 = 0x01;
         const LOAD_BYTE_AT_OFFSET: u16 = 0x50;
@@ -112,12 +112,12 @@ mod steering {
         const ADD: u16 = 0x04;
         const AND: u16 = 0x54;
         const MODULO: u16 = 0x94;
-        const RETURN: u16 = 0x16;
-        const RETURN_THIS: u16 = 0x06;
+        const RETURN_ACCUMULATOR: u16 = 0x16;
+        const RETURN_CONSTANT: u16 = 0x06;
         let mut program = [
             SockFilter::new(LOAD_BYTE, 0, 0, 0),
             SockFilter::new(JUMP_IF_SET, 1, 0, 0x40),
-            SockFilter::new(RETURN_THIS, 0, 0, u32::from(SOCKET_COUNT)),
+            SockFilter::new(RETURN_CONSTANT, 0, 0, u32::from(SOCKET_COUNT)),
             // The first bit of a QUIC packet is set if the packet has a long header. The connection ID is then at
             // another position.
             SockFilter::new(SET_OFFSET, 0, 0, 1),
@@ -127,13 +127,13 @@ mod steering {
             SockFilter::new(AND, 0, 0, 0b111),
             SockFilter::new(JUMP_IF_EQUAL, 2, 0, u32::from(WORKER_SOCKETS)),
             SockFilter::new(AND, 0, 0, u32::from(SOCKET_COUNT - 1)),
-            SockFilter::new(RETURN, 0, 0, 0),
+            SockFilter::new(RETURN_ACCUMULATOR, 0, 0, 0),
             // Without workers, the result is not the number of any socket, and the kernel then selects an arbitrary
             // one.
             SockFilter::new(LOAD_TWO_BYTES_AT_OFFSET, 0, 0, 1),
             SockFilter::new(MODULO, 0, 0, u32::from(workers.max(1))),
             SockFilter::new(ADD, 0, 0, u32::from(SOCKET_COUNT + 1)),
-            SockFilter::new(RETURN, 0, 0, 0),
+            SockFilter::new(RETURN_ACCUMULATOR, 0, 0, 0),
         ];
         let program = libc::sock_fprog {
             len: program.len() as u16,
@@ -145,7 +145,7 @@ mod steering {
             libc::setsockopt(
                 socket.as_raw_fd(),
                 libc::SOL_SOCKET,
-                ATTACH,
+                SO_ATTACH_REUSEPORT_CBPF,
                 (&raw const program).cast(),
                 size_of::<libc::sock_fprog>() as libc::socklen_t,
             )
@@ -160,7 +160,7 @@ mod steering {
 
 #[cfg(not(target_os = "linux"))]
 mod steering {
-    pub fn attach(_: &socket2::Socket, _: u16) -> std::io::Result<()> {
+    pub fn attach_socket_selector(_: &socket2::Socket, _: u16) -> std::io::Result<()> {
         Err(std::io::ErrorKind::Unsupported.into())
     }
 }

@@ -26,7 +26,7 @@ pub const AUTHORITY_LIFETIME: Duration = Duration::from_secs(3_652 * 86_400);
 /// Certificates are backdated by this much, for nodes whose clocks are slow.
 pub const MAX_CLOCK_SKEW: Duration = Duration::from_secs(86_400);
 /// Time from 1970 to about the year 9000. Certificates cannot contain years after 9999.
-pub(crate) const ALL_TIME: Duration = Duration::from_secs(7_000 * 365 * 86_400);
+pub(crate) const UNLIMITED_LIFETIME: Duration = Duration::from_secs(7_000 * 365 * 86_400);
 
 /// Certificate authority of a cluster, with its private key. Anyone with the key can add members to the cluster, so
 /// keep it secret.
@@ -179,7 +179,7 @@ impl Authority {
 
     /// Reads the CA from a data directory. Returns `None` if the directory contains no CA.
     pub fn load(directory: &Path) -> io::Result<Option<Self>> {
-        private_file::read_either(directory, Self::FILES, Self::from_pem)
+        private_file::read_first_intact(directory, Self::FILES, Self::from_pem)
     }
 }
 

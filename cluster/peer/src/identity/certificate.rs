@@ -55,9 +55,11 @@ pub fn valid_until(certificate: &CertificateDer<'_>) -> Option<SystemTime> {
     let digits = text.strip_suffix('Z')?;
     // Two-digit years range from 1950 to 2049.
     match (not_after.tag, digits.get(..2)?.parse::<u64>().ok()?) {
-        (TAG_UTC_TIME, year) if year < 50 => seconds(2000 + year, digits.get(2..)?),
-        (TAG_UTC_TIME, year) => seconds(1900 + year, digits.get(2..)?),
-        (TAG_GENERALIZED_TIME, _) => seconds(digits.get(..4)?.parse().ok()?, digits.get(4..)?),
+        (TAG_UTC_TIME, year) if year < 50 => to_unix_seconds(2000 + year, digits.get(2..)?),
+        (TAG_UTC_TIME, year) => to_unix_seconds(1900 + year, digits.get(2..)?),
+        (TAG_GENERALIZED_TIME, _) => {
+            to_unix_seconds(digits.get(..4)?.parse().ok()?, digits.get(4..)?)
+        }
         _ => None,
     }
     .map(|seconds| SystemTime::UNIX_EPOCH + Duration::from_secs(seconds))
@@ -67,7 +69,7 @@ const TAG_UTC_TIME: u8 = 0x17;
 const TAG_GENERALIZED_TIME: u8 = 0x18;
 
 /// Converts a year and `MMDDHHMMSS` to seconds since 1970.
-fn seconds(year: u64, rest: &str) -> Option<u64> {
+fn to_unix_seconds(year: u64, rest: &str) -> Option<u64> {
     let mut fields = [0; 5];
     for (index, field) in fields.iter_mut().enumerate() {
         *field = rest.get(2 * index..2 * index + 2)?.parse::<u64>().ok()?;

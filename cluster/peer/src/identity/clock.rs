@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use rustls::pki_types::UnixTime;
 
 use crate::Identity;
-use crate::identity::authority::ALL_TIME;
+use crate::identity::authority::UNLIMITED_LIFETIME;
 
 /// Median of the system clocks of this node and the members that it has links to.
 #[derive(Default)]
@@ -25,7 +25,7 @@ impl ClusterClock {
 
     /// Records the system time that a member has just reported.
     pub fn record(&self, node: NodeId, unix_ms: u64) {
-        let time = SystemTime::UNIX_EPOCH + Duration::from_millis(unix_ms).min(ALL_TIME);
+        let time = SystemTime::UNIX_EPOCH + Duration::from_millis(unix_ms).min(UNLIMITED_LIFETIME);
         self.reports.lock().insert(node, (time, Instant::now()));
     }
 

@@ -6,7 +6,8 @@ use std::path::Path;
 /// Writes `directory/name`, replacing an existing file atomically.
 pub fn write(directory: &Path, name: &str, text: &str) -> io::Result<()> {
     let path = directory.join(name);
-    dunlin_log::replace_file(&path, text.as_bytes()).map_err(|error| named(&path, "write", &error))
+    dunlin_log::replace_file(&path, text.as_bytes())
+        .map_err(|error| error_with_path(&path, "write", &error))
 }
 
 /// Reads `directory/name`. Returns `None` if the file doesn't exist.
@@ -15,12 +16,12 @@ pub(crate) fn read(directory: &Path, name: &str) -> io::Result<Option<String>> {
     match std::fs::read_to_string(&path) {
         Ok(text) => Ok(Some(text)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(named(&path, "read", &error)),
+        Err(error) => Err(error_with_path(&path, "read", &error)),
     }
 }
 
 /// Decodes the first intact one of two files with the same content. Returns `None` if neither exists.
-pub(crate) fn read_either<T>(
+pub(crate) fn read_first_intact<T>(
     directory: &Path,
     [first, second]: [&str; 2],
     decode: impl Fn(&str) -> io::Result<T>,
@@ -42,7 +43,7 @@ pub(crate) fn read_either<T>(
     }
 }
 
-fn named(path: &Path, verb: &str, error: &io::Error) -> io::Error {
+fn error_with_path(path: &Path, verb: &str, error: &io::Error) -> io::Error {
     io::Error::new(
         error.kind(),
         format!("cannot {verb} {}: {error}", path.display()),

@@ -16,7 +16,8 @@ use crate::{Authority, ClusterId, JoinToken};
 pub const MIN_SECRET_BYTES: usize = 32;
 
 /// PKCS #8 header of an Ed25519 seed (RFC 8410).
-const PKCS8: [u8; 16] = *b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
+const PKCS8_ED25519_HEADER: [u8; 16] =
+    *b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
 
 /// Derives the CA and the join token of a cluster from the cluster's secret. The CA uses Ed25519, whose signatures are
 /// deterministic, so that all nodes derive the same certificate.
@@ -32,17 +33,17 @@ pub fn derive_authority(secret: &[u8]) -> io::Result<(Authority, JoinToken)> {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, what));
     }
     let part = |what: &[u8]| sha256(&[b"dunlin 1 ", what, b" ", secret].concat());
-    let [id, _] = halves(part(b"cluster"));
-    let key = PrivatePkcs8KeyDer::from([&PKCS8[..], &part(b"authority")].concat());
+    let [id, _] = split_in_half(part(b"cluster"));
+    let key = PrivatePkcs8KeyDer::from([&PKCS8_ED25519_HEADER[..], &part(b"authority")].concat());
     let key = KeyPair::from_pkcs8_der_and_sign_algo(&key, &PKCS_ED25519);
     let key = key.map_err(io::Error::other)?;
     let authority = Authority::from_key(ClusterId(u128::from_be_bytes(id)), key)?;
-    let [secret, _] = halves(part(b"token"));
+    let [secret, _] = split_in_half(part(b"token"));
     let token = JoinToken::from_parts(authority.cluster(), authority.fingerprint(), secret);
     Ok((authority, token))
 }
 
-fn halves(hash: [u8; 32]) -> [[u8; 16]; 2] {
+fn split_in_half(hash: [u8; 32]) -> [[u8; 16]; 2] {
     let (first, second) = hash.split_at(16);
     [first, second].map(|half| half.try_into().expect("half of 32 bytes"))
 }

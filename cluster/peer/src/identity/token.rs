@@ -17,10 +17,10 @@ use ring::digest::{SHA256, digest};
 use crate::ClusterId;
 
 const PREFIX: &str = "dunlin1-";
-const BYTES: usize = 16 + 32 + 16 + CHECK_BYTES;
-const CHECK_BYTES: usize = 4;
+const TOKEN_BYTES: usize = 16 + 32 + 16 + CHECKSUM_BYTES;
+const CHECKSUM_BYTES: usize = 4;
 /// Number of characters in a join token. Base64 encodes three bytes as four characters.
-const CHARACTERS: usize = PREFIX.len() + (BYTES * 4).div_ceil(3);
+const TOKEN_CHARACTERS: usize = PREFIX.len() + (TOKEN_BYTES * 4).div_ceil(3);
 
 /// Join token, with which one or more nodes can join a cluster. [`Display`](fmt::Display) prints the secret, `Debug`
 /// doesn't.
@@ -69,7 +69,7 @@ pub(crate) fn sha256(bytes: &[u8]) -> [u8; 32] {
     hash
 }
 
-fn check(bytes: &[u8]) -> [u8; CHECK_BYTES] {
+fn checksum(bytes: &[u8]) -> [u8; CHECKSUM_BYTES] {
     let mut text = PREFIX.as_bytes().to_vec();
     text.extend_from_slice(bytes);
     let [a, b, c, d, ..] = sha256(&text);
@@ -78,11 +78,11 @@ fn check(bytes: &[u8]) -> [u8; CHECK_BYTES] {
 
 impl fmt::Display for JoinToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut bytes = Vec::with_capacity(BYTES);
+        let mut bytes = Vec::with_capacity(TOKEN_BYTES);
         bytes.extend_from_slice(&self.cluster.0.to_be_bytes());
         bytes.extend_from_slice(&self.authority_fingerprint);
         bytes.extend_from_slice(&self.secret);
-        let check = check(&bytes);
+        let check = checksum(&bytes);
         bytes.extend_from_slice(&check);
         write!(f, "{PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes))
     }
@@ -106,7 +106,7 @@ pub enum TokenError {
     )]
     TooNew,
     /// The end of the token is missing.
-    #[error("the join token is incomplete: it has {characters} of {CHARACTERS} characters")]
+    #[error("the join token is incomplete: it has {characters} of {TOKEN_CHARACTERS} characters")]
     Truncated {
         /// Number of characters in the incomplete token.
         characters: usize,
@@ -131,7 +131,7 @@ impl FromStr for JoinToken {
                 _ => TokenError::NotAToken,
             });
         };
-        if text.len() < CHARACTERS {
+        if text.len() < TOKEN_CHARACTERS {
             return Err(TokenError::Truncated {
                 characters: text.len(),
             });
@@ -139,12 +139,12 @@ impl FromStr for JoinToken {
         let bytes = URL_SAFE_NO_PAD
             .decode(encoded)
             .map_err(|_| TokenError::Mistyped)?;
-        let bytes: &[u8; BYTES] = bytes
+        let bytes: &[u8; TOKEN_BYTES] = bytes
             .as_slice()
             .try_into()
             .map_err(|_| TokenError::Mistyped)?;
-        let (content, given) = bytes.split_at(BYTES - CHECK_BYTES);
-        if check(content) != given {
+        let (content, given) = bytes.split_at(TOKEN_BYTES - CHECKSUM_BYTES);
+        if checksum(content) != given {
             return Err(TokenError::Mistyped);
         }
         let mut cluster = [0; 16];
@@ -180,7 +180,7 @@ mod tests {
             text,
             "dunlin1-AAAAAAAAAAAAAAAAAAABAgcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHCQkJCQkJCQkJCQkJCQkJCXYMvio"
         );
-        assert_eq!(text.len(), CHARACTERS);
+        assert_eq!(text.len(), TOKEN_CHARACTERS);
         assert_eq!(format!(" {text}\n").parse(), Ok(token()));
     }
 

@@ -8,7 +8,7 @@ use rustls::pki_types::CertificateDer;
 
 use crate::endpoints::addresses::{ConnectError, connect_first};
 use crate::endpoints::close_reason::LinkError;
-use crate::endpoints::connection::{BULK, CONTROL, STREAMS};
+use crate::endpoints::connection::{BULK_CONNECTION, CONTROL_CONNECTION, STREAMS_CONNECTION};
 use crate::endpoints::tls;
 use crate::identity::verify::CertificateRefusal;
 use crate::link::link_connection::{LinkConnection, LinkConnections};
@@ -27,7 +27,9 @@ pub(crate) async fn dial(
         progress.attempts += 1;
         progress.addresses.clone()
     };
-    let connection = connect_first(&names, |address| connect(local, peer, CONTROL, address));
+    let connection = connect_first(&names, |address| {
+        connect(local, peer, CONTROL_CONNECTION, address)
+    });
     let connection = connection.await.map_err(|error| error.to_string())?;
     let address = connection.remote_address();
     sent_hello.store(true, Relaxed);
@@ -36,13 +38,20 @@ pub(crate) async fn dial(
     let begin = async |connection, number| {
         LinkConnection::initiate(connection, &local.hello(link, number)).await
     };
-    let control = begin(connection, CONTROL).await?;
+    let control = begin(connection, CONTROL_CONNECTION).await?;
     peer.check_process(&control)?;
     let next = async |number| {
         let connection = connect(local, peer, number, address).await;
         begin(connection.map_err(|error| error.to_string())?, number).await
     };
-    let others = async { tokio::try_join!(next(0), next(1), next(BULK), next(STREAMS)) };
+    let others = async {
+        tokio::try_join!(
+            next(0),
+            next(1),
+            next(BULK_CONNECTION),
+            next(STREAMS_CONNECTION)
+        )
+    };
     let (messages_0, messages_1, bulk, relays) = tokio::select! {
         others = others => others?,
         _ = control.connection.closed() => return Err(LinkError::from_connection(&control.connection)),

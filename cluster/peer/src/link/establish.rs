@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
 use crate::endpoints::close_reason::{CloseReason, LinkError};
-use crate::endpoints::connection::{COMPLETION_TIMEOUT, CONNECTION_COUNT, CONTROL};
+use crate::endpoints::connection::{COMPLETION_TIMEOUT, CONNECTION_COUNT, CONTROL_CONNECTION};
 use crate::link::dial::dial;
 use crate::link::link_connection::{LinkConnection, LinkConnections};
 use crate::link::local::{LocalNode, random_u64};
@@ -96,7 +96,7 @@ async fn attempt(
         tokio::select! {
             link = &mut dial => return Attempt::Finished(link),
             Some(part) = incoming.recv() => {
-                if part.hello.connection != CONTROL {
+                if part.hello.connection != CONTROL_CONNECTION {
                     // This connection belongs to an attempt that the peer has abandoned, so drop the connection.
                 } else if local.node() < peer.node && sent_hello.load(Relaxed) {
                     CloseReason::Duplicate.close(&part.connection);
@@ -127,7 +127,7 @@ async fn accept_link(
             let mut part = part.ok_or("peer was removed from the cluster")?;
             let number = part.hello.connection;
             if part.hello.link != link {
-                if number != CONTROL {
+                if number != CONTROL_CONNECTION {
                     continue;
                 }
                 // The peer abandoned its attempt to establish a link and started another. The time limit and the

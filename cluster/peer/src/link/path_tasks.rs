@@ -14,7 +14,9 @@ use tokio::time::{sleep, timeout};
 
 use crate::endpoints::addresses::ConnectError;
 use crate::endpoints::close_reason::{CloseReason, LinkError};
-use crate::endpoints::connection::{HANDSHAKE_TIMEOUT, LARGE, WORKER};
+use crate::endpoints::connection::{
+    HANDSHAKE_TIMEOUT, LARGE_MESSAGE_CONNECTION, WORKER_CONNECTION,
+};
 use crate::endpoints::{PathEndpoint, connect_to_worker};
 use crate::link::dial::tls_for;
 use crate::link::frame_io::{read_frames, write_frames};
@@ -131,7 +133,7 @@ impl OutgoingPath {
     async fn supervise(self) {
         let endpoint = tokio::select! {
             endpoint = self.local.endpoints.wait_for_path(self.path) => endpoint,
-            () = self.abandoned() => return,
+            () = self.wait_until_unneeded() => return,
         };
         let (paths, runtime) = (self.task.paths.clone(), endpoint.runtime.clone());
         let ended = runtime.spawn(self.run(endpoint)).await;
@@ -141,7 +143,7 @@ impl OutgoingPath {
     }
 
     /// Waits until the path needs no connection any more, because the link is ending.
-    async fn abandoned(&self) {
+    async fn wait_until_unneeded(&self) {
         let is_abandoned = |phase: &Phase| match phase {
             Phase::Open => false,
             Phase::Flushing => self.outbox.is_empty(),
@@ -163,7 +165,7 @@ impl OutgoingPath {
         };
         let connected = tokio::select! {
             connected = connect => connected,
-            () = self.abandoned() => return None,
+            () = self.wait_until_unneeded() => return None,
         };
         let part = match connected {
             Ok(part) => part,
@@ -179,12 +181,12 @@ impl OutgoingPath {
     async fn connect(&self, endpoint: &PathEndpoint) -> Result<LinkConnection, LinkError> {
         let (local, paths) = (&self.local, &self.task.paths);
         let (number, peer_worker) = match self.path {
-            MessagePath::Large => (LARGE, 0),
+            MessagePath::Large => (LARGE_MESSAGE_CONNECTION, 0),
             // An offset from the node ID spreads the connections of nodes with few workers over all workers of the
             // peer. The choice must be the same on every link, because the receiving worker recognises repeated frames.
             MessagePath::Worker(worker) => {
                 let offset = u16::from(local.node().0.get() as u8);
-                (WORKER, worker.wrapping_add(offset))
+                (WORKER_CONNECTION, worker.wrapping_add(offset))
             }
         };
         let connect = async |from: &quinn::Endpoint| {

@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::endpoints::close_reason::CloseReason;
-use crate::endpoints::connection::{WORKER, max_buffered_bytes};
+use crate::endpoints::connection::{WORKER_CONNECTION, max_buffered_bytes};
 use crate::link::frame_io::ReceivedCounts;
 use crate::link::outbox::Outbox;
 use crate::transport::{ChannelCounts, MessagePath, ReturnPath, SendError};
@@ -236,7 +236,7 @@ impl LinkPaths {
 }
 
 fn open_outbox() -> Arc<Outbox> {
-    let outbox = Outbox::new(max_buffered_bytes(WORKER));
+    let outbox = Outbox::new(max_buffered_bytes(WORKER_CONNECTION));
     outbox.open();
     Arc::new(outbox)
 }

@@ -12,7 +12,7 @@ use tokio::sync::{Notify, mpsc, watch};
 
 use crate::endpoints::close_reason::CloseReason;
 use crate::endpoints::connection::{
-    CONTROL, FRAME_CONNECTION_COUNT, channel_of, max_buffered_bytes,
+    CONTROL_CONNECTION, FRAME_CONNECTION_COUNT, channel_of, max_buffered_bytes,
 };
 use crate::link::frame_io::ReceivedCounts;
 use crate::link::link_connection::LinkConnection;
@@ -213,7 +213,7 @@ impl Peer {
         let connections = progress.connections.as_deref().unwrap_or_default();
         let mut packets = progress.packets;
         packets.add(connections);
-        let control = connections.get(usize::from(CONTROL));
+        let control = connections.get(usize::from(CONTROL_CONNECTION));
         let path = control.map(|control| control.stats().path);
         PeerStatus {
             node: self.node,

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use crate::endpoints::addresses::{ConnectError, connect_first};
 use crate::endpoints::close_reason::explain_end;
-use crate::endpoints::connection::REGISTRATION;
+use crate::endpoints::connection::REGISTRATION_CONNECTION;
 use crate::endpoints::members::Members;
 use crate::endpoints::{connect, tls};
 use crate::identity::Identity;
@@ -108,7 +108,7 @@ pub async fn join(
         // have to be checked.
         let named = cluster_of(certificate).unwrap_or(cluster);
         let verified = verify_certificate(pinned, others, named, certificate, now);
-        valid(verified.map_err(|refusal| match refusal {
+        require_unexpired(verified.map_err(|refusal| match refusal {
             CertificateRefusal::OtherAuthority if named == cluster => {
                 CertificateRefusal::OutdatedToken
             }
@@ -129,12 +129,14 @@ pub async fn renew(
     let members = Members::new(identity.clone()).map_err(RegistrationError::local)?;
     let identity = identity.clone();
     let check = move |certificate: &CertificateDer<'_>, others: &[CertificateDer<'_>], now| {
-        valid(identity.verify_peer(certificate, others, system_time(now)))
+        require_unexpired(identity.verify_peer(certificate, others, system_time(now)))
     };
     request_certificate(seed, Some(Arc::new(members)), &[], &details, check).await
 }
 
-fn valid(verified: Result<CertifiedNode, CertificateRefusal>) -> Result<(), CertificateRefusal> {
+fn require_unexpired(
+    verified: Result<CertifiedNode, CertificateRefusal>,
+) -> Result<(), CertificateRefusal> {
     if verified?.is_expired {
         Err(CertificateRefusal::ExpiredIssuer)
     } else {
@@ -172,7 +174,7 @@ async fn request_certificate(
             };
             let endpoint = quinn::Endpoint::client((any, 0).into());
             let endpoint = endpoint.map_err(ConnectError::failed)?;
-            connect(&endpoint, REGISTRATION, address, tls).await
+            connect(&endpoint, REGISTRATION_CONNECTION, address, tls).await
         }
     });
     let connection = connection.await.map_err(|unreachable| {

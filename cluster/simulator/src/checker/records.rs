@@ -14,7 +14,7 @@ pub type SessionIndex = usize;
 
 /// Filter of the shared subscription. Its topic is [`SHARED_TOPIC`], which starts with `$`, so the filter `#` doesn't
 /// match it.
-pub const SHARED: &str = "$share/group/$shared";
+pub const SHARED_FILTER: &str = "$share/group/$shared";
 pub const SHARED_TOPIC: &str = "$shared";
 
 /// Effect of a published message on the retained message of its topic.
@@ -136,7 +136,7 @@ impl Session {
 }
 
 pub fn matches(filter: &str, topic: &str) -> bool {
-    if filter == SHARED {
+    if filter == SHARED_FILTER {
         return false;
     }
     let filter = TopicFilter::new(filter).expect("the filter is valid");

@@ -95,12 +95,12 @@ impl Checker {
                 "{topic} retains message {value:?}, but the newer message {number} was acknowledged"
             )));
         }
-        value.map_or(Ok(()), |value| self.check_known(value))
+        value.map_or(Ok(()), |value| self.check_retained_was_delivered(value))
     }
 
     /// Checks that all sessions that subscribed after a retained message was acknowledged have received it.
     /// Subscriptions with QoS 0 are not checked, and neither are messages from before many nodes were down.
-    fn check_known(&self, number: u64) -> Result<(), Violation> {
+    fn check_retained_was_delivered(&self, number: u64) -> Result<(), Violation> {
         let message = &self.messages[number as usize];
         let sessions = self.sessions.iter().zip(0..);
         for (session, index) in sessions.filter(|(session, _)| session.is_open) {

@@ -3,7 +3,7 @@
 use dunlin_codec::Qos;
 
 use super::Checker;
-use super::records::{Published, Retain, SHARED, SHARED_TOPIC, Session};
+use super::records::{Published, Retain, SHARED_FILTER, SHARED_TOPIC, Session};
 use crate::incidents::{GRACE_TIME, Incidents};
 use crate::violation::{Violation, ViolationKind};
 
@@ -47,7 +47,7 @@ impl Checker {
             let is_duplicated = receivers.clone().filter(is_final).count() > 1;
             let receivers = receivers.count();
             let is_lost = receivers == 0
-                && sessions().any(|session| has_stayed(session, message))
+                && sessions().any(|session| was_member_until_end(session, message))
                 && !sessions().any(|session| may_have_lost(session, number, message, incidents));
             if is_lost || without_faults && is_duplicated && message.qos == Qos::ExactlyOnce {
                 return Err(ViolationKind::SharedDelivery.because(format!(
@@ -71,8 +71,8 @@ fn may_be_repeated(session: &Session, number: u64, incidents: &Incidents) -> boo
 }
 
 /// Returns whether a session has been a member from before a message until the end of the run.
-fn has_stayed(session: &Session, message: &Published) -> bool {
-    let subscription = session.subscriptions.get(SHARED);
+fn was_member_until_end(session: &Session, message: &Published) -> bool {
+    let subscription = session.subscriptions.get(SHARED_FILTER);
     let since = subscription.and_then(|subscription| subscription.acknowledged_at);
     session.is_open && since.is_some_and(|since| since < message.published_at)
 }

@@ -2,7 +2,7 @@
 
 use dunlin_codec::Qos;
 
-use super::{Checker, Retain, SHARED, SHARED_TOPIC, SessionIndex};
+use super::{Checker, Retain, SHARED_FILTER, SHARED_TOPIC, SessionIndex};
 use crate::incidents::{IncidentKind, Incidents};
 use crate::session_stores::{Loss, Rollback};
 use crate::time::SimTime;
@@ -107,9 +107,9 @@ fn a_leaving_member_excuses_only_qos_2_and_the_failure_of_its_node() {
         (Qos::ExactlyOnce, SimTime::ZERO, 1, false),
         (Qos::ExactlyOnce, 2 * NOW, 1, false),
     ] {
-        let mut checker = subscribed_to(SHARED);
+        let mut checker = subscribed_to(SHARED_FILTER);
         let member = checker.connected("member", false);
-        checker.subscribing(member, SHARED, qos);
+        checker.subscribing(member, SHARED_FILTER, qos);
         let number = checker.publishing(PUBLISHER, SHARED_TOPIC, qos, Retain::No, NOW);
         checker.acknowledged(number, NOW);
         checker.closed(member, 0, left_at);
@@ -122,9 +122,9 @@ fn a_leaving_member_excuses_only_qos_2_and_the_failure_of_its_node() {
 
 /// Returns a checker with a member that stays, and the index of a second member with a clean session.
 fn with_clean_member(qos: Qos) -> (Checker, SessionIndex) {
-    let mut checker = subscribed_to(SHARED);
+    let mut checker = subscribed_to(SHARED_FILTER);
     let member = checker.connected("member", false);
-    checker.subscribing(member, SHARED, qos);
+    checker.subscribing(member, SHARED_FILTER, qos);
     (checker, member)
 }
 
@@ -193,9 +193,9 @@ fn a_former_membership_excuses_nothing() {
         (SimTime::ZERO, Some(Qos::ExactlyOnce), true),
     ] {
         let (mut checker, member) = with_clean_member(Qos::ExactlyOnce);
-        checker.unsubscribing(member, SHARED, left_at);
+        checker.unsubscribing(member, SHARED_FILTER, left_at);
         if let Some(qos) = rejoined_with {
-            checker.subscribing(member, SHARED, qos);
+            checker.subscribing(member, SHARED_FILTER, qos);
         }
         publish_shared(&mut checker);
         checker.closed(member, 0, NOW);

@@ -29,7 +29,7 @@ struct StoreCopies {
 
 /// Effect of the loss of a machine on the session stores.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Damage {
+pub enum MachineLossEffect {
     /// A store would have no copy, or only one that lacks changes which were acknowledged with a current replica.
     Fatal,
     /// A store would only have an outdated replica, and has had no current one since this time.
@@ -64,7 +64,12 @@ impl Copies {
     }
 
     /// Returns the last time at which a store had fewer than `count` current copies, as far as its latest changes show.
-    pub fn last_below(&self, store: StoreId, count: usize, now: SimTime) -> Option<SimTime> {
+    pub fn last_time_with_fewer_copies(
+        &self,
+        store: StoreId,
+        count: usize,
+        now: SimTime,
+    ) -> Option<SimTime> {
         let copies = self.by_store.get(&store)?;
         if copies.current.len() < count {
             return Some(now);
@@ -73,24 +78,26 @@ impl Copies {
     }
 
     /// Returns the worst effect that the loss of a further machine would have on a store.
-    pub fn damage_without(&self, machine: NodeId) -> Damage {
+    pub fn effect_of_losing(&self, machine: NodeId) -> MachineLossEffect {
         let is_left = |node: &NodeId| *node != machine && !self.lost.contains(node);
         let damage = |copies: &StoreCopies| match copies.last_replica {
-            _ if copies.current.iter().any(is_left) => Damage::None,
+            _ if copies.current.iter().any(is_left) => MachineLossEffect::None,
             // An earlier loss of a machine has already caused this damage, and losing `machine` adds none.
-            Some((node, _)) if is_left(&node) && !copies.current.contains(&machine) => Damage::None,
-            Some((node, since)) if is_left(&node) => Damage::ChangesSince(since),
-            _ => Damage::Fatal,
+            Some((node, _)) if is_left(&node) && !copies.current.contains(&machine) => {
+                MachineLossEffect::None
+            }
+            Some((node, since)) if is_left(&node) => MachineLossEffect::ChangesSince(since),
+            _ => MachineLossEffect::Fatal,
         };
         self.by_store
             .values()
             .map(damage)
             .min()
-            .unwrap_or(Damage::Fatal)
+            .unwrap_or(MachineLossEffect::Fatal)
     }
 
     /// Returns the stores whose last current copy is on a machine.
-    pub fn only_on(&self, machine: NodeId) -> Vec<StoreId> {
+    pub fn stores_with_last_copy_on(&self, machine: NodeId) -> Vec<StoreId> {
         let stores = self.by_store.iter().filter(|(_, copies)| {
             let left = copies
                 .current
@@ -102,7 +109,7 @@ impl Copies {
     }
 
     /// Returns the stores whose current copies are all lost, with the machine that has the best outdated replica.
-    pub fn to_promote(&self) -> impl Iterator<Item = (StoreId, NodeId)> {
+    pub fn replicas_to_promote(&self) -> impl Iterator<Item = (StoreId, NodeId)> {
         let is_lost = |copies: &StoreCopies| copies.current.iter().all(|it| self.lost.contains(it));
         let lost = self
             .by_store

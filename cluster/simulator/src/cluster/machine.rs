@@ -116,7 +116,7 @@ impl MachineState {
     }
 
     /// Returns whether an injected fault explains the error with which the process of the machine's node ends.
-    pub(super) fn explains(&self, error: &io::Error) -> bool {
+    pub(super) fn has_fault_explaining(&self, error: &io::Error) -> bool {
         let free = self.capacity.map(|it| it.saturating_sub(self.used_bytes()));
         is_simulated_fault(error) || free.is_some_and(|free| free < NEARLY_FULL_BYTES)
     }

@@ -7,7 +7,7 @@ use std::task::{Context, Poll, Waker};
 use dunlin_meta::{Command, MemberStatus, NodeId, TokenHash, UnixTime};
 
 use super::Cluster;
-use super::copies::Damage;
+use super::copies::MachineLossEffect;
 use super::machine::{Membership, Predecessor};
 use super::processes::TICK;
 use crate::incidents::MachineIndex;
@@ -127,7 +127,7 @@ impl Cluster {
 
     /// Returns the effect that the loss of a machine would have. The loss is also fatal if no majority of the voters would
     /// remain.
-    pub fn damage_without(&self, index: MachineIndex) -> Damage {
+    pub fn effect_of_losing(&self, index: MachineIndex) -> MachineLossEffect {
         let id = self.nodes[index].id();
         let keeps_majority = self.voters().is_some_and(|voters| {
             let lost = voters
@@ -137,9 +137,9 @@ impl Cluster {
         });
         // The machine may have the only intact copy of damaged data.
         if keeps_majority && self.machines[index].is_member() && self.damaged_logs().is_empty() {
-            self.copies.damage_without(id)
+            self.copies.effect_of_losing(id)
         } else {
-            Damage::Fatal
+            MachineLossEffect::Fatal
         }
     }
 
@@ -177,7 +177,7 @@ impl Cluster {
         let Some(process) = &self.nodes[via].process else {
             return 0;
         };
-        let stores: Vec<_> = self.copies.to_promote().collect();
+        let stores: Vec<_> = self.copies.replicas_to_promote().collect();
         for &(store, node) in &stores {
             self.log(|| format!("operator promotes the replica of store {store} on {node}"));
             // The first poll sends the command. If it is refused, the replacement of the lost machine promotes the replica.

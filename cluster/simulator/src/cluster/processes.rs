@@ -77,7 +77,7 @@ impl Cluster {
                     self.nodes[index].loader = loader;
                 }
             }
-            Err(error) if !is_instance && self.machines[machine].explains(&error) => {
+            Err(error) if !is_instance && self.machines[machine].has_fault_explaining(&error) => {
                 let power_lost = self.environment.rng.borrow_mut().one_in(2);
                 self.record_fault(machine);
                 self.end_processes(machine, power_lost);

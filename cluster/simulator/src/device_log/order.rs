@@ -69,7 +69,8 @@ fn check_order(
                 continue;
             }
             // Messages that are stored on a node with an outage arrive when the node returns.
-            let mut outages = incidents.absences(message.published_at, overtaken_at);
+            let mut outages =
+                incidents.outages_and_planned_stops(message.published_at, overtaken_at);
             let kind = if is_same_session {
                 ViolationKind::MessageReordered
             } else if outages.any(|outage| outage.node == connection.owner) {

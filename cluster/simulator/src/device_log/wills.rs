@@ -28,7 +28,8 @@ pub fn check(
         message.content == Content::Will && !message.rolled_back_for.contains(&received.watcher)
     }) {
         let (connection, all_times) = (records.connection_of(number), &received.times[number]);
-        let times = &all_times[copies_of_failed_relays(records, received, incidents, number)..];
+        let times =
+            &all_times[duplicates_from_failed_relays(records, received, incidents, number)..];
         let mut report = |kind: ViolationKind, detail: &str| {
             let (will, watcher) = (records.describe_message(number), received.watcher);
             let description =
@@ -71,7 +72,7 @@ pub fn check(
         {
             report(ViolationKind::WillTwice, "");
         }
-        if let Some(online) = earlier_online(records, received, number)
+        if let Some(online) = online_message_before_will(records, received, number)
             && !will.may_be_late(records.first_delivery(number), received.times[online][0])
         {
             let kind = if connection.is_accepted() {
@@ -95,7 +96,8 @@ pub fn check_retained(records: &Records, node: NodeIndex, number: usize) -> Resu
     }
     let mut later = number..records.messages.len();
     let Some(online) = later.find(|other| {
-        is_later_online(records, *other, number) && records.messages[*other].is_acknowledged
+        is_online_message_of_later_connection(records, *other, number)
+            && records.messages[*other].is_acknowledged
     }) else {
         return Ok(());
     };
@@ -111,7 +113,7 @@ pub fn check_retained(records: &Records, node: NodeIndex, number: usize) -> Resu
 /// Returns how many deliveries of a will may stem from failed attempts to relay its CONNECT. A node that fails before
 /// CONNACK may have accepted the will, and the relaying node then sends CONNECT again. These copies must arrive before
 /// the "online" message of the connection, unless they wait on a node that is down.
-fn copies_of_failed_relays(
+fn duplicates_from_failed_relays(
     records: &Records,
     received: &Received,
     incidents: &Incidents,
@@ -132,7 +134,7 @@ fn copies_of_failed_relays(
     let mut messages = records.messages.iter();
     let online = messages.position(|it| it.connection == index && it.content == Content::Online);
     let online_at = online.and_then(|online| received.times[online].first());
-    let mut absences = incidents.absences(connection.opened_at, connecting_until);
+    let mut absences = incidents.outages_and_planned_stops(connection.opened_at, connecting_until);
     let is_late_copy_possible = absences.any(|it| it.start > connection.opened_at);
     match online_at {
         Some(online_at) if !is_late_copy_possible => times.partition_point(|at| at <= online_at),
@@ -141,14 +143,18 @@ fn copies_of_failed_relays(
 }
 
 /// Returns the first "online" message of a later connection that arrived before a will.
-fn earlier_online(records: &Records, received: &Received, will: usize) -> Option<usize> {
+fn online_message_before_will(
+    records: &Records,
+    received: &Received,
+    will: usize,
+) -> Option<usize> {
     let position = received.order.iter().position(|number| *number == will)?;
     let mut before = received.order[..position].iter().copied();
-    before.find(|number| is_later_online(records, *number, will))
+    before.find(|number| is_online_message_of_later_connection(records, *number, will))
 }
 
 /// Returns whether a message is the "online" message of a later connection than the one with this will.
-fn is_later_online(records: &Records, number: usize, will: usize) -> bool {
+fn is_online_message_of_later_connection(records: &Records, number: usize, will: usize) -> bool {
     let message = &records.messages[number];
     message.content == Content::Online
         && message.connection > records.messages[will].connection
@@ -163,7 +169,7 @@ struct EndedConnection<'a> {
 
 impl EndedConnection<'_> {
     /// Returns the time by which all nodes must have the will, if its node has no outage.
-    fn safe_at(&self) -> SimTime {
+    fn delivery_deadline(&self) -> SimTime {
         if self.connection.is_left_open {
             SimTime::MAX
         } else {
@@ -185,7 +191,7 @@ impl EndedConnection<'_> {
     /// affected too.
     fn may_be_lost(&self) -> bool {
         let (owner, incidents) = (self.connection.owner, self.incidents);
-        let mut outages = incidents.outages(self.connection.opened_at, self.safe_at());
+        let mut outages = incidents.outages(self.connection.opened_at, self.delivery_deadline());
         let has_second_outage = outages.any(|outage| {
             // A node that is cut off cannot replace a backup, although it still has a lease.
             let faults = incidents.during(outage.start, outage.start);
@@ -280,13 +286,15 @@ impl EndedConnection<'_> {
         // A stopping node closes its connections only after it has published their wills and moved its store.
         let mut stops = self
             .incidents
-            .absences(self.end.at.saturating_sub(GRACE_TIME), self.end.at);
+            .outages_and_planned_stops(self.end.at.saturating_sub(GRACE_TIME), self.end.at);
         let is_closed_by_stop = self.end.how == Ending::Closed
             && stops
                 .any(|it| it.kind == IncidentKind::Stopping && it.node == self.connection.owner);
         // A relayed attempt can end on the node with the session long before the relaying node refuses the client.
         let published_at = first_delivery.filter(|_| !self.connection.is_accepted());
-        let mut outages = self.incidents.absences(self.end.at, online_delivery);
+        let mut outages = self
+            .incidents
+            .outages_and_planned_stops(self.end.at, online_delivery);
         is_closed_by_stop
             || outages.any(|outage| {
                 if self.connection.may_be_owned_by(outage.node) {

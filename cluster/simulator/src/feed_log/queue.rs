@@ -11,7 +11,11 @@ impl FeedLog {
     ///
     /// # Errors
     /// Nobody has published the job.
-    pub fn lent(&mut self, number: u64, now: SimTime) -> Result<bool, Violation> {
+    pub fn record_delivery_to_worker(
+        &mut self,
+        number: u64,
+        now: SimTime,
+    ) -> Result<bool, Violation> {
         self.event_count += 1;
         let (event, job) = (self.event_count, self.job_mut(number)?);
         job.delivered_in.get_or_insert(event);
@@ -30,7 +34,7 @@ impl FeedLog {
     /// Checks the queue after the workers have had time for all jobs.
     pub fn check_queue(&self, report: &QueueReport, has_faults: bool) -> Result<(), Violation> {
         self.check_order(report)?;
-        for (number, job) in self.promised() {
+        for (number, job) in self.guaranteed_jobs() {
             let letters = report.dead_letters.iter().filter(|it| **it == number);
             let letters = letters.count();
             if letters == 0 && job.finished_in.is_none() && !job.is_poison {
@@ -62,7 +66,7 @@ impl FeedLog {
     /// Checks that each job was first delivered after the previous one with its key was finished.
     fn check_order(&self, report: &QueueReport) -> Result<(), Violation> {
         let mut finished = BTreeMap::<u64, Vec<(u64, u64)>>::new();
-        for (number, job) in self.promised() {
+        for (number, job) in self.guaranteed_jobs() {
             let earlier = finished.entry(job.key).or_default();
             let mut ahead = (earlier.iter())
                 .filter(|(before, _)| number >= self.jobs[*before as usize].overtaken_below);
@@ -105,7 +109,7 @@ mod tests {
             log.interrupted(interrupted);
             for job in [second, first] {
                 log.acknowledged(job, SimTime::ZERO);
-                assert!(log.lent(job, SimTime::ZERO).is_ok());
+                assert!(log.record_delivery_to_worker(job, SimTime::ZERO).is_ok());
                 log.finished(job, SimTime::ZERO);
             }
             let report = QueueReport {

@@ -66,7 +66,7 @@ impl FeedLog {
     /// Checks the stream after the readers have had time for all jobs.
     pub fn check_stream(&self) -> Result<(), Violation> {
         for (reader, log) in &self.readers {
-            let mut numbers = self.promised().map(|(number, _)| number);
+            let mut numbers = self.guaranteed_jobs().map(|(number, _)| number);
             if let Some(number) = numbers.find(|number| !log.jobs.contains(number)) {
                 return Err(ViolationKind::StreamGap.because(format!(
                     "job {number} was acknowledged, but {reader} did not get it"

@@ -50,7 +50,7 @@ pub async fn receive_replica(
             bug: machine.environment.bug,
         };
         if machine.environment.settings.has_bad_hardware {
-            replica.forget_damaged()?;
+            replica.treat_damaged_files_as_empty()?;
         }
         machine
             .transfers

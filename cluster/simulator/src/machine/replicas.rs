@@ -49,7 +49,7 @@ impl ReplicaDisk {
 
     /// Treats damaged and missing files as empty when repeated bytes are counted. The stream may send such files completely,
     /// even while a scrub repairs them.
-    pub fn forget_damaged(&self) -> io::Result<()> {
+    pub fn treat_damaged_files_as_empty(&self) -> io::Result<()> {
         let newest = segment_numbers(&self.disk)?.pop().unwrap_or(0);
         for segment in 1..=newest {
             if !is_segment_intact(&self.disk, segment)? {

@@ -205,7 +205,7 @@ impl NetworkState {
         };
         let (at, link) = (*last, from.link);
         self.trace.add(&at.as_micros().to_le_bytes());
-        self.trace.add_start(&frame);
+        self.trace.add_length_and_prefix(&frame);
         let start = &frame[..frame.len().min(LOGGED_FRAME_BYTES)];
         tracing::trace!(?now, to = %direction.1, ?channel, stream, "frame {}", start.escape_ascii());
         let event = Event::Frame {
@@ -281,7 +281,7 @@ impl NetworkState {
         bytes: Bytes,
     ) {
         if self.direction_state(direction).link == link {
-            self.trace.add_start(&bytes);
+            self.trace.add_length_and_prefix(&bytes);
             let pipe = pipe.clone();
             let bulk_bytes = pipe.is_bulk.then_some(bytes.len());
             self.schedule_in_order(direction, bulk_bytes, |direction| Event::Bytes {

@@ -6,7 +6,7 @@ use dunlin_log::{DiskSample, SLOW_OPERATION, StallDetector};
 use dunlin_node::Node;
 
 /// The shortest lease, so that stalls are frequent.
-const TOLERANCE: Duration = Duration::from_secs(3);
+const STALL_THRESHOLD: Duration = Duration::from_secs(3);
 
 pub struct DiskWatch {
     detector: StallDetector,
@@ -20,7 +20,7 @@ pub struct DiskWatch {
 impl DiskWatch {
     pub fn new() -> Self {
         DiskWatch {
-            detector: StallDetector::new(TOLERANCE),
+            detector: StallDetector::new(STALL_THRESHOLD),
             fast_at: Duration::ZERO,
             next_sample: Duration::ZERO,
             sample: DiskSample::Unknown,

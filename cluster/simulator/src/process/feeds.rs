@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout};
 
 use super::broker::{Broker, Role};
 use crate::bug::Bug;
-use crate::feed_log::{JOBS, MAX_DELIVERIES, QueueReport};
+use crate::feed_log::{JOBS_FILTER, MAX_DELIVERIES, QueueReport};
 
 /// Maximum time for which a starting node waits for its queues and streams, as in the server.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -89,7 +89,7 @@ fn catalog(max_age: Option<Duration>, bug: Option<Bug>) -> Catalog {
     let declare = |(kind, settings)| {
         let definition = Definition {
             id: id(kind),
-            topics: vec![SubscriptionBuf::new(JOBS).expect("the filter is valid")],
+            topics: vec![SubscriptionBuf::new(JOBS_FILTER).expect("the filter is valid")],
             settings,
         };
         (id(kind), Arc::new(definition))

@@ -11,18 +11,18 @@ use super::broker::Broker;
 use crate::bug::Bug;
 
 /// Values of `cluster.move_after`, of which each process picks one. Most are shorter than a connection usually lasts.
-const STAY_MS: [u64; 4] = [0, 300, 2_000, 60_000];
+const MOVE_AFTER_CHOICES_MS: [u64; 4] = [0, 300, 2_000, 60_000];
 
 /// Moves sessions to this node for as long as it runs.
 pub async fn take_sessions(broker: Rc<Broker>) {
-    let pick = broker.machine.environment.random() as usize % STAY_MS.len();
+    let pick = broker.machine.environment.random() as usize % MOVE_AFTER_CHOICES_MS.len();
     let (node, dispatch) = (broker.node.clone(), broker.dispatch.clone());
     let environment = broker.machine.environment.clone();
     let stay = move || {
         environment
             .moves_sessions
             .get()
-            .then(|| Duration::from_millis(STAY_MS[pick]))
+            .then(|| Duration::from_millis(MOVE_AFTER_CHOICES_MS[pick]))
     };
     follow_clients(node, dispatch, stay, move |session| {
         prepare(&broker, session)

@@ -22,10 +22,10 @@ pub async fn run(broker: Rc<Broker>) {
         if broker.role == Role::Node {
             let stores = Vec::from_iter(broker.machine.data.borrow().replicas.keys().copied());
             for store in stores {
-                report(check_replica(&broker, store).await);
+                log_scrub_error(check_replica(&broker, store).await);
             }
         }
-        report(check_store(&broker));
+        log_scrub_error(check_store(&broker));
         let metadata = broker
             .machine
             .data
@@ -33,7 +33,7 @@ pub async fn run(broker: Rc<Broker>) {
             .of(broker.node.id())
             .metadata
             .clone();
-        report(
+        log_scrub_error(
             broker
                 .node
                 .scrubber()
@@ -79,7 +79,7 @@ fn check_store(broker: &Broker) -> io::Result<()> {
     Ok(())
 }
 
-fn report(result: io::Result<()>) {
+fn log_scrub_error(result: io::Result<()>) {
     if let Err(error) = result {
         tracing::warn!(%error, "cannot scrub a log, trying again in the next pass");
     }

@@ -108,7 +108,7 @@ async fn serve_until_stopped(broker: &Rc<Broker>) {
     broker.has_started.set(true);
     serve_other_nodes(broker);
     if broker.machine.environment.settings.has_bad_hardware {
-        guard_against_hardware(broker);
+        spawn_hardware_fault_tasks(broker);
     }
     let failback = async {
         let Role::Instance(min_run_time) = broker.role else {
@@ -157,7 +157,7 @@ async fn wait_for_failover(broker: &Broker) {
 }
 
 /// Starts the tasks that only matter with wrong clocks and damaged files.
-fn guard_against_hardware(broker: &Rc<Broker>) {
+fn spawn_hardware_fault_tasks(broker: &Rc<Broker>) {
     if let Some(store) = &broker.store {
         spawn_local(clock::save(broker.clocks.get(), store.clone()));
     }

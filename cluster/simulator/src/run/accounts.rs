@@ -25,10 +25,10 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const MAX_DIFFERENCE_TIME: Duration = Duration::from_secs(5);
 
 /// Part of the queue of a clean session that its tenant isn't charged for.
-const FREE_BUFFER_BYTES: usize = 64 << 10;
+const UNCHARGED_QUEUE_BYTES: usize = 64 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Figure {
+enum UsageMetric {
     Sessions,
     QueuedBytes,
     StreamBytes,
@@ -40,14 +40,14 @@ enum Figure {
 }
 
 /// Value of each figure of each tenant on one node.
-type Figures = BTreeMap<(String, Figure), u64>;
+type UsageMetrics = BTreeMap<(String, UsageMetric), u64>;
 
 /// Amount by which a figure exceeds the real size.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Difference {
     node: NodeIndex,
     tenant: String,
-    figure: Figure,
+    figure: UsageMetric,
     excess: i64,
 }
 
@@ -101,42 +101,42 @@ impl Difference {
     }
 }
 
-impl Figure {
-    const ALL: [Figure; 8] = [
-        Figure::Sessions,
-        Figure::QueuedBytes,
-        Figure::StreamBytes,
-        Figure::BufferedBytes,
-        Figure::RetainedMessages,
-        Figure::RetainedBytes,
-        Figure::States,
-        Figure::StateBytes,
+impl UsageMetric {
+    const ALL: [UsageMetric; 8] = [
+        UsageMetric::Sessions,
+        UsageMetric::QueuedBytes,
+        UsageMetric::StreamBytes,
+        UsageMetric::BufferedBytes,
+        UsageMetric::RetainedMessages,
+        UsageMetric::RetainedBytes,
+        UsageMetric::States,
+        UsageMetric::StateBytes,
     ];
 
     fn read(self, account: &TenantAccount) -> u64 {
         match self {
-            Figure::Sessions => account.sessions.get(),
-            Figure::QueuedBytes => account.queued_bytes.get(),
-            Figure::StreamBytes => account.stream_bytes.get(),
-            Figure::BufferedBytes => account.buffered_bytes.get(),
-            Figure::RetainedMessages => account.retained_messages.get(),
-            Figure::RetainedBytes => account.retained_bytes.get(),
-            Figure::States => account.states.get(),
-            Figure::StateBytes => account.state_bytes.get(),
+            UsageMetric::Sessions => account.sessions.get(),
+            UsageMetric::QueuedBytes => account.queued_bytes.get(),
+            UsageMetric::StreamBytes => account.stream_bytes.get(),
+            UsageMetric::BufferedBytes => account.buffered_bytes.get(),
+            UsageMetric::RetainedMessages => account.retained_messages.get(),
+            UsageMetric::RetainedBytes => account.retained_bytes.get(),
+            UsageMetric::States => account.states.get(),
+            UsageMetric::StateBytes => account.state_bytes.get(),
         }
     }
 
     /// Returns the name under which the statistics count the comparisons of values above 0.
     fn name(self) -> &'static str {
         match self {
-            Figure::Sessions => "accounts compared: sessions",
-            Figure::QueuedBytes => "accounts compared: queues",
-            Figure::StreamBytes => "accounts compared: streams",
-            Figure::BufferedBytes => "accounts compared: buffers",
-            Figure::RetainedMessages | Figure::RetainedBytes => {
+            UsageMetric::Sessions => "accounts compared: sessions",
+            UsageMetric::QueuedBytes => "accounts compared: queues",
+            UsageMetric::StreamBytes => "accounts compared: streams",
+            UsageMetric::BufferedBytes => "accounts compared: buffers",
+            UsageMetric::RetainedMessages | UsageMetric::RetainedBytes => {
                 "accounts compared: retained messages"
             }
-            Figure::States | Figure::StateBytes => "accounts compared: states",
+            UsageMetric::States | UsageMetric::StateBytes => "accounts compared: states",
         }
     }
 }
@@ -154,15 +154,15 @@ fn differences(cluster: &Cluster, counts: &mut EventCounts) -> Vec<Difference> {
             counts.add("accounts skipped for unreadable pages");
             continue;
         };
-        let mut charged = Figures::new();
+        let mut charged = UsageMetrics::new();
         for (name, account) in process.router.tenants().all() {
             charged.extend(
-                Figure::ALL.map(|figure| ((name.to_string(), figure), figure.read(&account))),
+                UsageMetric::ALL.map(|figure| ((name.to_string(), figure), figure.read(&account))),
             );
         }
         let only_real = real.keys().filter(|key| !charged.contains_key(*key));
         for key in charged.keys().chain(only_real) {
-            let value = |figures: &Figures| figures.get(key).copied().unwrap_or(0) as i64;
+            let value = |figures: &UsageMetrics| figures.get(key).copied().unwrap_or(0) as i64;
             let (tenant, figure) = key.clone();
             if value(&real) > 0 {
                 counts.add(figure.name());
@@ -182,8 +182,8 @@ fn differences(cluster: &Cluster, counts: &mut EventCounts) -> Vec<Difference> {
 }
 
 /// Returns the real sizes on a node, or `None` if some page can't be read now.
-fn measure(process: &Process) -> Option<Figures> {
-    let mut figures = Figures::new();
+fn measure(process: &Process) -> Option<UsageMetrics> {
+    let mut figures = UsageMetrics::new();
     let mut add = |name: &str, figure, amount: usize| {
         if let Some(tenant) = tenant::of(name) {
             *figures.entry((tenant.into(), figure)).or_default() += amount as u64;
@@ -193,21 +193,21 @@ fn measure(process: &Process) -> Option<Figures> {
         let client_id = &*session.client_id;
         if is_feed_client_id(client_id) {
             let figure = if client_id.starts_with(STREAM_CLIENT_ID_PREFIX) {
-                Figure::StreamBytes
+                UsageMetric::StreamBytes
             } else {
-                Figure::QueuedBytes
+                UsageMetric::QueuedBytes
             };
             for message in process.read_queue(&session)? {
                 add(message.topic(), figure, message.memory_bytes());
             }
         } else if !session.is_stored() {
-            let bytes = session.queued_bytes().saturating_sub(FREE_BUFFER_BYTES);
-            add(client_id, Figure::BufferedBytes, bytes);
+            let bytes = session.queued_bytes().saturating_sub(UNCHARGED_QUEUE_BYTES);
+            add(client_id, UsageMetric::BufferedBytes, bytes);
         } else if tenant::of(client_id).is_some() {
-            add(client_id, Figure::Sessions, 1);
+            add(client_id, UsageMetric::Sessions, 1);
             add(
                 client_id,
-                Figure::QueuedBytes,
+                UsageMetric::QueuedBytes,
                 unsent_bytes(process, &session)?,
             );
         }
@@ -219,9 +219,9 @@ fn measure(process: &Process) -> Option<Figures> {
     {
         let topic = message.topic();
         let [count, bytes] = if tenant::local(topic).starts_with("$SYS/clients/") {
-            [Figure::States, Figure::StateBytes]
+            [UsageMetric::States, UsageMetric::StateBytes]
         } else {
-            [Figure::RetainedMessages, Figure::RetainedBytes]
+            [UsageMetric::RetainedMessages, UsageMetric::RetainedBytes]
         };
         add(topic, count, 1);
         add(topic, bytes, message.memory_bytes());

@@ -6,7 +6,7 @@ use std::time::Duration;
 use dunlin_codec::Qos;
 use tokio::io::DuplexStream;
 
-use crate::checker::{Retain, SHARED, SHARED_TOPIC, SessionIndex};
+use crate::checker::{Retain, SHARED_FILTER, SHARED_TOPIC, SessionIndex};
 use crate::client::{Client, ClientEvent, SavedSession, read_available};
 use crate::incidents::{MachineIndex, NodeIndex};
 use crate::run::faults::Faults;
@@ -18,7 +18,7 @@ use crate::violation::{Violation, ViolationKind};
 const MAX_CLIENTS: usize = 12;
 
 pub const TOPICS: [&str; 5] = ["a", "b/x", "b/y", "c", SHARED_TOPIC];
-const FILTERS: [&str; 7] = ["a", "b/x", "b/+", "#", "c", "b/#", SHARED];
+const FILTERS: [&str; 7] = ["a", "b/x", "b/+", "#", "c", "b/#", SHARED_FILTER];
 const QOS: [Qos; 3] = [Qos::AtMostOnce, Qos::AtLeastOnce, Qos::ExactlyOnce];
 const RETAIN: [Retain; 8] = {
     let mut all = [Retain::No; 8];
@@ -267,7 +267,7 @@ impl Clients {
                     // Members of the shared subscription don't subscribe with QoS 0, because QoS 0 messages may be lost
                     // if a member leaves.
                     let qos = match filter {
-                        SHARED => qos.max(Qos::AtLeastOnce),
+                        SHARED_FILTER => qos.max(Qos::AtLeastOnce),
                         _ => qos,
                     };
                     world.checker.subscribing(session, filter, qos);
@@ -416,7 +416,7 @@ impl Clients {
         self.abandoned.retain_mut(|connection| {
             world
                 .checker
-                .still_open(connection.session, world.cluster.now);
+                .record_possibly_still_open(connection.session, world.cluster.now);
             read_available(&mut connection.stream, &mut Vec::new(), Waker::noop())
         });
     }

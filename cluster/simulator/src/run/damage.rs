@@ -30,7 +30,7 @@ pub struct DiskDamage {
 }
 
 /// A byte in a file of a log.
-struct Place {
+struct FilePosition {
     name: String,
     offset: u64,
     /// Content of the file without its preallocated space.
@@ -84,9 +84,9 @@ impl DiskDamage {
         if is_running && !are_equal {
             return None;
         }
-        let place = Place::random(&copy_on(cluster, machine, log)?, rng)?;
-        if could_hit_only_copy(cluster, (machine, log), &place, kind)
-            || could_hit_only_current_end(cluster, (machine, log), &place)
+        let place = FilePosition::random(&copy_on(cluster, machine, log)?, rng)?;
+        if could_damage_only_copy(cluster, (machine, log), &place, kind)
+            || could_damage_unreplicated_log_end(cluster, (machine, log), &place)
         {
             return None;
         }
@@ -110,7 +110,7 @@ impl DiskDamage {
             && log != LogId::Metadata
             && other != machine
         {
-            let second = Place::random(&copy_on(cluster, other, log)?, rng)?;
+            let second = FilePosition::random(&copy_on(cluster, other, log)?, rng)?;
             if second.is_apart_from(&place) {
                 damage(cluster, (other, log), &second, second.damage(kind, rng));
                 checker.counts.add("damaged second copies");
@@ -194,10 +194,10 @@ fn has_other_copy(cluster: &Cluster, voters: usize, machine: MachineIndex, log: 
 
 /// Returns whether the damage concerns data that a running owner has not acknowledged yet. If its replica fails too, the
 /// owner may acknowledge that data without an intact copy.
-fn could_hit_only_copy(
+fn could_damage_only_copy(
     cluster: &Cluster,
     (machine, log): (MachineIndex, LogId),
-    place: &Place,
+    place: &FilePosition,
     kind: DamageKind,
 ) -> bool {
     let process = cluster.nodes[machine].process.as_ref();
@@ -219,10 +219,10 @@ fn could_hit_only_copy(
 /// Returns whether the damage concerns the end of the log of a stopped owner whose replica is about to be declared outdated.
 /// In that case, no node can know that the replica has all acknowledged data, so the correct behaviour of the owner is to
 /// wait for the operator's decision.
-fn could_hit_only_current_end(
+fn could_damage_unreplicated_log_end(
     cluster: &Cluster,
     (machine, log): (MachineIndex, LogId),
-    place: &Place,
+    place: &FilePosition,
 ) -> bool {
     let LogId::Store(store) = log else {
         return false;
@@ -246,7 +246,7 @@ fn could_hit_only_current_end(
 fn damage(
     cluster: &mut Cluster,
     (machine, log): (MachineIndex, LogId),
-    place: &Place,
+    place: &FilePosition,
     damage: FileDamage,
 ) {
     let disk = copy_on(cluster, machine, log).expect("the place is in this copy");
@@ -262,7 +262,7 @@ fn damage(
     });
 }
 
-impl Place {
+impl FilePosition {
     /// Chooses a place, often a header or the end of the log. Returns `None` if it has chosen a file without data.
     fn random(disk: &FaultyDisk, rng: &mut Rng) -> Option<Self> {
         let names = disk.snapshot().list().ok()?;
@@ -278,7 +278,7 @@ impl Place {
             1 => bytes - 1 - margin,
             _ => rng.below(bytes),
         };
-        Some(Place {
+        Some(FilePosition {
             name,
             offset,
             content,
@@ -286,7 +286,7 @@ impl Place {
     }
 
     /// Returns whether two places are in different blocks of segments, so that each copy has what the other one lacks.
-    fn is_apart_from(&self, other: &Place) -> bool {
+    fn is_apart_from(&self, other: &FilePosition) -> bool {
         let is_same_block =
             self.name == other.name && self.offset / BLOCK_BYTES == other.offset / BLOCK_BYTES;
         is_segment(&self.name) && is_segment(&other.name) && !is_same_block

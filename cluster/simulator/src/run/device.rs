@@ -17,9 +17,9 @@ use crate::violation::Violation;
 
 const QOS: [Qos; 2] = [Qos::AtLeastOnce, Qos::ExactlyOnce];
 /// Milliseconds for which a device waits for CONNACK before it tries another node.
-const CONNECT_TIMEOUTS: [u64; 6] = [1, 100, 500, 2_000, 2_000, 30_000];
+const CONNECT_TIMEOUTS_MS: [u64; 6] = [1, 100, 500, 2_000, 2_000, 30_000];
 /// Milliseconds between the end of a connection and the next attempt.
-const PAUSES: [u64; 6] = [0, 0, 0, 100, 2_000, 12_000];
+const RECONNECT_DELAYS_MS: [u64; 6] = [0, 0, 0, 100, 2_000, 12_000];
 /// Time for which a device waits for the broker to close the connection after DISCONNECT.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -106,9 +106,9 @@ impl Device {
             State::Offline | State::Closing(..) => self.state = State::Offline,
         }
         let timeout = if is_impatient {
-            world.rng.pick(&CONNECT_TIMEOUTS)
+            world.rng.pick(&CONNECT_TIMEOUTS_MS)
         } else {
-            CONNECT_TIMEOUTS[CONNECT_TIMEOUTS.len() - 1]
+            CONNECT_TIMEOUTS_MS[CONNECT_TIMEOUTS_MS.len() - 1]
         };
         self.connect(world, Duration::from_millis(timeout));
     }
@@ -200,7 +200,7 @@ impl Device {
             self.deadline = now + CLOSE_TIMEOUT;
             return None;
         }
-        self.deadline = now + Duration::from_millis(world.rng.pick(&PAUSES));
+        self.deadline = now + Duration::from_millis(world.rng.pick(&RECONNECT_DELAYS_MS));
         Some(stream)
     }
 
@@ -225,7 +225,7 @@ impl Device {
                 let node = world.devices.connection(index).node;
                 let process = world.cluster.nodes[node].process.as_ref();
                 if client.is_connected() && process.is_some_and(|it| it.serves(&self.client_id)) {
-                    world.devices.unrelayed(index);
+                    world.devices.record_not_relayed(index);
                 }
                 let has_progress = world.poll_client(node, client, &mut events);
                 for event in events {
@@ -258,7 +258,9 @@ impl Device {
                 accepted: true,
             } => world.devices.acknowledged(number, world.cluster.now),
             ClientEvent::Disconnected(ReasonCode::SessionTakenOver) => {
-                world.violations.add(world.devices.taken_over(index));
+                world
+                    .violations
+                    .add(world.devices.takeover_violation(index));
             }
             ClientEvent::Closed => drop(self.end(world, Ending::Closed)),
             _ => {}

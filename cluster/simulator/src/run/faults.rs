@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::cluster::LogId;
-use crate::environment::Step;
+use crate::environment::StoreMoveStep;
 use crate::incidents::MachineIndex;
 use crate::machine::{ClockError, DISK_RESERVE_BYTES};
 use crate::rng::Rng;
@@ -15,7 +15,7 @@ use crate::session_stores::Loss;
 use crate::time::SimTime;
 
 /// Steps after which a store continues from an outdated copy.
-const OUTDATED_STEPS: [&str; 2] = [
+const STEPS_USING_OUTDATED_COPY: [&str; 2] = [
     "outdated replicas trimmed",
     "stores returned without catching up",
 ];
@@ -199,16 +199,16 @@ impl Faults {
     }
 
     /// Counts the steps in moves of stores that have begun, and sometimes injects a fault into a machine that takes part.
-    pub fn aim_at_steps(&mut self, world: &mut World) {
+    pub fn inject_during_store_moves(&mut self, world: &mut World) {
         let now = world.cluster.now;
-        for Step {
+        for StoreMoveStep {
             name,
             machine,
             store,
         } in world.cluster.environment.steps.take()
         {
             world.checker.counts.add(name);
-            if OUTDATED_STEPS.contains(&name) {
+            if STEPS_USING_OUTDATED_COPY.contains(&name) {
                 let since = world.cluster.incidents.unsettled_since(now);
                 world.roll_back(Loss::PacketIds, &[store], since);
             }
@@ -374,7 +374,7 @@ impl Faults {
     }
 
     /// Sometimes copies a data directory, if the run rolls them back.
-    pub fn prepare(&mut self, world: &mut World) {
+    pub fn maybe_back_up_data_directory(&mut self, world: &mut World) {
         let rollback = Fault::Damage(DamageKind::RolledBackDirectory);
         if self.are_enabled && self.mix.contains(&rollback) && world.rng.one_in(6) {
             let machine = world.random_machine();

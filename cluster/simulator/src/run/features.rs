@@ -14,9 +14,9 @@ use crate::rng::Rng;
 use crate::run::world::World;
 use crate::violation::Violation;
 use backups::Backups;
-use hogs::Hogs;
-use modest_tenant::ModestTenant;
-use pair::Pair;
+use hogs::BudgetFillingClients;
+use modest_tenant::TenantWithinQuota;
+use pair::PublisherSubscriberPair;
 use presence::Presence;
 use removals::Removals;
 use workload::Workload;
@@ -34,12 +34,14 @@ impl Workloads {
             all.push(Box::new(Presence::new()));
         }
         if features.has_quotas {
-            all.push(Box::new(Pair::of_tenant(0)));
-            all.push(Box::new(ModestTenant::new()));
-            all.push(Box::new(Hogs::new(&mut Rng::new(seed.rotate_left(36)))));
+            all.push(Box::new(PublisherSubscriberPair::of_tenant(0)));
+            all.push(Box::new(TenantWithinQuota::new()));
+            all.push(Box::new(BudgetFillingClients::new(&mut Rng::new(
+                seed.rotate_left(36),
+            ))));
         } else if features.has_tenants {
             for index in 0..TENANTS.len() {
-                all.push(Box::new(Pair::of_tenant(index)));
+                all.push(Box::new(PublisherSubscriberPair::of_tenant(index)));
             }
         }
         if features.has_backups {

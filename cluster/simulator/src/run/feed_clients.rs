@@ -15,7 +15,7 @@ use crate::time::SimTime;
 use crate::violation::Violation;
 
 /// Number of keys of each publisher.
-const KEYS: u64 = 3;
+const KEYS_PER_PUBLISHER: u64 = 3;
 /// Time between two connections of a client. Without faults, the broker has handled the end of the first one by then.
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 
@@ -156,7 +156,7 @@ impl FeedClient {
                 }
                 (&ClientEvent::Job { number, ack }, _) => {
                     world.checker.counts.add("jobs delivered to workers");
-                    let is_poison = world.feeds.lent(number, now)?;
+                    let is_poison = world.feeds.record_delivery_to_worker(number, now)?;
                     self.unanswered.push_back((number, is_poison, ack));
                 }
                 (&ClientEvent::Replayed { number, offset }, _) => {
@@ -204,7 +204,7 @@ impl FeedClient {
             return;
         };
         for _ in 0..=world.rng.below(3) {
-            let key = qos as u64 * KEYS + world.rng.below(KEYS);
+            let key = qos as u64 * KEYS_PER_PUBLISHER + world.rng.below(KEYS_PER_PUBLISHER);
             let is_poison = world.rng.one_in(12);
             let number = world.feeds.publishing(self.client_id, key, qos, is_poison);
             let features = world.cluster.environment.settings.features;

@@ -13,7 +13,7 @@ const HOUR_MS: i64 = 3_600_000;
 const DAY_MS: i64 = 24 * HOUR_MS;
 
 /// Errors of a system clock. The first one sets it to 1970.
-const STEPS_MS: [i64; 8] = [
+const CLOCK_ERRORS_MS: [i64; 8] = [
     -START_TIME.0.cast_signed(),
     -30 * DAY_MS,
     -2 * HOUR_MS,
@@ -28,7 +28,7 @@ const STEPS_MS: [i64; 8] = [
 pub fn slow_down_disks(world: &mut World, machine: MachineIndex) -> Range<MachineIndex> {
     world.checker.counts.add("slow disks");
     let time = Duration::from_millis(world.rng.pick(&[100, 500, 2_000, 5_000]));
-    let machines = one_or_all(world, machine);
+    let machines = choose_affected_machines(world, machine);
     for machine in machines.clone() {
         world.cluster.set_sync_time(machine, time);
     }
@@ -47,12 +47,12 @@ pub fn set_wrong_clocks(
     };
     if fault == Fault::ClockStep {
         world.checker.counts.add("clock steps");
-        error.step_ms = world.rng.pick(&STEPS_MS);
+        error.step_ms = world.rng.pick(&CLOCK_ERRORS_MS);
     } else {
         world.checker.counts.add("drifting clocks");
         error.drift_ms_per_second = world.rng.pick(&[-100, -10, 10, 100]);
     }
-    let machines = one_or_all(world, machine);
+    let machines = choose_affected_machines(world, machine);
     for machine in machines.clone() {
         world.cluster.set_clock_error(machine, error);
     }
@@ -60,7 +60,7 @@ pub fn set_wrong_clocks(
 }
 
 /// Sometimes extends a fault to all machines, as shared storage or a wrong time server does.
-fn one_or_all(world: &mut World, machine: MachineIndex) -> Range<MachineIndex> {
+fn choose_affected_machines(world: &mut World, machine: MachineIndex) -> Range<MachineIndex> {
     if world.rng.one_in(4) {
         0..world.cluster.machines.len()
     } else {

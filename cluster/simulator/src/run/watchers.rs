@@ -6,7 +6,7 @@ use dunlin_codec::Qos;
 
 use crate::client::{Client, ClientEvent, SavedSession};
 use crate::incidents::MachineIndex;
-use crate::run::world::{WATCHERS, World};
+use crate::run::world::{WATCHER_COUNT, World};
 use crate::time::SimTime;
 use crate::violation::Violation;
 
@@ -17,7 +17,7 @@ const FILTER: &str = "$device/#";
 const RECONNECT_DELAY: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
-pub struct Watchers([Watcher; WATCHERS]);
+pub struct Watchers([Watcher; WATCHER_COUNT]);
 
 #[derive(Default)]
 struct Watcher {

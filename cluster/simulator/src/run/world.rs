@@ -7,7 +7,7 @@ use dunlin_meta::StoreId;
 
 use crate::checker::Checker;
 use crate::client::{Client, ClientEvent};
-use crate::cluster::{Cluster, Damage};
+use crate::cluster::{Cluster, MachineLossEffect};
 use crate::counts::Trace;
 use crate::device_log::DeviceLog;
 use crate::feed_log::FeedLog;
@@ -18,7 +18,7 @@ use crate::session_stores::{ClientIds, Loss, Rollback, SessionStores};
 use crate::time::SimTime;
 use crate::violation::{Violation, ViolationKind, Violations};
 
-pub const WATCHERS: usize = 2;
+pub const WATCHER_COUNT: usize = 2;
 
 pub struct World {
     pub cluster: Cluster,
@@ -34,7 +34,7 @@ pub struct World {
     /// Number of machines that may join the cluster. The other machines join later or never.
     pub max_members: usize,
     /// When each watcher received its SUBACK. `SimTime::MAX` before.
-    pub watchers_subscribed_at: [SimTime; WATCHERS],
+    pub watchers_subscribed_at: [SimTime; WATCHER_COUNT],
     /// When each persistent session received its first CONNACK.
     pub sessions_begun_at: BTreeMap<String, SimTime>,
     /// Persistent sessions that began too late to be in an outdated replica that is promoted.
@@ -89,7 +89,7 @@ impl World {
             self.locate_sessions();
         }
         if is_persistent {
-            self.check_holding(client_id, node, event);
+            self.check_connect_during_planned_stop(client_id, node, event);
             if *event == ClientEvent::SessionLost {
                 self.sessions_begun_at.remove(client_id);
             } else if *event == ClientEvent::Connected {
@@ -123,13 +123,20 @@ impl World {
     }
 
     /// Checks the response to the CONNECT of a persistent session during a planned stop.
-    fn check_holding(&mut self, client_id: &str, node: MachineIndex, event: &ClientEvent) {
+    fn check_connect_during_planned_stop(
+        &mut self,
+        client_id: &str,
+        node: MachineIndex,
+        event: &ClientEvent,
+    ) {
         let cluster = &self.cluster;
         let min_copies = cluster.environment.settings.replication.min_copies;
         let held_at = |node| {
-            cluster
-                .copies
-                .last_below(cluster.store_of(node)?, min_copies, cluster.now)
+            cluster.copies.last_time_with_fewer_copies(
+                cluster.store_of(node)?,
+                min_copies,
+                cluster.now,
+            )
         };
         if let (Some(stop), ClientEvent::Refused { waited }) = (&cluster.planned_stop, event)
             && let Err(violation) = stop.check_refusal(
@@ -147,15 +154,15 @@ impl World {
 
     /// Destroys a machine with all its data, unless the guarantees make no promise for that case. Returns whether it did.
     pub fn lose_machine(&mut self, machine: MachineIndex) -> bool {
-        let damage = self.cluster.damage_without(machine);
+        let damage = self.cluster.effect_of_losing(machine);
         match damage {
-            Damage::Fatal => return false,
+            MachineLossEffect::Fatal => return false,
             // `damage` still counts the vote and the copies of the node that is being removed, so it may be too optimistic.
             _ if self.leaving.is_some() => return false,
             // Nothing is acknowledged without a current replica, so the outdated one lacks nothing.
-            Damage::ChangesSince(_)
+            MachineLossEffect::ChangesSince(_)
                 if self.cluster.environment.settings.replication.min_copies > 1 => {}
-            Damage::ChangesSince(degraded_at) => {
+            MachineLossEffect::ChangesSince(degraded_at) => {
                 // The store also acknowledges older messages that other nodes have queued for it.
                 let since = self.cluster.incidents.unsettled_since(degraded_at);
                 if self.watchers_subscribed_at.iter().any(|at| *at >= since) {
@@ -164,13 +171,13 @@ impl World {
                 let stores = self
                     .cluster
                     .copies
-                    .only_on(self.cluster.nodes[machine].id());
+                    .stores_with_last_copy_on(self.cluster.nodes[machine].id());
                 self.roll_back(Loss::Changes, &stores, since);
             }
-            Damage::None => {}
+            MachineLossEffect::None => {}
         }
         self.checker.counts.add(match damage {
-            Damage::None => "machines lost",
+            MachineLossEffect::None => "machines lost",
             _ => "machines lost without a current replica",
         });
         // Queues and streams only move when their node is removed, so runs that have them remove the lost node more often
@@ -192,7 +199,7 @@ impl World {
         self.cluster.log(|| format!("{rollback:?}"));
         self.checker.roll_back(&rollback);
         self.devices
-            .roll_back(&rollback, WATCHERS, &self.cluster.incidents);
+            .roll_back(&rollback, WATCHER_COUNT, &self.cluster.incidents);
         self.feeds.roll_back(&rollback);
         for (client_id, begun_at) in &self.sessions_begun_at {
             if loss == Loss::Changes
@@ -235,7 +242,7 @@ impl World {
     pub fn join_machines(&mut self) {
         for node in 0..self.max_members {
             if self.cluster.can_join(node)
-                && let Some(via) = self.random_contact()
+                && let Some(via) = self.random_seed_machine()
             {
                 self.cluster.join(node, via);
             }
@@ -245,7 +252,7 @@ impl World {
     /// Returns a machine that a new machine can ask to add it to the cluster. Falls back to a node that is not ready: if a
     /// lost machine had the only other copy of a store with a torn log, it is possible that no node becomes ready until that
     /// machine is replaced.
-    fn random_contact(&mut self) -> Option<MachineIndex> {
+    fn random_seed_machine(&mut self) -> Option<MachineIndex> {
         self.random_ready_machine().or_else(|| {
             let cluster = &self.cluster;
             let is_copier = |node: &MachineIndex| {

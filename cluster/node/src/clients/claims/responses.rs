@@ -54,7 +54,7 @@ impl Claims {
                 as_of,
                 client_id,
                 ends_session,
-            } => self.insist(from, request, as_of, client_id, ends_session),
+            } => self.handle_contested(from, request, as_of, client_id, ends_session),
             ClaimFrame::End { request, client_id } if self.is_version_2() => {
                 let ends_session = true;
                 vec![(
@@ -80,13 +80,15 @@ impl Claims {
                 );
             }
             ClaimFrame::Yield { client_id } | ClaimFrame::Overruled { client_id }
-                if !self.obeys(from, &client_id) =>
+                if !self.accepts_yield_request(from, &client_id) =>
             {
                 return;
             }
             ClaimFrame::Overruled { client_id } => return self.queued.remove(&client_id),
             ClaimFrame::Yield { client_id } => {
-                let number = self.attaching.open_yield(client_id.as_str().into());
+                let number = self
+                    .attaching
+                    .record_yield_request(client_id.as_str().into());
                 return self.evict(
                     &client_id,
                     EvictionRequest::Yield {
@@ -98,7 +100,7 @@ impl Claims {
             ClaimFrame::Granted {
                 request,
                 is_takeover,
-            } => return self.granted(request, is_takeover),
+            } => return self.handle_granted(request, is_takeover),
             ClaimFrame::Redirect { request, node } => {
                 let request = self.requests.lock().remove(request);
                 return respond(request, ClaimOutcome::KeptBy(node));
@@ -111,7 +113,7 @@ impl Claims {
     /// Returns whether this process accepts a request of `node` to give up a client ID. The request may stem from a
     /// time when other members were up. Until this process is up, requests are meant for an earlier process of this
     /// node, whose wills are not published yet.
-    fn obeys(&self, node: NodeId, client_id: &str) -> bool {
+    fn accepts_yield_request(&self, node: NodeId, client_id: &str) -> bool {
         let members = self.members.load();
         members.id != LiveMembers::NO_ID
             && members.coordinator(client_id) == Some(node)
@@ -120,7 +122,7 @@ impl Claims {
 
     /// Handles a `Contested` response according to the `Contest` of the pending request: repeats the request, drops it,
     /// or asks for the node of the owner. Sends nothing if the client has stopped waiting.
-    fn insist(
+    fn handle_contested(
         &self,
         to: NodeId,
         request: u64,
@@ -151,7 +153,7 @@ impl Claims {
         insist.map(|frame| (to, frame)).into_iter().collect()
     }
 
-    fn granted(&self, request: u64, is_takeover: bool) {
+    fn handle_granted(&self, request: u64, is_takeover: bool) {
         let mut requests = self.requests.lock();
         let asked = requests.get(request);
         let claim = asked.and_then(|asked| Some((asked.client_id.clone()?, asked.members_id)));
@@ -164,7 +166,7 @@ impl Claims {
             if self.members.load().id != members_id {
                 return;
             }
-            self.attaching.close_yield(&client_id);
+            self.attaching.cancel_yield_request(&client_id);
         }
         let asked = requests.remove(request);
         drop(requests);
@@ -211,7 +213,7 @@ impl Claims {
                 )
             }
             Some(EvictionRequest::Yield { coordinator, .. }) => {
-                self.attaching.close_yield(&client_id);
+                self.attaching.cancel_yield_request(&client_id);
                 let first_claim = self.requests.lock().first_claim(&client_id);
                 let frame = match first_claim {
                     _ if keeps => ClaimFrame::Kept { client_id },

@@ -224,7 +224,7 @@ async fn a_client_is_sent_to_the_node_that_has_its_queued_messages() {
         .unwrap();
     let publisher = SessionId::new(1, 1);
     first.queued.message_queued(3, publisher);
-    first.keep_while_queued(&client_id.as_str().into(), publisher);
+    first.keep_client_id_while_queued(&client_id.as_str().into(), publisher);
     first.release(&client_id, || false);
 
     let mut move_to_second = async |may_keep| {
@@ -247,7 +247,7 @@ fn an_extra_holder_with_queued_messages_forgets_the_client_id() {
         let (id, publisher) = (Arc::<str>::from(client_id), SessionId::new(1, 1));
         let extra = &nodes[1].0;
         extra.queued.message_queued(3, publisher);
-        extra.keep_while_queued(&id, publisher);
+        extra.keep_client_id_while_queued(&id, publisher);
         nodes[2].0.set_version(version);
         nodes[0].0.peer_connected(node(3), || vec![id.clone()]);
         extra.peer_connected(node(3), Vec::new);

@@ -12,7 +12,7 @@ use crate::frames::encode;
 
 /// Minimum number of other independent nodes at which a will gets two backups. In a cluster of that size, two nodes can
 /// be cut off together while the others continue.
-const TWO_BACKUPS_FROM: usize = 3;
+const MIN_NODES_FOR_TWO_BACKUPS: usize = 3;
 
 /// Nodes that are up, as far as this node has applied the metadata log.
 pub(super) struct BackupNodes {
@@ -108,7 +108,11 @@ impl BackupNodes {
     /// with a link, and among them nodes that are unlikely to fail together with others.
     pub fn choose(&self, client_id: &str, chosen: &[NodeEpoch]) -> Option<NodeEpoch> {
         let independent = self.peers.values().filter(|it| it.is_independent).count();
-        let wanted = if independent < TWO_BACKUPS_FROM { 1 } else { 2 };
+        let wanted = if independent < MIN_NODES_FOR_TWO_BACKUPS {
+            1
+        } else {
+            2
+        };
         let are_enough = chosen.len() >= wanted && !self.needs_extra_backup(chosen);
         if !self.are_confirming || are_enough {
             return None;

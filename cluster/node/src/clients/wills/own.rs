@@ -103,12 +103,12 @@ impl OwnWills {
     }
 
     /// Returns whether a client has a will that is not due yet.
-    pub fn has_connected(&self, client_id: &str) -> bool {
+    pub fn has_will_not_yet_due(&self, client_id: &str) -> bool {
         self.connected[Kind::Will as usize].contains_key(client_id)
     }
 
     /// Returns whether a client has a will of this kind that is due.
-    pub fn has_due(&self, client_id: &str, kind: Kind) -> bool {
+    pub fn has_due_will(&self, client_id: &str, kind: Kind) -> bool {
         let ids = self.unfinished.get(client_id).into_iter().flatten();
         ids.filter_map(|id| self.wills.get(id))
             .any(|it| it.kind() == kind && it.is_due())
@@ -320,15 +320,23 @@ impl OwnWills {
     }
 
     /// Handles a backup node's confirmation that it has stored a will.
-    pub fn stored(&mut self, id: WillId, by: NodeEpoch) {
-        if self.wills.get_mut(&id).is_some_and(|it| it.stored(by)) {
+    pub fn handle_backup_confirmation(&mut self, id: WillId, by: NodeEpoch) {
+        if self
+            .wills
+            .get_mut(&id)
+            .is_some_and(|it| it.handle_backup_confirmation(by))
+        {
             self.advance(id);
         }
     }
 
     /// Handles a backup node's confirmation that it no longer has a will.
-    pub fn forgotten(&mut self, id: WillId, by: NodeId) {
-        if self.wills.get_mut(&id).is_some_and(|it| it.forgotten(by)) {
+    pub fn handle_removal_confirmation(&mut self, id: WillId, by: NodeId) {
+        if self
+            .wills
+            .get_mut(&id)
+            .is_some_and(|it| it.handle_removal_confirmation(by))
+        {
             self.advance(id);
         }
     }

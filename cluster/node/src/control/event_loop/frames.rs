@@ -22,7 +22,7 @@ impl Metadata {
         let is_excluded = self.slow_disks.is_excluded(from);
         // Disk reports don't count as contact, because they also arrive from a node whose metadata thread hangs.
         if !is_excluded && !matches!(frame, ControlFrame::Disk { .. }) {
-            self.leader_tasks.record_heard(from, now);
+            self.leader_tasks.record_contact(from, now);
         }
         match frame {
             ControlFrame::Raft { message } => match self.consensus.receive(from, &message) {

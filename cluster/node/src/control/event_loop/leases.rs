@@ -16,7 +16,7 @@ impl Metadata {
         let state = self.member.state_machine.state();
         let voters = self.consensus.active_voters();
         for node in self.slow_disks.update(state, &voters, now) {
-            self.leader_tasks.record_heard(node, now);
+            self.leader_tasks.record_contact(node, now);
         }
         // Before cluster version 5, this node cannot know whether the other disks are faster.
         if state.version() < REPORTED_SINCE_VERSION {
@@ -130,7 +130,10 @@ impl Metadata {
     pub(super) fn report_leader_silence(&mut self, now: Instant) {
         self.leader_tasks.note_election(&self.consensus);
         let (me, term) = (self.member.node_id(), self.term);
-        let (Some(leader), Some(contact)) = (self.leader, self.leader_contact.before(term)) else {
+        let (Some(leader), Some(contact)) = (
+            self.leader,
+            self.leader_contact.last_contact_before_term(term),
+        ) else {
             return;
         };
         let silent_ms = (now - contact).as_millis() as u64;

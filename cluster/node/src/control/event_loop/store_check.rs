@@ -13,7 +13,7 @@ const EPOCH_END_DELAY: Duration = Duration::from_secs(1);
 impl Metadata {
     /// Detects a failover of this node's store, and ends the epoch of the previous process. On a node that doesn't
     /// check its store, the proposal to come up has both effects.
-    pub(super) fn follow_store_check(&mut self, now: Instant) {
+    pub(super) fn poll_during_store_check(&mut self, now: Instant) {
         if !self.member.proposals.checks_store || !self.consensus.is_current() {
             return;
         }

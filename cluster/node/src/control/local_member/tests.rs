@@ -403,14 +403,14 @@ async fn a_node_is_ready_once_stale_sessions_are_deleted_durably() {
         .generation;
     command(member, 2, Command::EndSession { client, generation });
     up(member, 1);
-    assert!(!member.effects.sessions.are_current());
+    assert!(!member.effects.sessions.is_cleanup_complete());
     router
         .evict(&client_id, &dispatch)
         .await
         .expect("not connected");
-    assert!(!member.effects.sessions.are_current());
+    assert!(!member.effects.sessions.is_cleanup_complete());
     store.commit().expect("there is room");
-    assert!(member.effects.sessions.are_current());
+    assert!(member.effects.sessions.is_cleanup_complete());
 }
 
 #[test]

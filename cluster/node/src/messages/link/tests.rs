@@ -102,7 +102,7 @@ fn batches(transport: &MockTransport) -> Vec<(u16, u64, usize)> {
 #[test]
 fn only_its_own_publisher_waits_for_a_large_message() {
     let transport = Arc::new(MockTransport::default());
-    let (link, large) = (link(&transport), QOS_0 | LARGE_LANE);
+    let (link, large) = (link(&transport), QOS_0 | LARGE_LANE_BIT);
     publish(&link, 1, None, 10);
     publish(&link, 1, None, LARGE_BYTES);
     publish(&link, 1, None, 11);
@@ -181,7 +181,7 @@ fn a_reconnecting_client_only_waits_for_its_own_large_messages() {
     assert!(!second.is_complete());
     link.confirmed(Epoch(1), QOS_0, 1);
     assert!(second.is_complete() && !first.is_complete());
-    link.confirmed(Epoch(1), QOS_0 | LARGE_LANE, 1);
+    link.confirmed(Epoch(1), QOS_0 | LARGE_LANE_BIT, 1);
     assert!(first.is_complete());
 }
 

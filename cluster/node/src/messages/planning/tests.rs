@@ -320,7 +320,7 @@ fn a_message_that_no_reachable_member_accepts_is_queued_for_an_unreachable_one()
         } else {
             ShareOutcome::NoMembers
         };
-        let outcome = forwarder.pass_on(&message(qos), &group, node(1), u8::MAX);
+        let outcome = forwarder.forward_to_next_group_node(&message(qos), &group, node(1), u8::MAX);
         assert_eq!(outcome, expected, "{state:?}, {qos:?}");
     }
 }
@@ -328,14 +328,14 @@ fn a_message_that_no_reachable_member_accepts_is_queued_for_an_unreachable_one()
 #[test]
 fn a_message_is_queued_for_a_member_that_only_one_node_cannot_reach() {
     // Nodes 1 and 3 accept nothing. They pass the message to each other, because node 1 skips node 2.
-    let pass_on = |me: u8, tries: u8| {
+    let forward_to_next_group_node = |me: u8, tries: u8| {
         let routes = Routes::new();
         let (other, state) = if me == 1 { (3, Slow) } else { (1, Up) };
         routes.subscribe(other, Up, SHARED, [None, Some(1)]);
         routes.subscribe(2, state, SHARED, [None, Some(1)]);
         let group = routes.0.groups.get(SHARED).unwrap();
         let mut forwarder = Forwarder::new(routes.0, THREAD);
-        forwarder.pass_on(&message(Qos::AtLeastOnce), &group, node(me), tries)
+        forwarder.forward_to_next_group_node(&message(Qos::AtLeastOnce), &group, node(me), tries)
     };
     let member = Recipients::GroupMember(group_identifier(SHARED));
     let queued = ShareOutcome::Queue(queue(Qos::AtLeastOnce, member));
@@ -346,7 +346,7 @@ fn a_message_is_queued_for_a_member_that_only_one_node_cannot_reach() {
     ] {
         for nodes in paths {
             let hops = nodes.iter().cycle().zip(1..10);
-            let mut outcomes = hops.map(|(me, tries)| pass_on(*me, tries));
+            let mut outcomes = hops.map(|(me, tries)| forward_to_next_group_node(*me, tries));
             let last = outcomes.find(|outcome| *outcome != ShareOutcome::Sent);
             assert_eq!(last.as_ref(), Some(&expected), "{nodes:?}");
         }

@@ -22,7 +22,7 @@ use crate::mirrored_file::remove_file;
 /// End of the names of segments that were set aside.
 const DAMAGED_SUFFIX: &str = ".damaged";
 
-const ENTRIES: u8 = 1;
+const RECORD_ENTRIES: u8 = 1;
 const SNAPSHOT_BEGINS: u8 = 2;
 const SNAPSHOT_CHUNK: u8 = 3;
 const SNAPSHOT_ENDS: u8 = 4;
@@ -41,18 +41,18 @@ const KEPT_BYTES: usize = 16 << 20;
 
 /// Raft log and cluster state that an earlier process has left on disk.
 #[derive(Default)]
-pub(crate) struct Restored {
+pub(crate) struct RestoredRaftLog {
     pub entries: Entries,
     pub state: ClusterState,
     snapshot: Option<(SnapshotMetadata, SnapshotDecoder)>,
 }
 
-impl Restored {
+impl RestoredRaftLog {
     /// Creates the initial Raft log for the first node of a new cluster.
     pub fn bootstrap(node: dunlin_meta::NodeId) -> Self {
-        Restored {
+        RestoredRaftLog {
             entries: Entries::bootstrap(node.0.get()),
-            ..Restored::default()
+            ..RestoredRaftLog::default()
         }
     }
 
@@ -78,7 +78,7 @@ impl Restored {
     fn read(&mut self, record: &[u8]) -> Result<(), DecodeError> {
         let mut input = Reader(record);
         match input.byte()? {
-            ENTRIES => {
+            RECORD_ENTRIES => {
                 self.entries.set_hard_state(read_hard_state(&mut input)?);
                 self.entries.append(&read_entries(&mut input)?);
             }
@@ -116,8 +116,8 @@ impl Restored {
 pub(crate) fn restore(
     disk: std::sync::Arc<dyn Disk>,
     options: Options,
-) -> Result<(Log, Restored), OpenError> {
-    let mut restored = Restored::default();
+) -> Result<(Log, RestoredRaftLog), OpenError> {
+    let mut restored = RestoredRaftLog::default();
     let log = Log::open(
         disk,
         options,
@@ -148,7 +148,7 @@ pub(crate) fn log_options(seed: u64) -> Options {
 }
 
 /// Removes a damaged log. Its readable bytes stay in other files, in case no other node has an intact log.
-pub(crate) fn set_aside(disk: &dyn Disk) -> io::Result<()> {
+pub(crate) fn quarantine_damaged_log(disk: &dyn Disk) -> io::Result<()> {
     let names = disk.list()?;
     for name in names.iter().filter(|name| name.ends_with(DAMAGED_SUFFIX)) {
         disk.remove(name)?;
@@ -234,7 +234,7 @@ impl LogFiles {
 
     fn encode_entries(&mut self, hard_state: &HardState, entries: &[Entry]) {
         self.scratch.clear();
-        self.scratch.push(ENTRIES);
+        self.scratch.push(RECORD_ENTRIES);
         put_hard_state(hard_state, &mut self.scratch);
         put_entries(entries, &mut self.scratch);
     }
@@ -332,7 +332,7 @@ mod tests {
                 ..,
                 (SNAPSHOT_BEGINS, begin),
                 (SNAPSHOT_ENDS, end),
-                (ENTRIES, after),
+                (RECORD_ENTRIES, after),
             ] = segments[..]
             else {
                 panic!("{segments:?}");

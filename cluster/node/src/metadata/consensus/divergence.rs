@@ -10,7 +10,7 @@ use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 use super::entries::Entries;
 
 /// Returns whether a leader's message contradicts entries of this node that no leader may replace.
-pub(super) fn contradicts(raft: &Raft<Entries>, message: &Message) -> bool {
+pub(super) fn conflicts_with_committed_entries(raft: &Raft<Entries>, message: &Message) -> bool {
     let log = &raft.raft_log;
     // The term of a compacted entry is reported as 0.
     let has_other_term = |index, term| {
@@ -41,9 +41,9 @@ pub(super) fn contradicts(raft: &Raft<Entries>, message: &Message) -> bool {
 }
 
 /// Limits the index that this node confirms to `last_index`, the index of the last entry in the leader's message. The
-/// leader then also sends the following entries, so that [`contradicts`] sees them. `responses` are the messages that
-/// Raft has created in response to the entries.
-pub(super) fn confirm_only_compared(responses: &mut [Message], last_index: u64) {
+/// leader then also sends the following entries, so that [`conflicts_with_committed_entries`] sees them. `responses`
+/// are the messages that Raft has created in response to the entries.
+pub(super) fn limit_confirmed_index(responses: &mut [Message], last_index: u64) {
     for response in responses {
         if response.get_msg_type() == MessageType::MsgAppendResponse && !response.reject {
             response.index = response.index.min(last_index);

@@ -15,30 +15,30 @@ const FIRST_TIMEOUT_TICKS: usize = ELECTION_TICKS + 2;
 /// Maximum difference between the election timeouts of the first and the last candidate.
 const TIMEOUT_SPREAD_TICKS: usize = 8;
 /// Ticks between the campaigns of two voters after the exit of the leader.
-const SUCCESSION_TURN_TICKS: usize = 2;
+const CAMPAIGN_STAGGER_TICKS: usize = 2;
 
 /// Returns the ticks without a message of the leader after which this node campaigns.
 pub(super) fn timeout_ticks(raw: &RawNode<Entries>) -> usize {
-    let Some(Turn { place, candidates }) = Turn::of(raw) else {
+    let Some(CampaignOrder { place, candidates }) = CampaignOrder::of(raw) else {
         return FIRST_TIMEOUT_TICKS;
     };
     FIRST_TIMEOUT_TICKS + place * (TIMEOUT_SPREAD_TICKS / (candidates - 1).max(2))
 }
 
 /// Election after the process of the leader has exited.
-pub(super) struct Succession {
+pub(super) struct SuccessorElection {
     /// Term of the leader that has exited.
     term: u64,
-    turn: Option<Turn>,
+    turn: Option<CampaignOrder>,
     ticks: usize,
 }
 
-impl Succession {
+impl SuccessorElection {
     /// Starts to replace the current leader.
     pub fn new(raw: &RawNode<Entries>) -> Self {
-        Succession {
+        SuccessorElection {
             term: raw.raft.term,
-            turn: Turn::of(raw),
+            turn: CampaignOrder::of(raw),
             ticks: 0,
         }
     }
@@ -54,8 +54,8 @@ impl Succession {
         if raw.raft.state == StateRole::Follower {
             raw.raft.leader_id = INVALID_ID;
         }
-        if let Some(Turn { place, candidates }) = self.turn
-            && self.ticks % (candidates * SUCCESSION_TURN_TICKS) == place * SUCCESSION_TURN_TICKS
+        if let Some(CampaignOrder { place, candidates }) = self.turn
+            && self.ticks % (candidates * CAMPAIGN_STAGGER_TICKS) == place * CAMPAIGN_STAGGER_TICKS
         {
             // Raft never returns an error from `campaign`.
             let _ = raw.campaign();
@@ -67,21 +67,21 @@ impl Succession {
 
 /// Place of this node among the voters that can replace the leader.
 #[derive(Clone, Copy)]
-struct Turn {
+struct CampaignOrder {
     place: usize,
     candidates: usize,
 }
 
-impl Turn {
+impl CampaignOrder {
     /// Returns `None` for a learner and for the leader. The order changes with each term, so that a voter with a bad link
     /// doesn't always come first.
-    fn of(raw: &RawNode<Entries>) -> Option<Turn> {
+    fn of(raw: &RawNode<Entries>) -> Option<CampaignOrder> {
         let (raft, voters) = (&raw.raft, raw.store().conf().get_voters());
         let others = voters.iter().filter(|voter| **voter != raft.leader_id);
         others.clone().find(|voter| **voter == raft.id)?;
         let candidates = others.clone().count();
         let lower = others.filter(|voter| **voter < raft.id).count();
         let place = (lower + (raft.term % candidates as u64) as usize) % candidates;
-        Some(Turn { place, candidates })
+        Some(CampaignOrder { place, candidates })
     }
 }

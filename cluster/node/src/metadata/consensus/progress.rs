@@ -6,17 +6,17 @@ use raft::{INVALID_ID, Raft, StateRole};
 
 use super::entries::Entries;
 
-/// Ticks for which a leader may ignore [`retract`] before this node forces an election.
+/// Ticks for which a leader may ignore [`retract_confirmations`] before this node forces an election.
 const RETRACTION_TICKS: usize = 30;
 
 /// Returns whether a heartbeat contains a higher index than this node's log. A leader only sends indexes that the
 /// receiver has confirmed.
-pub(super) fn shows_loss(raft: &Raft<Entries>, message: &Message) -> bool {
+pub(super) fn heartbeat_reveals_lost_entries(raft: &Raft<Entries>, message: &Message) -> bool {
     is_current_heartbeat(raft, message) && message.commit > raft.raft_log.last_index()
 }
 
 /// Tells a leader not to count on any entry after the last one that this node has committed.
-pub(super) fn retract(raft: &mut Raft<Entries>, leader: u64) {
+pub(super) fn retract_confirmations(raft: &mut Raft<Entries>, leader: u64) {
     let mut rejection = Message {
         to: leader,
         term: raft.term,
@@ -71,7 +71,7 @@ impl HeartbeatCheck {
         }
         heartbeat.commit = log.committed;
         if *self.mismatch_ticks.get_or_insert(0) < RETRACTION_TICKS {
-            retract(raft, heartbeat.from);
+            retract_confirmations(raft, heartbeat.from);
         } else {
             // A leader of release 0.3.0 only forgets confirmations in an election, which the higher term causes.
             self.mismatch_ticks = None;

@@ -20,22 +20,22 @@ use super::progress;
 use crate::frames::control::{ControlFrame, LogStatus};
 
 /// Ticks between requests for the status of the other logs.
-const REQUEST_TICKS: u64 = 5;
-/// Ticks after which [`Doubt::TornWrite`] ends without the other nodes.
-const TORN_WRITE_TICKS: u64 = 50;
+const STATUS_REQUEST_INTERVAL_TICKS: u64 = 5;
+/// Ticks after which [`RecoveryReason::TornWrite`] ends without the other nodes.
+const TORN_WRITE_TIMEOUT_TICKS: u64 = 50;
 
 /// Reason why a log may lack something that its node has confirmed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Doubt {
+pub(crate) enum RecoveryReason {
     /// The last write before a power failure is invalid. It was never confirmed, unless it was damaged afterwards.
     TornWrite,
     /// The log was damaged, shortened or copied.
     Loss,
 }
 
-/// State of a node with a [`Doubt`].
+/// State of a node with a [`RecoveryReason`].
 pub(super) struct Recovery {
-    pub doubt: Doubt,
+    pub reason: RecoveryReason,
     /// Random number that distinguishes the requests of this recovery from all others.
     id: u64,
     /// Members of the cluster without failover instances. They are kept here because the log may have lost them.
@@ -52,9 +52,9 @@ pub(super) struct Recovery {
 }
 
 impl Recovery {
-    pub fn new(doubt: Doubt, id: u64, members: Vec<NodeId>) -> Self {
+    pub fn new(reason: RecoveryReason, id: u64, members: Vec<NodeId>) -> Self {
         Recovery {
-            doubt,
+            reason,
             id,
             members,
             logs: BTreeMap::new(),
@@ -71,11 +71,13 @@ impl Recovery {
         let mut frames = Vec::new();
         // The first ticks give this node time to apply its own log, which names the voters, and give a leader time to
         // confirm its leadership.
-        if self.ticks >= REQUEST_TICKS {
+        if self.ticks >= STATUS_REQUEST_INTERVAL_TICKS {
             let better_node = self.compare_logs(raft);
-            if raft.leader_id == INVALID_ID && self.ticks.is_multiple_of(REQUEST_TICKS) {
-                let mut asked = self.required(raft);
-                asked.extend(others(&self.members, raft));
+            if raft.leader_id == INVALID_ID
+                && self.ticks.is_multiple_of(STATUS_REQUEST_INTERVAL_TICKS)
+            {
+                let mut asked = self.nodes_that_must_report(raft);
+                asked.extend(without_own_node(&self.members, raft));
                 asked.sort_unstable();
                 asked.dedup();
                 let request = |node| (node, ControlFrame::RequestLogStatus {});
@@ -92,7 +94,7 @@ impl Recovery {
     }
 
     pub fn has_timed_out(&self) -> bool {
-        self.doubt == Doubt::TornWrite && self.ticks >= TORN_WRITE_TICKS
+        self.reason == RecoveryReason::TornWrite && self.ticks >= TORN_WRITE_TIMEOUT_TICKS
     }
 
     pub fn record(&mut self, node: NodeId, status: LogStatus) {
@@ -100,8 +102,8 @@ impl Recovery {
     }
 
     /// Returns the nodes whose reports are missing.
-    pub fn awaited(&self, raft: &Raft<Entries>) -> Vec<NodeId> {
-        let mut awaited = self.required(raft);
+    pub fn nodes_with_missing_reports(&self, raft: &Raft<Entries>) -> Vec<NodeId> {
+        let mut awaited = self.nodes_that_must_report(raft);
         awaited.retain(|node| !self.logs.contains_key(node));
         awaited
     }
@@ -111,7 +113,12 @@ impl Recovery {
     }
 
     /// Takes note of a message, and returns whether Raft may handle it.
-    pub fn admit(&mut self, raft: &mut Raft<Entries>, from: NodeId, message: &Message) -> bool {
+    pub fn should_handle_message(
+        &mut self,
+        raft: &mut Raft<Entries>,
+        from: NodeId,
+        message: &Message,
+    ) -> bool {
         match message.get_msg_type() {
             MessageType::MsgRequestPreVote => {
                 // Nodes of release 0.3.0 report their logs only in this way.
@@ -175,7 +182,7 @@ impl Recovery {
             // This node may have voted in the term. A vote for itself prevents a second one.
             raft.vote = raft.id;
         }
-        progress::retract(raft, leader.0.get());
+        progress::retract_confirmations(raft, leader.0.get());
     }
 
     /// Determines the best log once all reports have arrived. Returns the node with that log if the node is not a
@@ -185,7 +192,7 @@ impl Recovery {
         let mut best = log_status(raft);
         let mut best_node = None;
         let mut terms = Vec::new();
-        for node in self.required(raft) {
+        for node in self.nodes_that_must_report(raft) {
             let status = self.logs.get(&node)?;
             terms.push((node, status.term));
             if status.end() > best.end() {
@@ -205,13 +212,13 @@ impl Recovery {
 
     /// Returns the other voters according to the best known log. If there are no other voters, only learners can have
     /// the lost entries, so all other members are returned.
-    fn required(&self, raft: &Raft<Entries>) -> Vec<NodeId> {
+    fn nodes_that_must_report(&self, raft: &Raft<Entries>) -> Vec<NodeId> {
         let own = log_status(raft);
         let logs = self.logs.values().chain([&own]);
         let best = logs.max_by_key(|status| (status.end(), status.voters.len()));
-        let voters = others(&best.unwrap_or(&own).voters, raft);
+        let voters = without_own_node(&best.unwrap_or(&own).voters, raft);
         if voters.is_empty() {
-            others(&self.members, raft)
+            without_own_node(&self.members, raft)
         } else {
             voters
         }
@@ -232,7 +239,7 @@ pub(super) fn log_status(raft: &Raft<Entries>) -> LogStatus {
     }
 }
 
-fn others(nodes: &[NodeId], raft: &Raft<Entries>) -> Vec<NodeId> {
+fn without_own_node(nodes: &[NodeId], raft: &Raft<Entries>) -> Vec<NodeId> {
     let others = nodes.iter().filter(|node| node.0.get() != raft.id);
     others.copied().collect()
 }

@@ -8,7 +8,7 @@ use raft::eraftpb::Message;
 use raft::{INVALID_ID, StateRole};
 
 use super::catch_up::CatchUp;
-use super::recovery::{Doubt, Recovery, log_status};
+use super::recovery::{Recovery, RecoveryReason, log_status};
 use super::{Consensus, progress};
 use crate::frames::control::{ControlFrame, LogStatus};
 
@@ -19,11 +19,11 @@ impl Consensus {
     }
 
     /// Restricts this node until it has caught up with a leader.
-    pub fn begin_recovery(&mut self, doubt: Doubt) {
+    pub fn begin_recovery(&mut self, reason: RecoveryReason) {
         // Responses to earlier requests must not count.
         let id = mix(self.catch_up.id().wrapping_add(1));
         self.catch_up = CatchUp::new(id);
-        self.recovery = Some(Recovery::new(doubt, !id, self.members.clone()));
+        self.recovery = Some(Recovery::new(reason, !id, self.members.clone()));
         self.succession = None;
         let term = self.term();
         self.raw.raft.become_follower(term, INVALID_ID);
@@ -32,7 +32,11 @@ impl Consensus {
     /// Returns the nodes that must still report their logs before this node takes part in elections, or `None` if this
     /// node is not recovering its log.
     pub fn awaited_nodes(&self) -> Option<Vec<NodeId>> {
-        Some(self.recovery.as_ref()?.awaited(&self.raw.raft))
+        Some(
+            self.recovery
+                .as_ref()?
+                .nodes_with_missing_reports(&self.raw.raft),
+        )
     }
 
     /// Returns the frames that the recovery has to send.
@@ -75,19 +79,19 @@ impl Consensus {
     }
 
     /// Returns whether Raft may handle a message.
-    pub(super) fn admit(&mut self, from: NodeId, message: &Message) -> bool {
-        if progress::shows_loss(&self.raw.raft, message) {
+    pub(super) fn should_handle_message(&mut self, from: NodeId, message: &Message) -> bool {
+        if progress::heartbeat_reveals_lost_entries(&self.raw.raft, message) {
             if let Some(recovery) = &mut self.recovery {
-                recovery.doubt = Doubt::Loss;
+                recovery.reason = RecoveryReason::Loss;
             } else {
                 tracing::warn!(
                     "the metadata log is older than what this node has confirmed to the cluster, fetching it from the other nodes"
                 );
-                self.begin_recovery(Doubt::Loss);
+                self.begin_recovery(RecoveryReason::Loss);
             }
         }
         match &mut self.recovery {
-            Some(recovery) => recovery.admit(&mut self.raw.raft, from, message),
+            Some(recovery) => recovery.should_handle_message(&mut self.raw.raft, from, message),
             None => true,
         }
     }
@@ -112,7 +116,7 @@ impl Consensus {
         if self.is_current() && self.recovery.take().is_some() {
             tracing::info!("the metadata log of this node is complete again");
         }
-        let doubt = self.recovery.as_ref().map(|recovery| recovery.doubt);
-        self.disk.set_outdated(doubt == Some(Doubt::Loss))
+        let reason = self.recovery.as_ref().map(|recovery| recovery.reason);
+        self.disk.set_outdated(reason == Some(RecoveryReason::Loss))
     }
 }

@@ -48,7 +48,7 @@ impl ConsensusHandler for OldHandler {
     }
 }
 
-fn open(disk: &MemoryDisk) -> (Log, Restored) {
+fn open(disk: &MemoryDisk) -> (Log, RestoredRaftLog) {
     let options = Options {
         low_space_bytes: 0,
         ..Options::default()
@@ -61,7 +61,8 @@ fn an_unreadable_entry_is_not_skipped_after_a_restart() {
     let disk = MemoryDisk::default();
     let mut handler = OldHandler::default();
     let (log, _) = open(&disk);
-    let mut consensus = Consensus::new(NODE, 0, Restored::bootstrap(NODE), log).expect("a new log");
+    let mut consensus =
+        Consensus::new(NODE, 0, RestoredRaftLog::bootstrap(NODE), log).expect("a new log");
     consensus.bootstrap().expect("there is room");
     consensus.run(&mut handler).expect("nothing is unreadable");
     for proposal in [0, 1, 0] {
@@ -149,7 +150,8 @@ fn a_leader_chooses_its_successor_itself() {
     let (request, other) = (message::encode(&request), NodeId(NonZeroU64::MAX));
     assert_eq!(follower().receive(other, &request), Ok(Received::Handled));
     let (log, _) = open(&MemoryDisk::default());
-    let mut leader = Consensus::new(NODE, 0, Restored::bootstrap(NODE), log).expect("a new log");
+    let mut leader =
+        Consensus::new(NODE, 0, RestoredRaftLog::bootstrap(NODE), log).expect("a new log");
     leader.bootstrap().expect("there is room");
     leader
         .run(&mut OldHandler::default())
@@ -197,7 +199,7 @@ impl Voters {
     /// Starts voters and waits for their first leader.
     fn new(count: u64) -> Self {
         let start = |number| {
-            let mut restored = Restored::bootstrap(id(number));
+            let mut restored = RestoredRaftLog::bootstrap(id(number));
             let mut conf = restored.entries.conf().clone();
             conf.set_voters((1..=count).collect());
             restored.entries.set_conf(conf);

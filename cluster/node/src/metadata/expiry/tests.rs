@@ -115,12 +115,12 @@ fn contacts_to_the_current_leader_are_not_reported() {
     let (begin, mut contact) = (Instant::now(), LeaderContact::default());
     let at = |seconds| begin + Duration::from_secs(seconds);
     contact.record(3, at(1));
-    assert_eq!(contact.before(3), None);
-    assert_eq!(contact.before(5), Some(at(1)));
+    assert_eq!(contact.last_contact_before_term(3), None);
+    assert_eq!(contact.last_contact_before_term(5), Some(at(1)));
     contact.record(5, at(2));
     contact.record(5, at(3));
-    assert_eq!(contact.before(5), Some(at(1)));
+    assert_eq!(contact.last_contact_before_term(5), Some(at(1)));
     // A leader notices the end of its own term after it has heard from its successor.
     contact.record(4, at(4));
-    assert_eq!(contact.before(5), Some(at(4)));
+    assert_eq!(contact.last_contact_before_term(5), Some(at(4)));
 }

@@ -11,7 +11,7 @@ use dunlin_meta::{ClusterState, Incarnation, MemberStatus, NodeId, StoreId};
 use dunlin_session::Message;
 use dunlin_store::{PageReader, inspect};
 
-use super::pair::Pair;
+use super::pair::PublisherSubscriberPair;
 use super::workload::Workload;
 use crate::bug::Bug;
 use crate::cluster::Cluster;
@@ -23,7 +23,7 @@ use crate::time::SimTime;
 use crate::violation::{Violation, ViolationKind};
 
 pub struct Backups {
-    pair: Pair,
+    pair: PublisherSubscriberPair,
     running: Option<Backup>,
 }
 
@@ -50,7 +50,10 @@ struct ServedStore {
 impl Backups {
     pub fn new() -> Self {
         Backups {
-            pair: Pair::new(["recorder", "archive"].map(String::from), "$archive"),
+            pair: PublisherSubscriberPair::new(
+                ["recorder", "archive"].map(String::from),
+                "$archive",
+            ),
             running: None,
         }
     }

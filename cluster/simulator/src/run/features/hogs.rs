@@ -17,22 +17,22 @@ use crate::run::world::World;
 use crate::violation::{Violation, ViolationKind};
 
 /// Topics outside the tenants: for abandoned sessions, a queue without a worker, and the shared stream.
-const OUTSIDE_TOPICS: [&str; 3] = ["$hog/abandoned", "$hog/unread", "$hog/log"];
+const NON_TENANT_TOPICS: [&str; 3] = ["$hog/abandoned", "$hog/unread", "$hog/log"];
 
 /// Topics of the tenant that exceeds its quota: for an abandoned session, the shared queue, the shared stream, and a client
 /// that hangs.
 const TENANT_TOPICS: [&str; 4] = ["abandoned", "task", "log", "live"];
 
 /// Client IDs of the abandoned sessions outside the tenants.
-const ABANDONED: [&str; 3] = ["abandoned-0", "abandoned-1", "abandoned-2"];
+const ABANDONED_CLIENT_IDS: [&str; 3] = ["abandoned-0", "abandoned-1", "abandoned-2"];
 
 /// Number in all messages. No other client uses it.
-const NUMBER: u64 = u64::MAX;
+const MESSAGE_NUMBER: u64 = u64::MAX;
 
 /// Use that a store may reach. It exceeds the budget by messages that other nodes have already acknowledged.
 const MAX_USED_BYTES: u64 = 2 * DISK_BUDGET_BYTES;
 
-pub struct Hogs {
+pub struct BudgetFillingClients {
     /// Each publisher with its topics.
     publishers: [(RoamingClient, Vec<&'static str>); 2],
     /// Clients that leave for good once they have subscribed.
@@ -43,7 +43,7 @@ pub struct Hogs {
     dissolved: BTreeSet<StoreId>,
 }
 
-impl Hogs {
+impl BudgetFillingClients {
     pub fn new(rng: &mut Rng) -> Self {
         let of_tenant = |name| tenant::client_id(TENANTS[1], name);
         // A full budget drops messages from the largest backlog and spares the others, so each run uses only some topics.
@@ -51,15 +51,15 @@ impl Hogs {
             let chosen = vec![rng.pick(topics), rng.pick(topics)];
             (RoamingClient::new(client_id, None), chosen)
         };
-        let outside = |name: &str| RoamingClient::new(name.into(), Some(OUTSIDE_TOPICS[0]));
-        let mut leaving = Vec::from(ABANDONED.map(outside));
+        let outside = |name: &str| RoamingClient::new(name.into(), Some(NON_TENANT_TOPICS[0]));
+        let mut leaving = Vec::from(ABANDONED_CLIENT_IDS.map(outside));
         leaving.push(RoamingClient::new(
             of_tenant("abandoned"),
             Some("abandoned"),
         ));
-        Hogs {
+        BudgetFillingClients {
             publishers: [
-                publisher("hog".into(), &OUTSIDE_TOPICS),
+                publisher("hog".into(), &NON_TENANT_TOPICS),
                 publisher(of_tenant("hog"), &TENANT_TOPICS),
             ],
             leaving,
@@ -93,14 +93,17 @@ impl Hogs {
                     cluster.now
                 )));
             }
-            for (name, _) in situations(process).into_iter().filter(|(_, holds)| *holds) {
+            for (name, _) in budget_conditions(process)
+                .into_iter()
+                .filter(|(_, holds)| *holds)
+            {
                 world.checker.counts.add(name);
             }
         }
     }
 }
 
-impl Workload for Hogs {
+impl Workload for BudgetFillingClients {
     fn random_action(&mut self, world: &mut World, rng: &mut Rng) {
         for client in self.leaving.iter_mut().chain([&mut self.hanging]) {
             client.reconnect(world, rng);
@@ -114,7 +117,13 @@ impl Workload for Hogs {
             {
                 for _ in 0..=rng.below(3) {
                     client.padding_bytes = rng.pick(&[1_000, 4_000, 6_000]);
-                    client.publish(now, rng.pick(topics), Qos::AtLeastOnce, Retain::No, NUMBER);
+                    client.publish(
+                        now,
+                        rng.pick(topics),
+                        Qos::AtLeastOnce,
+                        Retain::No,
+                        MESSAGE_NUMBER,
+                    );
                 }
             }
         }
@@ -158,7 +167,7 @@ impl Workload for Hogs {
 }
 
 /// Returns the situations that the statistics count, each with whether the process is in it.
-fn situations(process: &Process) -> [(&'static str, bool); 5] {
+fn budget_conditions(process: &Process) -> [(&'static str, bool); 5] {
     let router = &process.router;
     let space = process.store().map(|store| store.backlog_space());
     let unread = router.session("$queue.unread");
@@ -182,7 +191,7 @@ fn situations(process: &Process) -> [(&'static str, bool); 5] {
         ),
         (
             "samples with a shortened session",
-            ABANDONED
+            ABANDONED_CLIENT_IDS
                 .iter()
                 .any(|client_id| router.queue_drops(client_id).is_some()),
         ),

@@ -25,7 +25,7 @@ const PADDING_BYTES: usize = 200;
 /// Time after the last fault for which the run waits for missing tasks.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(45);
 
-pub struct ModestTenant {
+pub struct TenantWithinQuota {
     publisher: RoamingClient,
     /// A worker and a reader, each with the numbers of the tasks that it has got.
     consumers: [(RoamingClient, BTreeSet<u64>); 2],
@@ -44,14 +44,14 @@ struct Task {
     is_rolled_back: bool,
 }
 
-impl ModestTenant {
+impl TenantWithinQuota {
     pub fn new() -> Self {
         let client = |name, filter| RoamingClient::new(tenant::client_id(TENANTS[0], name), filter);
         let consumers = [
             client("worker", Some("$queue/tasks")),
             client("reader", Some("$stream/log@earliest")),
         ];
-        ModestTenant {
+        TenantWithinQuota {
             publisher: client("publisher", None),
             consumers: consumers.map(|client| (client, BTreeSet::new())),
             tasks: Vec::new(),
@@ -76,7 +76,7 @@ impl ModestTenant {
     }
 
     /// Describes an acknowledged task that a consumer lacks.
-    fn missing(&self) -> Option<String> {
+    fn describe_missing_task(&self) -> Option<String> {
         let numbered = (0_u64..).zip(&self.tasks);
         let mut promised =
             numbered.filter(|(_, task)| task.acknowledged_at.is_some() && !task.is_rolled_back);
@@ -93,7 +93,7 @@ impl ModestTenant {
     }
 }
 
-impl Workload for ModestTenant {
+impl Workload for TenantWithinQuota {
     fn random_action(&mut self, world: &mut World, rng: &mut Rng) {
         self.publisher.reconnect(world, rng);
         if rng.one_in(24) {
@@ -167,11 +167,11 @@ impl Workload for ModestTenant {
         let may_wait =
             (self.consuming_since).is_none_or(|since| world.cluster.now < since + DELIVERY_TIMEOUT);
         let problem = clients.find_map(RoamingClient::recovery_problem);
-        problem.or_else(|| self.missing().filter(|_| may_wait))
+        problem.or_else(|| self.describe_missing_task().filter(|_| may_wait))
     }
 
     fn check(&mut self, _: &World) -> Result<(), Violation> {
-        match self.missing() {
+        match self.describe_missing_task() {
             Some(description) => Err(ViolationKind::MessageLost.because(description)),
             None => Ok(()),
         }

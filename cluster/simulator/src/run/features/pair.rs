@@ -18,9 +18,9 @@ const PUBLISHER: SessionIndex = 0;
 const SUBSCRIBER: SessionIndex = 1;
 
 /// Size of the range of message numbers that each tenant has. Clients outside the tenants use the first range.
-const NUMBERS: u64 = 1_000_000;
+const MESSAGE_NUMBERS_PER_TENANT: u64 = 1_000_000;
 
-pub struct Pair {
+pub struct PublisherSubscriberPair {
     publisher: RoamingClient,
     pub subscriber: RoamingClient,
     topic: &'static str,
@@ -30,12 +30,12 @@ pub struct Pair {
     rollbacks: usize,
 }
 
-impl Pair {
+impl PublisherSubscriberPair {
     pub fn new([publisher, subscriber]: [String; 2], topic: &'static str) -> Self {
         let mut checker = Checker::default();
         checker.connected(&publisher, true);
         checker.connected(&subscriber, true);
-        Pair {
+        PublisherSubscriberPair {
             publisher: RoamingClient::new(publisher, None),
             subscriber: RoamingClient::new(subscriber, Some(topic)),
             topic,
@@ -48,9 +48,9 @@ impl Pair {
     /// Creates the clients of a tenant. Their client IDs and topic are also used by other tenants, and outside the tenants.
     pub fn of_tenant(index: usize) -> Self {
         let client_ids = ["client-1", "device-0"].map(|id| tenant::client_id(TENANTS[index], id));
-        Pair {
-            first_number: (index as u64 + 1) * NUMBERS,
-            ..Pair::new(client_ids, "a")
+        PublisherSubscriberPair {
+            first_number: (index as u64 + 1) * MESSAGE_NUMBERS_PER_TENANT,
+            ..PublisherSubscriberPair::new(client_ids, "a")
         }
     }
 
@@ -100,7 +100,10 @@ impl Pair {
                 qos,
                 retained,
             } => {
-                if session != SUBSCRIBER || number / NUMBERS != self.first_number / NUMBERS {
+                if session != SUBSCRIBER
+                    || number / MESSAGE_NUMBERS_PER_TENANT
+                        != self.first_number / MESSAGE_NUMBERS_PER_TENANT
+                {
                     let description =
                         format!("session {session} received the foreign message {number}");
                     return Err(ViolationKind::TenantsMixed.because(description));
@@ -120,12 +123,12 @@ impl Pair {
     }
 
     /// Adds the name of the subscriber to a violation, because sessions and messages are numbered for each pair.
-    fn named(&self, Violation { kind, description }: Violation) -> Violation {
+    fn add_subscriber_name(&self, Violation { kind, description }: Violation) -> Violation {
         kind.because(format!("{}: {description}", self.subscriber.client_id))
     }
 }
 
-impl Workload for Pair {
+impl Workload for PublisherSubscriberPair {
     fn random_action(&mut self, world: &mut World, rng: &mut Rng) {
         self.publisher.reconnect(world, rng);
         match rng.below(24) {
@@ -156,7 +159,7 @@ impl Workload for Pair {
         for (session, events) in [(PUBLISHER, of_publisher), (SUBSCRIBER, of_subscriber)] {
             for event in &events {
                 let result = self.handle_event(world, session, event);
-                result.map_err(|violation| self.named(violation))?;
+                result.map_err(|violation| self.add_subscriber_name(violation))?;
             }
         }
         Ok(has_published || has_received)
@@ -169,6 +172,6 @@ impl Workload for Pair {
 
     fn check(&mut self, _: &World) -> Result<(), Violation> {
         let result = self.checker.check(false);
-        result.map_err(|violation| self.named(violation))
+        result.map_err(|violation| self.add_subscriber_name(violation))
     }
 }

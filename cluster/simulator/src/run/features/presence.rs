@@ -86,7 +86,8 @@ impl Presence {
             if let Some((_, offline_since)) = missed.find(|(seq, _)| *seq >= older) {
                 since = since.min(*offline_since);
             }
-            let mut absences = incidents.absences(incidents.unsettled_since(since), now);
+            let mut absences =
+                incidents.outages_and_planned_stops(incidents.unsettled_since(since), now);
             if absences.next().is_none() {
                 let description = format!("{event:?} follows {previous:?}");
                 return Err(ViolationKind::PresenceWrong.because(description));

@@ -7,7 +7,7 @@ use dunlin_meta::{Command, StoreId};
 
 use super::workload::Workload;
 use crate::bug::Bug;
-use crate::cluster::{Cluster, Damage};
+use crate::cluster::{Cluster, MachineLossEffect};
 use crate::incidents::{GRACE_TIME, IncidentKind, MachineIndex};
 use crate::rng::Rng;
 use crate::run::world::World;
@@ -131,7 +131,7 @@ fn check_copies(cluster: &Cluster, machine: MachineIndex, store: StoreId) -> Res
     };
     let holders = cluster.machines_with(store);
     if holders.len() < needed
-        || cluster.copies.damage_without(cluster.nodes[machine].id()) != Damage::None
+        || cluster.copies.effect_of_losing(cluster.nodes[machine].id()) != MachineLossEffect::None
     {
         return Err(ViolationKind::RemovedTooEarly.because(format!(
 "a store lacks copies after the removal of node {machine}; its own is on the machines {holders:?}"

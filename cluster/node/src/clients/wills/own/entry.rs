@@ -156,7 +156,7 @@ impl OwnWill {
     }
 
     /// Records that a node has stored the will. Returns whether this was an awaited confirmation.
-    pub fn stored(&mut self, by: NodeEpoch) -> bool {
+    pub fn handle_backup_confirmation(&mut self, by: NodeEpoch) -> bool {
         if !matches!(self.stage, Stage::Connected | Stage::Due) {
             return false;
         }
@@ -172,7 +172,7 @@ impl OwnWill {
     }
 
     /// Records that a node no longer has the will. Returns whether this was the awaited confirmation.
-    pub fn forgotten(&mut self, by: NodeId) -> bool {
+    pub fn handle_removal_confirmation(&mut self, by: NodeId) -> bool {
         self.stage == Stage::Removing && self.backups.pop_if(|last| last.node == by).is_some()
     }
 

@@ -6,7 +6,7 @@ use super::*;
 
 /// Starts a node with the first log entry only. The members after the voters are learners.
 fn start(node: NodeId, voters: u64, members: u64, disk: &MemoryDisk) -> (NodeId, Consensus) {
-    let mut restored = Restored::bootstrap(node);
+    let mut restored = RestoredRaftLog::bootstrap(node);
     let mut conf = restored.entries.conf().clone();
     conf.set_voters((1..=voters).collect());
     conf.set_learners((voters + 1..=members).collect());
@@ -36,7 +36,7 @@ fn forget(cluster: &mut Voters, place: usize) -> MemoryDisk {
     let voters = old.active_voters().len() as u64;
     let disk = MemoryDisk::default();
     cluster.nodes[place] = start(*node, voters, old.members.len() as u64, &disk);
-    cluster.nodes[place].1.begin_recovery(Doubt::Loss);
+    cluster.nodes[place].1.begin_recovery(RecoveryReason::Loss);
     disk
 }
 
@@ -129,7 +129,7 @@ fn the_best_log_wins_if_all_are_in_doubt() {
         for place in 0..last {
             forget(&mut cluster, place);
         }
-        cluster.nodes[last].1.begin_recovery(Doubt::Loss);
+        cluster.nodes[last].1.begin_recovery(RecoveryReason::Loss);
         expect_recovery(&mut cluster, index);
         assert!(
             cluster
@@ -145,7 +145,7 @@ fn a_majority_with_torn_writes_elects_a_leader() {
     let index = commit(&mut cluster, None);
     cluster.nodes.remove(0);
     for (_, consensus) in &mut cluster.nodes {
-        consensus.begin_recovery(Doubt::TornWrite);
+        consensus.begin_recovery(RecoveryReason::TornWrite);
     }
     expect_recovery(&mut cluster, index);
 }
