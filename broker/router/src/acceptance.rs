@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use dunlin_session::Provenance;
 use dunlin_time::{Clock, WallTime};
 
-/// Distance between the first serial numbers of two threads. A thread may run into the range of another one, because an
-/// ID also contains the time.
+/// Distance between the first message serial numbers of two threads. One thread's numbers may overlap another's without
+/// harm, because a message ID also contains the time.
 const SERIALS_PER_THREAD: u64 = 1 << 44;
 
 /// Source of separate serial numbers for each thread.
@@ -18,11 +18,12 @@ impl SerialRanges {
     }
 }
 
-/// A thread's state for accepting messages.
+/// Per-thread state that gives each new message its acceptance time and serial number.
 pub(crate) struct Acceptor {
     clock: Clock,
-    /// Time of the system clock, if it was read since the last [`Acceptor::clear_cached_time`]. The broker's wall-clock time
-    /// ignores corrections of the system clock, so other systems can't use it.
+    /// Time of the system clock, if it was read since the last [`Acceptor::clear_cached_time`]. Messages get this time
+    /// instead of the broker's wall-clock time, which ignores corrections of the system clock and so means nothing to
+    /// other systems.
     now_ms: Option<u64>,
     /// Reading of the broker's clock, if it was read since the last call of `clear_cached_time`.
     wall: Option<WallTime>,
@@ -41,7 +42,7 @@ impl Acceptor {
         }
     }
 
-    /// Returns the encoded provenance of a new message.
+    /// Returns the encoded provenance (acceptance time, serial number and publisher) of a new message.
     #[inline]
     pub fn accept(&mut self, client_id: &str, user_name: &str) -> &[u8] {
         self.serial = self.serial.wrapping_add(1);
@@ -61,7 +62,8 @@ impl Acceptor {
         *self.wall.get_or_insert_with(|| self.clock.now().wall)
     }
 
-    /// Makes the next message read the clock. The messages of one poll of a connection share a reading.
+    /// Clears the cached time, so that the clock is read again for the next message. The messages from one poll of a
+    /// connection share one reading.
     pub fn clear_cached_time(&mut self) {
         self.now_ms = None;
         self.wall = None;

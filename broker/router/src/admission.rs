@@ -2,8 +2,8 @@
 //! dropped.
 //!
 //! Publishing, `explain` and the alarms all call [`decide`]. [`disk`] determines whose stored messages make room in the
-//! disk budget. The page "Limits" of the manual shows both decisions as tables. [`large_packets`] decides earlier, while
-//! a packet is received.
+//! disk budget. The page "Limits" of the manual shows both decisions as tables. [`large_packets`] decides earlier,
+//! while a packet is received.
 
 pub mod disk;
 pub mod large_packets;
@@ -52,7 +52,7 @@ pub struct Case {
     pub when_full: WhenFull,
 }
 
-/// Fate of a message.
+/// Decision about a message for which a resource is short: accept, delay, refuse or drop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     /// The message is queued beyond the limit. Nothing is delayed or dropped.
@@ -67,7 +67,8 @@ pub enum Verdict {
     DropOldest,
 }
 
-/// Returns the fate of a message. Callers first drop expired messages, which may end the shortage.
+/// Decides whether a message is accepted, delayed, refused or dropped when a resource is short. Callers first drop
+/// expired messages, which may end the shortage.
 pub fn decide(case: Case) -> Verdict {
     let refusal = if case.can_be_refused {
         Verdict::Refuse
@@ -107,8 +108,8 @@ pub fn decide(case: Case) -> Verdict {
 }
 
 impl Case {
-    /// Returns the case of a connected client's message for a queue that is stalled, uses `drop_new` and can't keep the
-    /// message on disk.
+    /// Returns the inputs of [`decide`] for a message from a connected client. Assumes that the subscriber is stalled,
+    /// and that its queue uses `drop_new` and can't keep the message on disk.
     pub fn of_client(shortage: Shortage, is_promised: bool) -> Self {
         Case {
             shortage,

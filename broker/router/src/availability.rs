@@ -87,7 +87,8 @@ impl Availability {
 
     pub fn pause_at(&self, system_ms: u64) {
         if self.pause_at.load(Ordering::Relaxed) != system_ms {
-            // A thread that sees the end of a pause also sees a `serve_until` that was set before.
+            // `Release` ensures that a thread that reads this `pause_at` also sees the `serve_until` that was stored
+            // before.
             self.pause_at.store(system_ms, Ordering::Release);
         }
     }

@@ -1,8 +1,8 @@
 //! Moves the waiting messages of shared subscriptions from offline and stalled members to idle ones, on any node.
 //!
-//! A message is assigned to a member when it is published, which is cheap and works as long as all members keep up. If a
-//! member falls behind, its shared subscription is marked as uneven, and the [`Balancer`] checks the subscription until
-//! nothing is left to move.
+//! A message is assigned to a member when it is published, which is cheap and works as long as all members keep up. If
+//! a member falls behind, its shared subscription is marked as uneven, and the [`Balancer`] checks the subscription
+//! until nothing is left to move.
 
 mod donor;
 mod unassigned;
@@ -26,16 +26,18 @@ use crate::stored_originals::ORIGINALS_QUEUE;
 use crate::subscriptions::groups::Group;
 use crate::subscriptions::subscriber::SessionTarget;
 
-/// Interval between checks of an uneven shared subscription.
+/// Interval between checks of a shared subscription in which some members may be idle while messages wait for others.
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 /// Interval between checks while messages move to members on this node.
 const CHECK_INTERVAL_WHILE_MOVING: Duration = Duration::from_millis(1);
-/// Further pause for each checked member, so that large groups take a small share of the time.
+/// Time that is added to the pause between checks for each checked member, so that large shared subscriptions use
+/// little CPU time.
 const PAUSE_PER_MEMBER: Duration = Duration::from_micros(5);
 /// Interval at which the number of members is announced again, for up to 1,000 shared subscriptions.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Keeps the work of all shared subscriptions even. Never returns. One thread runs this.
+/// Moves waiting messages of shared subscriptions from offline and stalled members to idle ones. Never returns. Only
+/// one thread runs this function.
 pub async fn balance_groups(dispatch: &RefCell<Dispatch>) {
     let router = dispatch.borrow().router().clone();
     let mut balancer = Balancer::default();
@@ -69,7 +71,8 @@ struct Balancer {
 }
 
 impl Balancer {
-    /// Checks the uneven shared subscriptions. Returns the minimum pause before the next step.
+    /// Checks the shared subscriptions whose load may be uneven, and moves messages to idle members. Returns the
+    /// minimum pause before the next step.
     fn step(&mut self, router: &Router, dispatch: &mut Dispatch) -> Duration {
         let groups = &router.subscriptions.groups;
         let now = router.now().monotonic;
@@ -82,8 +85,8 @@ impl Balancer {
         }
         for number in groups.uneven.take() {
             self.uneven.entry(number).or_default();
-            // Announce the counts again even if they are unchanged: after a member has left and returned, other nodes may
-            // still avoid this node.
+            // Announce the counts again even if they are unchanged: after a member has left and returned, other nodes
+            // may still avoid this node.
             self.announced.remove(&number);
         }
         let mut pause = CHECK_INTERVAL;

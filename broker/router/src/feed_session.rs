@@ -28,7 +28,8 @@ use crate::selection::Selector;
 use crate::sessions::session::{FullReason, Session};
 use crate::subscriptions::subscribe::{SubscribeOutcome, SubscribeRequest};
 
-/// Stored session without a client. It gets messages like any other, and so has the same durability, replication and backup.
+/// Stored session without a client. It holds the messages of a declared queue or stream, which thus have the same
+/// durability, replication and backup as those of a persistent session.
 #[derive(Clone)]
 pub struct FeedSession {
     router: Arc<Router>,
@@ -37,8 +38,8 @@ pub struct FeedSession {
 }
 
 impl FeedSession {
-    /// Returns the session with a [client ID for feeds](crate::is_feed_client_id), and creates it if necessary. The router must
-    /// [support](Router::supports_feeds) this.
+    /// Returns the session of a declared queue or stream by its [reserved client ID](crate::is_feed_client_id), and
+    /// creates it if necessary. [`Router::supports_feeds`] must be true.
     pub fn open(router: &Arc<Router>, client_id: &str, counters: &Arc<WorkerCounters>) -> Self {
         let session = router.sessions.get_or_create_queue(client_id);
         debug_assert!(router.supports_feeds() && session.owner().is_feed());
@@ -117,7 +118,7 @@ impl FeedSession {
         self.router.set_own_limits(&self.session.client_id, limits);
     }
 
-    /// Records a change to the progress of the session.
+    /// Records in the store a change to the session's offsets, consumed messages or failed deliveries.
     pub fn record(&self, change: ProgressChange, urgency: Urgency) -> Commit {
         let session = self.session.id;
         self.router
@@ -141,7 +142,7 @@ impl FeedSession {
         };
     }
 
-    /// Makes the store ask the selector for its next step.
+    /// Makes the store ask the session's [`Selector`] which messages to load from the backlog next.
     pub fn request_selection(&self) {
         let backlogs = &self.router.queues.capacity.backlogs;
         let is_new = backlogs.request_selection(&self.session);
@@ -156,12 +157,13 @@ impl FeedSession {
         self.session.set_window(bytes)
     }
 
-    /// Sets whether the queue is full because of messages that are not in this session.
+    /// Sets whether the declared queue has reached `max_bytes` when its dead letters and unacknowledged messages are
+    /// included.
     pub fn set_full(&self, is_full: bool) {
         self.session.set_full(FullReason::Size, is_full);
     }
 
-    /// Counts and logs that at least one taken message was dropped to make room.
+    /// Counts and logs messages from [`FeedSession::take`] that were dropped to make room. `messages` is at least 1.
     pub fn report_dropped(&self, messages: usize) {
         let capacity = &self.router.queues.capacity;
         capacity.report_dropped_with_cause(
@@ -173,8 +175,8 @@ impl FeedSession {
         );
     }
 
-    /// Deletes the messages of a tenant that are in the backlog, and returns their number. The offsets of a stream don't
-    /// change. Returns `None` if the session or the store ends first.
+    /// Deletes the messages of a tenant that are in the backlog, and returns their number. The offsets of a stream
+    /// don't change. Returns `None` if the session or the store ends first.
     pub async fn erase(&self, tenant: &str) -> Option<u64> {
         let (reply, erased) = oneshot::channel();
         let erasure = Erasure {
@@ -188,8 +190,8 @@ impl FeedSession {
         erased.await.ok()
     }
 
-    /// Returns up to `limit` of the oldest messages. They stay in the store until they are [consumed](Self::consume). If
-    /// there are none, wakes `waker` when the next message arrives.
+    /// Returns up to `limit` of the oldest messages. They stay in the store until they are [consumed](Self::consume).
+    /// If there are none, wakes `waker` when the next message arrives.
     pub fn take(&self, limit: usize, bytes: usize, waker: &Waker) -> VecDeque<Delivery> {
         let mut taken = VecDeque::new();
         let outcome = self.session.take(limit, bytes, &mut taken, waker);
@@ -197,27 +199,28 @@ impl FeedSession {
             self.router.read_ahead(&self.session);
         }
         if outcome.has_control {
-            // Control messages are meant for connections. They are discarded, because they would keep `waker` from being
-            // registered.
+            // Control messages are meant for connections. They are discarded, because they would keep `waker` from
+            // being registered.
             while self.session.next_control().is_some() {}
             waker.wake_by_ref();
         }
         taken
     }
 
-    /// Returns taken messages to the front of the queue.
+    /// Puts messages from [`FeedSession::take`] back at the front of the queue.
     pub fn put_back(&self, messages: impl DoubleEndedIterator<Item = Message>) {
         self.session
             .put_back(messages.map(|message| delivery(message, true)));
     }
 
-    /// Removes taken messages from the store.
+    /// Deletes messages that [`FeedSession::take`] has returned from the store.
     pub fn consume(&self, mut messages: Vec<MessageId>, urgency: Urgency) -> Commit {
         messages.sort_unstable();
         self.record(ProgressChange::Consumed(messages), urgency)
     }
 
-    /// Replaces a taken message by a new one at the end of `target`, in one record. Returns `None` if `target` has no room.
+    /// Deletes the message `taken` from this queue and appends `new` to the queue `target`, in one record of the store.
+    /// Returns `None` if `target` has no room.
     pub fn transfer(&self, taken: &Message, target: &FeedSession, new: &Message) -> Option<Commit> {
         let queues = &self.router.queues;
         let thread = self.router.settings().workers;
@@ -244,7 +247,8 @@ impl FeedSession {
 
 /// Methods for streams, whose messages are read by offset.
 impl FeedSession {
-    /// Returns the offsets of the recorded messages, which may not be committed yet. The first call starts the numbering.
+    /// Returns the offsets of the recorded messages, which may not be committed yet. If the messages have no offsets
+    /// yet, assigns offsets from 0.
     pub fn offsets(&self) -> Offsets {
         let recorded = || self.router.progress(&self.session).offsets;
         if let Some(offsets) = recorded() {
@@ -254,8 +258,9 @@ impl FeedSession {
         recorded().unwrap_or_default()
     }
 
-    /// Starts the numbering of a new stream, and remembers its name. The offsets start at 0 only if no stream has had
-    /// this name before. `is_known_elsewhere` is set if the cluster has had a stream with this name.
+    /// Sets the first offset of a new stream, and records the stream's name in the store. The offsets start at 0 only
+    /// if no stream has had this name before. `is_known_elsewhere` is set if the cluster has had a stream with this
+    /// name.
     pub fn begin_stream(&self, is_known_elsewhere: bool) {
         let name = StreamName::of(&self.session.client_id);
         let is_known_here = self.router.store.knows_stream(name);
@@ -298,19 +303,20 @@ impl FeedSession {
         self.session.wake_at_next_message(waker);
     }
 
-    /// See [`Store::offset_before`](crate::ports::Store::offset_before).
+    /// Returns an offset in the stream such that all messages before the offset are older than `time_ms`.
     pub fn offset_before(&self, time_ms: u64) -> u64 {
         self.router.store.offset_before(self.session.id, time_ms)
     }
 
-    /// See [`Store::history_in_memory`](crate::ports::Store::history_in_memory).
+    /// Returns some messages of the stream around `offset`, or `None` if they must be read from the disk.
     pub fn read_from_memory(&self, offset: u64, max_bytes: usize) -> Option<Excerpt> {
         self.router
             .store
             .history_in_memory(self.session.id, offset, max_bytes)
     }
 
-    /// See [`Store::read_history`](crate::ports::Store::read_history).
+    /// Reads some messages of the stream around `offset`, and blocks on the disk. Returns `None` if they aren't
+    /// available yet.
     ///
     /// # Errors
     /// The disk has failed.
@@ -319,7 +325,7 @@ impl FeedSession {
     }
 }
 
-/// Wraps a message in the delivery with which the session of a declared queue or stream holds it.
+/// Creates the [`Delivery`] that represents a message in the session of a declared queue or stream.
 pub(crate) fn delivery(message: Message, stored: bool) -> Delivery {
     Delivery {
         message,

@@ -22,7 +22,7 @@ pub(crate) struct LargeFanOut {
     pub message: Message,
     pub origin: Origin,
     pub is_from_node: bool,
-    /// Declared queues and streams whose hosts must be notified of the message.
+    /// Declared queues and streams whose backlogs get the message. The tasks that serve them must be notified.
     pub deferred_feeds: Vec<Arc<Session>>,
     /// Number of matching subscriptions when the message was published.
     pub expected: usize,
@@ -53,14 +53,15 @@ pub(crate) enum Phase {
     Release,
 }
 
-/// Unfinished large fan-outs of a router. Clients and plugins have at most one each, because they wait for it.
+/// Messages with very many recipients that aren't in all their queues yet. Each client or plugin has at most one such
+/// message, because it waits until the message is queued.
 #[derive(Default)]
 pub(crate) struct LargeFanOuts {
     /// Number of unfinished messages, including the one in progress.
     len: AtomicUsize,
     // Locked briefly. No other lock is taken while it is held.
     waiting: Mutex<WaitingFanOuts>,
-    // Locked for one slice, by the thread that works on it.
+    // Locked by a thread while it queues the message for one slice (batch) of recipients.
     in_progress: Mutex<Option<LargeFanOut>>,
     added: Notify,
 }
@@ -78,8 +79,8 @@ impl LargeFanOuts {
         self.len.load(Ordering::Acquire)
     }
 
-    /// Returns whether a message with this topic is still being queued or waits for that. New messages with the topic
-    /// must not overtake it.
+    /// Returns whether a message with this topic is not yet in the queues of all its recipients. New messages with the
+    /// topic must not overtake that message.
     #[inline]
     pub fn has_topic(&self, topic: &str) -> bool {
         self.len() > 0 && self.has_topic_slow_path(topic)
@@ -106,12 +107,12 @@ impl LargeFanOuts {
         self.added.notified().await;
     }
 
-    /// Locks the oldest message, or `None` if all are finished.
+    /// Locks the oldest unfinished fan-out. The guard contains `None` if all fan-outs are finished.
     pub fn lock_oldest(&self) -> MutexGuard<'_, Option<LargeFanOut>> {
         self.start_next(self.in_progress.lock())
     }
 
-    /// Like [`LargeFanOuts::lock_oldest`], but fails if another thread is working on a slice.
+    /// Like [`LargeFanOuts::lock_oldest`], but returns `None` instead of blocking if another thread holds the lock.
     pub fn try_lock_oldest(&self) -> Option<MutexGuard<'_, Option<LargeFanOut>>> {
         let in_progress = self.in_progress.try_lock()?;
         Some(self.start_next(in_progress))

@@ -12,8 +12,8 @@ use crate::sessions::session::Session;
 /// View of the sessions of clients and bridges, without the queues for other nodes, declared queues and streams.
 /// Counts and pages cost about the same for any number of sessions.
 ///
-/// Pages are read from indexes that are built at their first use, so that lists that no operator reads cost no memory or
-/// time.
+/// Pages are read from indexes that are built at their first use, so that lists that no operator reads cost no memory
+/// or time.
 #[derive(Clone, Copy)]
 pub struct Listing<'r>(&'r Router);
 
@@ -21,7 +21,7 @@ impl<'r> Listing<'r> {
     /// Number of shards for [`Router::sessions_in_shard`].
     pub const SHARD_COUNT: usize = Directory::SHARD_COUNT;
 
-    /// Returns the view of a router.
+    /// Returns the listing of a router's sessions and subscriptions.
     pub fn of(router: &'r Router) -> Self {
         Listing(router)
     }

@@ -1,8 +1,8 @@
 //! Memory pressure of the process, and the restrictions at each stage.
 //!
-//! Sessions, retained messages, queues and connections share one budget, `limits.memory`. Sessions and retained messages
-//! stay until they are deleted, so new ones are refused well before the budget is used up. The rest of the budget is for
-//! known clients that return and empty their queues.
+//! Sessions, retained messages, queues and connections share one budget, `limits.memory`. Sessions and retained
+//! messages stay until they are deleted, so new ones are refused well before the budget is used up. The rest of the
+//! budget is for known clients that return and empty their queues.
 
 use std::fmt;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -21,8 +21,8 @@ pub enum MemoryPressure {
     /// Above the memory budget: all new sessions are refused. Messages that aren't stored on disk are dropped from the
     /// largest queues, and new ones are usually queued only for connected clients that keep up.
     Over = 3,
-    /// More than an eighth of the memory budget above the budget, or above [`MemoryBudget::restored`] if that is greater:
-    /// all clients and their messages are refused.
+    /// More than an eighth of the memory budget above the budget, or above [`MemoryBudget::restored`] if that is
+    /// greater: all clients and their messages are refused.
     Exhausted = 4,
 }
 
@@ -51,7 +51,8 @@ impl MemoryPressure {
                 "memory is short: new persistent sessions and retained messages on new topics are refused"
             }
             MemoryPressure::Over => {
-                "over limits.memory: new sessions are refused, and messages for offline clients"
+                "over limits.memory: new sessions are refused, and messages for offline clients are dropped \
+                 unless stored on disk"
             }
             MemoryPressure::Exhausted => "over limits.memory: all clients are refused",
         }

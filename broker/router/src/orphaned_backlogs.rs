@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 
 use crate::subscriptions::groups::Group;
 
-/// Orphaned backlog: an ended session whose stored messages must still go to other members.
+/// Orphaned backlog: an ended session whose stored messages must still go to other members of its shared subscriptions.
 #[derive(Clone)]
 pub struct OrphanedBacklog {
     pub session: SessionId,
@@ -23,7 +23,8 @@ pub struct OrphanedBacklog {
     pub(crate) groups: Vec<Arc<Group>>,
 }
 
-/// The orphaned backlogs of this node, which take turns.
+/// Backlogs of ended sessions whose messages must still go to other members of shared subscriptions. The store
+/// processes them in round-robin order.
 #[derive(Default)]
 pub(crate) struct OrphanedBacklogs {
     // Bounded by the stored sessions with backlogs. No other lock is taken while it is held.

@@ -24,7 +24,8 @@ use crate::subscriptions::groups::Group;
 pub struct Paging {
     router: Arc<Router>,
     counters: Arc<WorkerCounters>,
-    /// Created for the first [`OrphanedBacklog`], when the router has joined its cluster.
+    /// Handle for publishing. Created only when the first [`OrphanedBacklog`] needs it, because the router must have
+    /// joined its cluster by then.
     dispatch: Option<Dispatch>,
 }
 
@@ -43,14 +44,15 @@ impl Paging {
         self.capacity().backlogs.set_memory(memory);
     }
 
-    /// Sets whether the disk budget is used up, and the size from which the backlog of a client, bridge or node is full.
+    /// Sets whether the disk budget is used up, and the size from which the backlog of a client, bridge or node is
+    /// full.
     pub fn set_budget(&self, is_full: bool, max_bytes: Option<u64>) {
         let backlogs = &self.capacity().backlogs;
         backlogs.is_budget_full.store(is_full, Ordering::Relaxed);
         backlogs.set_max_bytes(max_bytes.map_or(usize::MAX, clamp_bytes).max(1));
     }
 
-    /// Sets whether a session is exempt from the size that [`Paging::set_budget`] has set.
+    /// Sets whether a session is exempt from the maximum backlog size in [`Paging::set_budget`].
     pub fn set_protected(&self, session: &Session, is_protected: bool) {
         session.set_protected(is_protected);
     }
@@ -73,7 +75,7 @@ impl Paging {
             .cloned()
     }
 
-    /// Makes [`Paging::next_request`] return a session with a selector again, after the others.
+    /// Adds a session that has a [`Selector`] to the end of the sessions that [`Paging::next_request`] returns.
     pub fn request_selection(&self, session: &Arc<Session>) {
         self.capacity().backlogs.request_selection(session);
     }
@@ -92,7 +94,7 @@ impl Paging {
         self.capacity().backlogs.erasures.lock().pop_front()
     }
 
-    /// Returns the number of sessions that wait for the store.
+    /// Returns the number of sessions that wait for the store to load or drop messages of their backlogs.
     pub fn requests(&self) -> usize {
         self.capacity().backlogs.request_count()
     }
@@ -103,7 +105,8 @@ impl Paging {
         self.capacity().backlogs.next_request()
     }
 
-    /// Ends the request of a session, and adds a new one if there is more to do.
+    /// Marks a session from [`Paging::next_request`] as handled. Queues it again if more of its backlog must be loaded
+    /// or dropped.
     pub fn end_request(&self, session: &Arc<Session>) {
         session.end_load_request();
         self.capacity()
@@ -153,8 +156,8 @@ impl Paging {
 
     /// Reports that messages have left a backlog without being loaded, because they are purged or must make room.
     pub fn discard(&self, session: &Session, amount: Amount, shortage: Shortage) {
-        // Purged messages were already counted. The other messages are reported before `end_deferral`, because the report
-        // reads the backlog's size.
+        // Purged messages were already counted. The other messages are reported before `end_deferral`, because the
+        // report reads the backlog's size.
         let purged = session.excess(&QueueLimits::NONE).messages;
         if amount.messages > purged {
             self.report_dropped(session, amount.messages - purged, shortage);
@@ -173,7 +176,8 @@ impl Paging {
         );
     }
 
-    /// Drops the stored messages that precede a backlog, because the backlog is about to lose its oldest messages.
+    /// Drops the stored messages that a queue has in memory. Called before the backlog loses its oldest messages,
+    /// because the messages in memory are even older.
     pub fn discard_in_memory(&self, session: &Session) {
         let dropped = session.take_matching(|delivery| delivery.stored);
         if !dropped.is_empty() {
@@ -187,7 +191,8 @@ impl Paging {
         self.router.retentions.lock().values().cloned().collect()
     }
 
-    /// Drops outdated messages that precede the backlog of a stream. Only a stream from a backup can have any.
+    /// Drops the messages of a stream that are in memory and exceed its retention limits. Only a stream that was
+    /// restored from a backup has messages in memory.
     pub fn trim_in_memory(&self, session: &Session, retention: Retention) {
         let limit = self.router.age_limit(session, Some(retention.max_age));
         let mut excess = session.queued_bytes().saturating_sub(retention.max_bytes);
@@ -205,8 +210,8 @@ impl Paging {
         self.capacity().record_removed(session, &outdated);
     }
 
-    /// Returns the next ended session whose backlog must be [passed on](Paging::pass_on). If messages remain afterwards,
-    /// [put it back](Paging::resume_later).
+    /// Returns the next ended session whose backlog must be [passed on](Paging::pass_on). If messages remain
+    /// afterwards, [put it back](Paging::resume_later).
     pub fn next_orphaned_backlog(&self) -> Option<OrphanedBacklog> {
         self.router.orphaned_backlogs.take_next()
     }
@@ -227,8 +232,8 @@ impl Paging {
         })
     }
 
-    /// Offers messages of an orphaned backlog to other members, and drops those without a shared subscription. The store
-    /// records this together with `removal`, which takes them out of the backlog.
+    /// Offers messages of an orphaned backlog to other members, and drops those without a shared subscription. The
+    /// store records this together with `removal`, which takes them out of the backlog.
     pub fn pass_on(
         &mut self,
         backlog: &OrphanedBacklog,
@@ -244,7 +249,8 @@ impl Paging {
         dispatch.flush();
     }
 
-    /// Returns the shared subscriptions of an orphaned backlog. One that has lost all local members may have been created again.
+    /// Returns the shared subscriptions of an orphaned backlog. One that has lost all local members may have been
+    /// created again.
     fn current_groups(&self, backlog: &OrphanedBacklog) -> Vec<Arc<Group>> {
         let find = |left: &Arc<Group>| self.router.subscriptions.groups.find(left.subscription());
         Vec::from_iter(
@@ -255,15 +261,15 @@ impl Paging {
         )
     }
 
-    /// Returns whether a page must be loaded so that some of its messages can be dropped. While memory is short, no page
-    /// is loaded for this: the queue exceeds its limits until the whole page can be dropped.
+    /// Returns whether a page must be loaded so that some of its messages can be dropped. While memory is short, no
+    /// page is loaded for this: the queue exceeds its limits until the whole page can be dropped.
     fn must_load_to_drop_excess(&self, session: &Session) -> bool {
         self.router.memory_pressure() == MemoryPressure::Normal
             && session.excess(&self.drop_oldest_limits(session)) != Amount::default()
             && self.selector(session).is_none()
     }
 
-    /// Returns the limits beyond which a queue drops its oldest messages.
+    /// Returns the limits beyond which a queue drops its oldest messages, or no limits if it must not drop them now.
     fn drop_oldest_limits(&self, session: &Session) -> QueueLimits {
         let capacity = self.capacity();
         let limits = capacity.limits_of(session).with_backlog();

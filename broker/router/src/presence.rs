@@ -18,10 +18,11 @@ use crate::presence::seen::SeenEvents;
 #[derive(Default)]
 pub(crate) struct PresenceState {
     /// Retained states of the connections that this node has reported as online.
-    // Locked while a disconnect is reported, so that `end_orphan` on another thread doesn't report the client as offline
-    // too.
+    // Locked while a disconnect is reported, so that `end_orphan` on another thread doesn't report the client as
+    // offline too.
     pub online: Mutex<HashMap<Arc<str>, Message>>,
-    /// Only used in a cluster. Locked until an event is queued, so that no other event of the connection overtakes it.
+    /// Recently handled connect and disconnect events, to detect duplicates in a cluster. Locked until an event is
+    /// queued, so that no other event of the connection overtakes it.
     pub seen: Mutex<SeenEvents>,
     /// Whether `online` has ever had an entry. Until then, closing connections don't lock it.
     pub is_used: AtomicBool,

@@ -32,8 +32,8 @@ pub struct Publication<'a> {
     /// Encoded PUBLISH properties for subscribers. May begin with properties of the broker, which ordinary clients
     /// don't get.
     pub forwarded: &'a [u8],
-    /// Encoded [`Provenance`](dunlin_session::Provenance) of a message from another node. For other messages, the router
-    /// creates the provenance.
+    /// Encoded [`Provenance`](dunlin_session::Provenance) of a message from another node. For other messages, the
+    /// router creates the provenance.
     pub provenance: &'a [u8],
     pub payload: &'a [u8],
     pub origin: Origin,
@@ -99,8 +99,8 @@ pub enum Origin {
     },
     /// Will of this stored session. The record also deletes the will from the store.
     Will(SessionId),
-    /// Client event that the non-shared subscribers on this node already have. Only other nodes and shared subscriptions
-    /// get it.
+    /// Connect or disconnect event that the non-shared subscribers on this node have already received. Only other nodes
+    /// and shared subscriptions get it.
     Repeated,
     /// Another node, which has sent the message without queueing it.
     Forwarded {
@@ -119,7 +119,7 @@ pub enum Origin {
 }
 
 impl Origin {
-    /// Returns whether a packet ID or the end of a will may have to be recorded together with the message.
+    /// Returns whether a packet ID or the deletion of a stored will may have to be recorded together with the message.
     #[inline]
     pub(crate) fn is_tracked(self) -> bool {
         !matches!(
@@ -188,12 +188,12 @@ pub struct Published {
     pub is_refused: bool,
     /// Whether the message has set or cleared the retained message of its topic.
     pub is_retained: bool,
-    /// Subscriber whose queue is more than half full, preferably one whose queue is full. The publisher should pause; see
-    /// [`Session::wait_until_drained`].
+    /// Subscriber whose queue is more than half full, preferably one whose queue is full. The publisher should pause;
+    /// see [`Session::wait_until_drained`].
     pub slow_consumer: Option<Arc<Session>>,
     /// Position in the store's log that must be committed before the message is acknowledged.
     pub commit: Commit,
-    /// Result of the part that is queued in the background.
+    /// Receives the result for the recipients whose deliveries are queued in the background.
     remaining: Option<oneshot::Receiver<Published>>,
 }
 
@@ -262,9 +262,9 @@ impl Published {
         self
     }
 
-    /// Resets the number of full queues to 0 if the message comes from another node's queue, so that this node gives the
-    /// other node no error. The publisher already has its acknowledgement, and after an error the other node would only
-    /// send the message to the full queues again.
+    /// Resets the number of full queues to 0 if the message comes from another node's queue, so that this node gives
+    /// the other node no error. The publisher already has its acknowledgement, and after an error the other node would
+    /// only send the message to the full queues again.
     #[inline]
     pub(crate) fn ignore_full_queues_for(&mut self, origin: Origin) {
         if matches!(origin, Origin::Node { .. }) {

@@ -51,7 +51,7 @@ pub struct Router {
     availability: Availability,
     disconnects: DisconnectRecords,
     large_packets: Arc<LargePackets>,
-    /// Argument of the last call of [`Router::set_cluster_version`].
+    /// Cluster version, which determines the formats that all nodes can read. Set by [`Router::set_cluster_version`].
     cluster_version: AtomicU16,
     pub(crate) store: StoreLog,
     pub(crate) sessions: SessionTable,
@@ -65,8 +65,8 @@ pub struct Router {
     pub(crate) retentions: Retentions,
     pub(crate) serials: SerialRanges,
     pub(crate) unconfirmed_wills: Arc<UnconfirmedWills>,
-    /// Permission check for wills that are published after their connection is gone. Without a check, all such wills are
-    /// published.
+    /// Permission check for wills that are published after their connection is gone. Without a check, all such wills
+    /// are published.
     pub(crate) will_access: Mutex<Option<Arc<dyn WillAccess>>>,
 }
 

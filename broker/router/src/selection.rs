@@ -5,7 +5,8 @@ use std::ops::Range;
 use dunlin_journal::Amount;
 use dunlin_session::Message;
 
-/// Chooses messages of a backlog. The store's pager calls it, so the backlog only grows between two calls.
+/// Chooses which messages the store loads from a declared queue's backlog. Only the store's pager calls the selector
+/// and removes messages, so the backlog can only grow between two calls.
 pub trait Selector: Send + Sync {
     /// Returns what the pager should do next.
     fn next_step(&self, backlog: BacklogView) -> SelectionStep;
@@ -14,7 +15,8 @@ pub trait Selector: Send + Sync {
     /// [positions](dunlin_journal::FeedIndex) of these messages, and of no other messages in the backlog.
     fn select(&self, positions: Range<u64>, messages: &[&Message]) -> Vec<bool>;
 
-    /// Returns whether the session has messages from [`Selector::select`], which may be newer than those in its backlog.
+    /// Returns whether the session has messages from [`Selector::select`], which may be newer than those in its
+    /// backlog.
     fn has_selection_in_memory(&self) -> bool;
 
     /// Notes that the pager has carried out [`SelectionStep::Unload`].

@@ -46,8 +46,9 @@ pub struct Settings {
     pub maximum_sessions: usize,
     /// Maximum bytes of the client IDs, topic filters and wills of all sessions.
     pub session_bytes: usize,
-    /// Number of matching subscriptions above which a message is queued in slices, so that other clients don't wait.
-    /// Below it, subscribers get several messages with one write.
+    /// Number of matching subscriptions above which a message is queued in slices (batches of recipients), so that
+    /// other clients don't wait. Up to this number, a message is queued at once, which lets subscribers get several
+    /// messages with one socket write.
     pub large_fan_out: usize,
     /// First serial number in the IDs of messages. It must be random, so that no two processes create the same ID.
     pub first_serial: u64,

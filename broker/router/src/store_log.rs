@@ -61,8 +61,8 @@ impl StoreLog {
         }
     }
 
-    /// Returns the first position that isn't committed with full durability yet. Unless the store has a backlog, there may
-    /// be no change at this position, so that waiting for it lasts until something is recorded.
+    /// Returns the first position that isn't committed with full durability yet. Unless the store has a backlog, there
+    /// may be no change at this position, so that waiting for it lasts until something is recorded.
     pub fn next_commit(&self) -> Commit {
         Commit(self.last_committed(Durability::Full).0 + 1)
     }

@@ -1,9 +1,9 @@
 //! Keeps stored messages of shared subscriptions on disk while a member with a clean session has them.
 //!
 //! Such a member gets a copy of the message. The stored message, called the original, is recorded in the *queue of
-//! originals*, which has the format of a queue for another node. Normally, the original doesn't enter the in-memory part
-//! of that queue. It only does after a crash or if its member has left, and then waits there until the balancer finds
-//! another member.
+//! originals*, which has the format of a queue for another node. Normally, the original doesn't enter the in-memory
+//! part of that queue. It only does after a crash or if its member has left, and then waits there until the balancer
+//! finds another member.
 
 use std::collections::{HashMap, HashSet};
 use std::num::NonZeroU32;
@@ -18,14 +18,14 @@ use parking_lot::Mutex;
 use crate::ports::recipients::Recipients;
 use crate::sessions::session::Session;
 
-/// Store ID of the queue of originals, which keeps stored messages while clean sessions have copies of them. It is one of
-/// the [queues for other nodes](crate::Router::node_queue), but no session store has this ID.
+/// Store ID of the queue of originals, which keeps stored messages while clean sessions have copies of them. It is one
+/// of the [queues for other nodes](crate::Router::node_queue), but no session store has this ID.
 pub const ORIGINALS_QUEUE: u16 = 0;
 
 /// Stored messages whose copies have not been delivered yet. Bounded by the queues and send quotas of the members.
 #[derive(Default)]
 pub(crate) struct StoredOriginals {
-    /// The originals by the [`address`] of their copy.
+    /// Stored messages, indexed by the memory [`address`] of the copy that a member has.
     // No other lock is taken while it is held.
     open: Mutex<HashMap<usize, StoredOriginal, RandomState>>,
 }
@@ -41,7 +41,8 @@ impl StoredOriginals {
         self.open.lock().is_empty()
     }
 
-    /// Adds an original for the shared subscription with the identifier `group`. Returns the entry to record for it.
+    /// Keeps a stored message (the original) while a member of the shared subscription `group` has a copy. Returns the
+    /// queue entry that the store must record.
     pub fn add(
         &self,
         queue: Arc<Session>,
@@ -78,15 +79,15 @@ impl StoredOriginals {
         delivery.stored || key(delivery).is_some_and(|key| self.open.lock().contains_key(&key))
     }
 
-    /// Removes and returns the stored message of which a delivery is a copy. Call it when the delivery leaves its member
-    /// without an acknowledgement.
+    /// Removes and returns the stored message of which a delivery is a copy. Call it when the delivery leaves its
+    /// member without an acknowledgement.
     pub fn take(&self, delivery: &Delivery) -> Option<StoredOriginal> {
         let key = key(delivery)?;
         self.open.lock().remove(&key)
     }
 
-    /// Returns a function that tells, without taking a lock, whether a delivery had a stored original at the time of this
-    /// call.
+    /// Returns a function that tells, without taking a lock, whether a delivery had a stored original at the time of
+    /// this call.
     pub fn snapshot(&self) -> impl Fn(&Delivery) -> bool {
         let copies: HashSet<_> = self.open.lock().keys().copied().collect();
         move |delivery| key(delivery).is_some_and(|key| copies.contains(&key))
@@ -94,9 +95,9 @@ impl StoredOriginals {
 
     /// Removes the originals whose copies were delivered or dropped, and returns the changes to record.
     ///
-    /// A member holds its copy until the client acknowledges the message or the copy is dropped for good, for example at
-    /// its expiry. Code that takes a delivery from a member for any other reason must [take](StoredOriginals::take) the
-    /// original before it drops the copy.
+    /// A member holds its copy until the client acknowledges the message or the copy is dropped for good, for example
+    /// at its expiry. Code that takes a delivery from a member for any other reason must [take](StoredOriginals::take)
+    /// the original before it drops the copy.
     pub fn remove_finished(&self) -> Vec<Change<'static>> {
         let is_finished = |_: &usize, stored: &mut StoredOriginal| stored.copy.is_last_reference();
         let mut finished = Vec::from_iter(self.open.lock().extract_if(is_finished));
@@ -118,7 +119,8 @@ impl StoredOriginal {
         }
     }
 
-    /// Makes the original wait in the queue of originals for another member.
+    /// Puts the stored message into the queue of originals, where it waits until another member of its shared
+    /// subscription accepts it.
     pub fn requeue(self) {
         self.queue.put_back([self.original].into_iter());
     }

@@ -26,7 +26,7 @@ pub struct Tenants {
     configured: Mutex<Vec<Arc<TenantAccount>>>,
 }
 
-/// Figures of one tenant on this node.
+/// Usage counters and quota of one tenant on this node.
 #[derive(Debug, Default)]
 pub struct TenantAccount {
     pub connections: UsageCounter,
@@ -74,7 +74,7 @@ pub struct TenantUsage {
     pub queued_bytes: u64,
 }
 
-/// Number that all threads can change.
+/// Atomic counter for one resource that a tenant uses.
 #[derive(Debug, Default)]
 pub struct UsageCounter(AtomicU64);
 
@@ -126,8 +126,9 @@ impl Tenants {
         )
     }
 
-    /// Extends the reports of the other session stores that `is_kept` selects, because these stores wait for their next
-    /// owner. Their sessions and messages keep counting, but their connections don't.
+    /// Extends the lifetime of the usage reports from the session stores that `is_kept` selects, because these stores
+    /// wait for their next owner. Their sessions and messages keep counting towards quotas, but their connections
+    /// don't.
     pub fn keep_reports(&self, is_kept: impl Fn(u16) -> bool, now: Monotonic) {
         for (_, account) in self.all() {
             account.change_reports(|reports| {
@@ -241,7 +242,7 @@ impl TenantAccount {
         }
     }
 
-    /// Returns whether all figures that can outlive the tenant's connections and sessions are zero.
+    /// Returns whether all counters that can outlive the tenant's connections and sessions are zero.
     fn is_empty(&self) -> bool {
         let figures = [
             &self.expired_messages,
@@ -274,7 +275,10 @@ impl UsageCounter {
 
     pub fn subtract(&self, amount: u64) {
         let before = self.0.fetch_sub(amount, Ordering::Relaxed);
-        debug_assert!(before >= amount, "the figures of a tenant never underflow");
+        debug_assert!(
+            before >= amount,
+            "the usage counters of a tenant never underflow"
+        );
     }
 
     /// Adds one unless that would exceed `limit`. Returns whether the number was incremented.

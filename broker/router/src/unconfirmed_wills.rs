@@ -24,7 +24,8 @@ const QOS_1_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) struct UnconfirmedWills {
     store: StoreLog,
-    /// Missing confirmations, by session. They are complete at the latest when their nodes are marked as down.
+    /// Acknowledgements that other nodes still owe for each session's will. A node that is marked as down no longer
+    /// owes any.
     // Locked while a will is deleted from the store, so that the will of a newer connection is recorded afterwards.
     sessions: Mutex<HashMap<SessionId, (Qos, Arc<PendingAcks>)>>,
     confirmed: Notify,

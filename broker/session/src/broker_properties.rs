@@ -12,7 +12,8 @@ pub const BRIDGE_PROPERTY: &str = "dunlin-bridge";
 /// User Property with the source of a retained message. It occurs with the client ID, then with the user name or an
 /// empty string, and then with [`UNCHECKED_SOURCE_MARK`] or an empty string. Messages of Dunlin 0.2 lack the third one.
 const SOURCE_PROPERTY: &str = "dunlin-source";
-/// Marks a source that could publish to all topics, because its listener had no rules.
+/// Value of the third [`SOURCE_PROPERTY`] if the publisher could publish to all topics, because its listener had no
+/// access rules.
 const UNCHECKED_SOURCE_MARK: &str = "*";
 
 /// First bytes of the encoded User Property [`BRIDGE_PROPERTY`]: identifier 0x26 and name. The value follows them.

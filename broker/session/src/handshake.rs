@@ -225,7 +225,7 @@ impl Negotiated {
                 "the client disconnected during authentication",
             )),
             _ => Err(Failure::protocol(
-                "a packet other than AUTH and DISCONNECT during authentication [MQTT-3.1.2-30]",
+                "received an invalid AUTH or an unexpected packet during authentication [MQTT-3.1.2-30]",
             )),
         }
     }

@@ -31,7 +31,8 @@ struct ReceivedIds {
     ids: BTreeMap<PacketId, bool>,
     /// Number of packet IDs that are from an earlier connection.
     resumed: usize,
-    /// See [`SessionState::is_recovered`](crate::SessionState::is_recovered).
+    /// Whether the packet IDs were restored from a store, so that a crash may have interrupted the handling of their
+    /// messages.
     is_recovered: bool,
 }
 
@@ -228,8 +229,8 @@ impl Inbound {
             .is_some_and(|it| it.is_recovered && it.resumed > 0)
     }
 
-    /// Returns the PUBREC for a retransmitted PUBLISH whose packet ID may have been restored from a store, or `None` for
-    /// other packets.
+    /// Returns the PUBREC for a retransmitted PUBLISH whose packet ID may have been restored from a store, or `None`
+    /// for other packets.
     pub(crate) fn recovered_pubrec(&self, packet_id: PacketId) -> Option<Acknowledgement> {
         let received = self.received.as_ref().filter(|it| it.is_recovered)?;
         let kind = AckKind::Pubrec;

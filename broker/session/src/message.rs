@@ -26,7 +26,7 @@ pub struct Message(ThinArc<Header, u8>);
 struct Header {
     /// The [`MessageId`], or 0 if the message isn't stored.
     id: AtomicU64,
-    /// Orders the retained messages of a topic, see [`Message::stamp`].
+    /// Stamp that orders the retained messages of a topic: the greater one is newer. See [`Message::stamp`].
     stamp: AtomicU64,
     /// Arrival of the message, see [`Message::arrival`]. The lowest bit is set if another node sent the message; the
     /// others contain the time. 0 if unknown.
@@ -34,8 +34,8 @@ struct Header {
     publisher: SessionId,
     /// Payload above [`MAX_INLINE_PAYLOAD_BYTES`], or from [`Message::from_packet`].
     shared_payload: Option<Box<Bytes>>,
-    /// Position of the payload. It follows the topic, the properties if there are any, the time of expiry if there is one,
-    /// and the provenance.
+    /// Position of the payload. It follows the topic, the properties if there are any, the time of expiry if there is
+    /// one, and the provenance.
     payload_start: u32,
     topic_length: u16,
     qos: Qos,
@@ -47,18 +47,20 @@ struct Header {
 /// Memory use of a message in addition to its topic, properties and payload, in bytes.
 const HEADER_BYTES: usize = size_of::<Header>() + 2 * size_of::<usize>();
 
-/// Size above which a payload gets its own allocation. It would otherwise be copied twice, and leave a scratch buffer of its size.
+/// Size above which a payload gets its own allocation. It would otherwise be copied twice, and leave a scratch buffer
+/// of its size.
 const MAX_INLINE_PAYLOAD_BYTES: usize = 64 * 1024;
 
 const RETAIN: u8 = 1;
 const HELD_UNTIL_DURABLE: u8 = 2;
-/// The value contains several messages. Instead of a payload, it has their number and the total length of their payloads
-/// in two bytes each, and then their packets.
+/// Flag for a [`Message`] that contains a burst of several messages. In place of the payload, it has the number of
+/// messages (two bytes), the total length of their payloads (two bytes), and their packets.
 const BURST: u8 = 4;
 const BURST_HAS_PROPERTIES: u8 = 8;
-/// The time of expiry follows the properties. It isn't in the header, because most messages have none.
+/// Flag for a message whose time of expiry follows its properties. The time isn't in the header, because most messages
+/// have none.
 const EXPIRES: u8 = 16;
-/// Properties follow the topic, preceded by their length in four bytes.
+/// Flag for a message whose properties follow its topic, preceded by their length in four bytes.
 const HAS_PROPERTIES: u8 = 32;
 
 /// Time and source of a message's arrival in this process.
@@ -360,7 +362,8 @@ impl Message {
         HEADER_BYTES + self.0.slice.len()
     }
 
-    /// Returns the memory use of any message, including bursts and those with properties, an expiry or a shared payload.
+    /// Returns the memory use of any message, including bursts and those with properties, an expiry or a shared
+    /// payload.
     #[inline(never)]
     fn memory_bytes_slow_path(&self) -> usize {
         self.memory_bytes_of_burst()

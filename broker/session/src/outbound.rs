@@ -106,7 +106,7 @@ impl Outbound {
         }
     }
 
-    /// Returns the total bytes of messages that may be sent now. A single message may be larger.
+    /// Returns the total bytes of messages that may be sent now. The last message sent may exceed this amount.
     pub fn send_quota_bytes(&self) -> usize {
         usize::try_from(self.maximum_bytes.saturating_sub_unsigned(self.bytes)).unwrap_or(0)
     }
@@ -135,7 +135,8 @@ impl Outbound {
             .as_ref()
     }
 
-    /// See [`Server::forget_last_content`](crate::Server::forget_last_content).
+    /// Replaces the message that was sent last by `stub`, to free its memory. Returns the number of freed bytes, which
+    /// still count against the send quota until [`Outbound::release_forgotten`] is called.
     pub(crate) fn replace_last_message(&mut self, stub: Message) -> u32 {
         let last = self.inflight.messages.back_mut();
         let Some(delivery) = last.and_then(|last| last.delivery.as_mut()) else {
@@ -149,7 +150,7 @@ impl Outbound {
         freed
     }
 
-    /// See [`Server::release_forgotten`](crate::Server::release_forgotten).
+    /// Gives the bytes that [`Outbound::replace_last_message`] has freed back to the send quota.
     pub(crate) fn release_forgotten(&mut self, bytes: u32) {
         self.maximum_bytes = self.maximum_bytes.saturating_add_unsigned(bytes);
     }
@@ -259,7 +260,8 @@ impl Outbound {
         SendOutcome::Sent
     }
 
-    /// Sends a message for which [`plain_publish`] isn't enough.
+    /// Sends a message that can't use the fast path of [`plain_publish`], for example because it has properties or an
+    /// expiry.
     #[inline(never)]
     fn send_slow_path(
         &mut self,
@@ -314,8 +316,8 @@ impl Outbound {
         }
     }
 
-    /// Processes a PUBACK if it is for the oldest message, the store doesn't have this message, and no message waits for
-    /// retransmission. Returns `false`, and has no effect, if [`Outbound::puback`] is needed.
+    /// Processes a PUBACK if it is for the oldest message, the store doesn't have this message, and no message waits
+    /// for retransmission. Returns `false`, and has no effect, if [`Outbound::puback`] is needed.
     #[inline(always)]
     pub(crate) fn try_puback_oldest(&mut self, packet_id: PacketId) -> bool {
         let is_simple = |oldest: &Inflight| {

@@ -2,10 +2,10 @@
 
 use dunlin_codec::{Properties, PropertiesBuf, Property, Qos};
 
-/// User Property with which another node or one of this broker's bridges, webhooks or connectors asks for the provenance
-/// of messages in CONNECT. The server repeats it in CONNACK if it agrees. Each PUBLISH then starts with three of these
-/// properties. The first has the QoS of the publication as a digit, followed by the message's ID. The second has the
-/// client ID, and the third the user name. Unknown values are empty.
+/// User Property with which another node or one of this broker's bridges, webhooks or connectors asks for the
+/// provenance of messages in CONNECT. The server repeats it in CONNACK if it agrees. Each PUBLISH then starts with
+/// three of these properties. The first has the QoS of the publication as a digit, followed by the message's ID. The
+/// second has the client ID, and the third the user name. Unknown values are empty.
 pub const PROVENANCE_PROPERTY: &str = "dunlin-provenance";
 
 /// Maximum bytes of a client ID or user name in a provenance. Longer ones are omitted, because each message has a copy.
@@ -34,8 +34,8 @@ impl<'a> Provenance<'a> {
     pub const MAX_BYTES: usize = HEADER_BYTES + 2 * MAX_NAME_BYTES;
 
     /// Appends the encoded provenance, as messages, the store and frames between nodes contain it. The time, the serial
-    /// number and the length of the client ID are big-endian numbers of 8, 8 and 2 bytes. The client ID and the user name
-    /// follow.
+    /// number and the length of the client ID are big-endian numbers of 8, 8 and 2 bytes. The client ID and the user
+    /// name follow.
     #[inline]
     pub fn encode(&self, out: &mut Vec<u8>) {
         let [client_id, user_name] = [self.client_id, self.user_name].map(|name| {

@@ -121,8 +121,8 @@ fn topic<'d>(delivery: &'d Delivery, context: &SendContext<'_>) -> &'d [u8] {
     topic.get(context.mount_point_bytes..).unwrap_or(topic)
 }
 
-/// Returns the PUBLISH for a delivery, without its packet ID, if it has no properties and certainly fits into the peer's
-/// Maximum Packet Size. This is the most common kind, for which encoding needs few decisions.
+/// Returns the PUBLISH for a delivery, without its packet ID, if it has no properties and certainly fits into the
+/// peer's Maximum Packet Size. This is the most common kind, for which encoding needs few decisions.
 #[inline(always)]
 pub(crate) fn plain_publish<'d>(
     delivery: &'d Delivery,

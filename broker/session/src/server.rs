@@ -145,7 +145,8 @@ impl Server {
         self.outbound.send_quota()
     }
 
-    /// Returns the total bytes of messages that may be delivered now. A single message may be larger.
+    /// Returns the total bytes of messages that may be delivered now. The last message delivered may exceed this
+    /// amount.
     pub fn send_quota_bytes(&self) -> usize {
         self.outbound.send_quota_bytes()
     }
@@ -230,8 +231,8 @@ impl Server {
     }
 
     /// Frees the message that was just sent with QoS 1, and keeps `stub` in its place. The message must be
-    /// [abandoned](Self::abandon) unless the client acknowledges it. Returns the number of freed bytes, which still count
-    /// against the send quota until they are [released](Self::release_forgotten).
+    /// [abandoned](Self::abandon) unless the client acknowledges it. Returns the number of freed bytes, which still
+    /// count against the send quota until they are [released](Self::release_forgotten).
     pub fn forget_last_content(&mut self, stub: Message) -> u32 {
         self.outbound.replace_last_message(stub)
     }

@@ -47,8 +47,8 @@ pub struct ServerOptions {
     pub maximum_payload_bytes: usize,
     /// Whether PUBLISH packets from clients may contain a Subscription Identifier. Only other cluster nodes use this.
     pub allow_subscription_identifiers: bool,
-    /// Whether clients may ask for the [provenance](crate::PROVENANCE_PROPERTY) of messages. Only other cluster nodes and
-    /// the remote systems of this broker may, because it names other clients.
+    /// Whether clients may ask for the [provenance](crate::PROVENANCE_PROPERTY) of messages. Only other cluster nodes
+    /// and this broker's bridges, webhooks and connectors may, because the provenance names other clients.
     pub allow_provenance: bool,
     /// Whether clients without a client ID get one from the server.
     pub assign_client_ids: bool,

@@ -10,7 +10,7 @@ use triomphe::ThinArc;
 
 use crate::Identifiers;
 
-/// Subscription Identifier with which a remote system requests timestamps.
+/// Subscription Identifier with which a bridge, webhook or connector requests timestamps on its messages.
 pub const REQUEST: NonZeroU32 = NonZeroU32::new(2).unwrap();
 
 /// Number of bits of the time in each identifier. The two bits above them tell the parts apart.

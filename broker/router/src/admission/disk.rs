@@ -5,7 +5,8 @@
 pub enum Group {
     /// Stream messages of tenants, as far as they exceed the tenant's quota.
     OverQuota,
-    /// Clients, bridges and other nodes. Their share is a third of the space that `LimitedFeeds` and `Tenants` don't use.
+    /// Clients, bridges and other nodes. Their share is a third of the space that `LimitedFeeds` and `Tenants` don't
+    /// use.
     Sessions,
     /// Declared queues and streams without a limit that fits the budget. Their share is two thirds of the space that
     /// `LimitedFeeds` and `Tenants` don't use.
@@ -34,8 +35,8 @@ impl GroupSizes {
     }
 }
 
-/// Returns the group that exceeds its share of the used-up disk budget, or `None` if only tenants within their quotas use
-/// the budget.
+/// Returns the group of owners to limit when the disk budget is used up, because it exceeds its share. Returns `None`
+/// if only tenants within their quotas use the budget.
 pub fn group_over_share(sizes: GroupSizes, limit: u64) -> Option<Group> {
     let protected = sizes.get(Group::LimitedFeeds) + sizes.get(Group::Tenants);
     let share_of_sessions = limit.saturating_sub(protected) / 3;
@@ -48,7 +49,8 @@ pub fn group_over_share(sizes: GroupSizes, limit: u64) -> Option<Group> {
     groups.into_iter().find(|group| sizes.get(*group) > 0)
 }
 
-/// Returns the part of the budget that is promised to tenants. It is 0 unless all quotas fit.
+/// Returns the bytes of the disk budget that are reserved for tenants: the sum of their quotas, or 0 if that sum
+/// doesn't fit the budget.
 pub fn promised_to_tenants(quotas: impl Iterator<Item = u64>, limit: u64) -> u64 {
     let sum = quotas.fold(0, u64::saturating_add);
     if sum <= limit { sum } else { 0 }

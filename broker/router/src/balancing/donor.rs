@@ -21,11 +21,11 @@ use crate::subscriptions::subscriber::SessionTarget;
 const MAX_MOVED_MESSAGES: usize = 256;
 /// Time for which an offline member keeps its unacknowledged messages, because it may just be reconnecting.
 const RECONNECT_GRACE_PERIOD: Duration = Duration::from_secs(1);
-/// Maximum time for which a message that was sent to another node is remembered, so that it isn't sent again if it comes
-/// back.
+/// Maximum time for which a message that was sent to another node is remembered, so that it isn't sent again if it
+/// comes back.
 const EXPORTED_ID_LIFETIME: Duration = Duration::from_secs(2);
 
-/// State of a member's messages, from the least to the most active.
+/// Result of trying to move a member's messages to other members. The variants are ordered from least to most progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum MoveOutcome {
     /// No message can move.
@@ -47,7 +47,7 @@ pub(super) struct ExportedIds {
 }
 
 impl ExportedIds {
-    /// Returns `false` if the message was already sent.
+    /// Remembers that a message is being sent to another node. Returns `false` if it was already sent recently.
     fn add(&mut self, delivery: &Delivery, now: Monotonic) -> bool {
         if now >= self.forget_at {
             self.ids = HashSet::new();
@@ -71,7 +71,7 @@ pub(super) struct MessageMove<'a> {
 }
 
 impl MessageMove<'_> {
-    /// Moves the oldest messages of a member.
+    /// Moves the oldest messages of the member `donor` to other members of the shared subscription.
     pub fn take_from(&mut self, donor: &Arc<Session>) -> MoveOutcome {
         let is_offline = !donor.is_connected();
         if self.idle.is_empty()
@@ -178,7 +178,7 @@ impl MessageMove<'_> {
         outcome
     }
 
-    /// Queues a delivery for another member. Returns `false` if it must stay.
+    /// Queues a delivery for another member. Returns `false` if the delivery must stay with its current member.
     fn hand_over(&mut self, delivery: &Delivery, now: Monotonic) -> bool {
         let router = self.router;
         let group = self.group;
@@ -209,7 +209,8 @@ impl MessageMove<'_> {
         self.idle.iter().any(offer)
     }
 
-    /// Records the new deliveries together with the `removal` of the old ones.
+    /// Records the moved deliveries in the store, together with `removal`, which deletes them from their previous
+    /// member.
     fn finish(&mut self, moved: usize, removal: Vec<Change<'static>>) -> MoveOutcome {
         let fan_out = self.dispatch.fan_out();
         fan_out.record_reassigned(self.router, removal);

@@ -11,14 +11,14 @@ use crate::publish::dispatch::Dispatch;
 use crate::router::Router;
 use crate::stored_originals::ORIGINALS_QUEUE;
 
-/// Maximum number of messages that leave the queue of originals at once.
+/// Maximum number of stored messages without a member that are assigned to members in one step.
 const MAX_REASSIGNED_PER_STEP: usize = 1024;
 /// Interval between attempts while no member accepts a message.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// Number of unsuccessful attempts after which the waiting messages are dropped. The attempts take five minutes.
 const MAX_ATTEMPTS: u32 = 1200;
 
-/// Progress of the messages that wait in the queue of originals.
+/// Retry state for stored messages of shared subscriptions that have lost their member and wait for a new one.
 #[derive(Default)]
 pub(super) struct UnassignedMessages {
     retry_at: Monotonic,

@@ -19,7 +19,8 @@ use crate::sessions::session::Session;
 
 /// Maximum time for a client's old connection to hand over the session to the new one.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(1);
-/// Maximum number of times that a new connection waits for [`HANDOVER_TIMEOUT`] during large fan-outs.
+/// Maximum number of [`HANDOVER_TIMEOUT`] periods that a new connection waits for its session while messages with very
+/// many recipients are being queued, which can delay the old connection.
 const MAX_HANDOVER_ROUNDS: u32 = 10;
 
 /// Maximum time that a new connection waits while the store has a backlog of uncommitted changes.
@@ -43,7 +44,8 @@ impl Router {
     /// The returned future must run to completion: dropping it early can lose the session.
     ///
     /// # Errors
-    /// See [`AttachError`].
+    /// The connection doesn't get the session, for example because a limit is reached or a newer connection has claimed
+    /// it. [`AttachError`] lists all reasons.
     pub async fn attach(
         &self,
         request: AttachRequest<'_>,
@@ -51,8 +53,9 @@ impl Router {
     ) -> Result<Attached, AttachError> {
         self.check_store(&request).await?;
         if self.cluster().is_some() {
-            // The client's previous connection may have been to another node. This node has confirmed its will and its
-            // last messages, but they may still be in a mailbox.
+            // The client's previous connection may have been to another node. This node has acknowledged that
+            // connection's will and last messages, but they may still be in a mailbox between threads, so they are
+            // moved into their queues now.
             self.queues.deliver_from(self.settings().workers);
         }
         let (session, detached) = match self.sessions.claim(&request, self.memory_pressure())? {
@@ -72,8 +75,8 @@ impl Router {
             }
         };
         if session.is_stored() && self.unconfirmed_wills.contains(session.id) {
-            // The new connection deletes the previous connection's will from the store, so other nodes must confirm that
-            // will first.
+            // The new connection deletes the previous connection's will from the store, so other nodes must confirm
+            // that will first.
             dispatch.borrow_mut().flush();
             let is_confirmed = Box::pin(self.unconfirmed_wills.wait_for(session.id)).await;
             if !is_confirmed {
@@ -103,7 +106,7 @@ impl Router {
             biased;
             () = caught_up => return Ok(()),
             () = self.wait_for_shutdown() => "the server is shutting down",
-            () = tokio::time::sleep(STORE_TIMEOUT) => "the disk is too slow: the store has a backlog",
+            () = tokio::time::sleep(STORE_TIMEOUT) => "the disk is too slow: the store has a backlog of uncommitted changes",
         };
         Err(AttachError::Store(StoreError {
             message: message.into(),
@@ -221,7 +224,8 @@ async fn wait_for_handover(
     mut receiver: oneshot::Receiver<Box<DetachedSession>>,
 ) -> Result<Box<DetachedSession>, AttachError> {
     for _ in 0..MAX_HANDOVER_ROUNDS {
-        // The older connection waits until its last message is in all queues.
+        // The handover can take longer during a large fan-out, because the old connection first waits until its last
+        // message is in all queues.
         let may_take_longer = router.has_large_fan_outs();
         match tokio::time::timeout(HANDOVER_TIMEOUT, &mut receiver).await {
             Ok(Ok(detached)) => return Ok(detached),

@@ -78,7 +78,8 @@ impl Router {
         self.release(session, detached.into(), now, dispatch);
     }
 
-    /// Tells the cluster not to publish the will of a session. Does nothing for a stored session.
+    /// Withdraws the will that was announced to other nodes, so that they don't publish it. Does nothing for a stored
+    /// session, whose will is in the store instead.
     fn withdraw_will(&self, session: &Session) {
         if let Some(cluster) = self.cluster().filter(|_| !session.is_stored()) {
             cluster.discard_will(&session.client_id);
@@ -201,7 +202,8 @@ impl Router {
         }
         detached.will = None;
         self.sessions.directory.schedule(session, detached);
-        // The lock keeps a new connection from announcing its own will first.
+        // The will is withdrawn while the shard is locked. Otherwise, a new connection could announce its own will
+        // first, which this call would then withdraw.
         self.withdraw_will(session);
         drop(shard);
         self.sessions.memory.set_will(session, None);
@@ -212,19 +214,19 @@ impl Router {
         }
     }
 
-    /// Publishes due wills of offline sessions and ends expired sessions. Also cleans up after large sessions that
-    /// have ended. Returns whether more may be due: the caller should then let other tasks run and call again. One thread
+    /// Publishes due wills of offline sessions and ends expired sessions. Also cleans up after large sessions that have
+    /// ended. Returns whether more may be due: the caller should then let other tasks run and call again. One thread
     /// calls this periodically.
     pub fn run_due_timers(&self, now: Now, dispatch: &mut Dispatch) -> bool {
         self.queues.paused.sweep(now.monotonic);
         self.queues.refused.sweep(now.monotonic);
         self.tenants().sweep(now.monotonic);
-        // Called for its side effect: it removes queues that have room again from the list of refusing queues. Outside a
-        // cluster, there is no other caller.
+        // Called for its side effect: it removes queues that have room again from the list of refusing queues. Outside
+        // a cluster, there is no other caller.
         self.queues.capacity.refused_filters();
         let has_leftovers = clean_up_step(self, now);
         if !self.may_serve(now.monotonic) {
-            // Another node may have taken over the sessions.
+            // No wills are published and no sessions expire now, because another node may have taken over the sessions.
             return has_leftovers;
         }
         let is_searching = self.drop_expired_step(now, dispatch);
@@ -240,7 +242,7 @@ impl Router {
         true
     }
 
-    /// Drops the expired messages of some offline sessions. Returns whether the search goes on.
+    /// Drops the expired messages of some offline sessions. Returns whether more sessions remain to be searched.
     fn drop_expired_step(&self, now: Now, dispatch: &Dispatch) -> bool {
         const SESSIONS_PER_STEP: usize = 4096;
         let capacity = &self.queues.capacity;
@@ -260,7 +262,7 @@ impl Router {
                 .filter(|session| session.next_expiry().is_some())
             {
                 search.request();
-                // Declared queues and streams are skipped: the host of a declared queue drops its expired messages, and
+                // Declared queues and streams are skipped: a declared queue drops its expired messages itself, and
                 // expired messages of a stream keep their offsets.
                 if !session.owner().is_feed() && !session.has_client() && !session.is_moving() {
                     capacity.drop_expired(session, dispatch.counters());

@@ -20,7 +20,8 @@ pub struct Downtime {
     pub duration: Duration,
     /// Time at the start of this process.
     pub start: ClockReading,
-    /// Time after the start during which the downtime isn't applied yet.
+    /// Grace period after the start, during which the downtime doesn't count towards expiry, so that a wrong system
+    /// clock can be corrected.
     pub grace: Duration,
     /// Highest ID of a session at the start.
     pub last_session: SessionId,
@@ -29,7 +30,7 @@ pub struct Downtime {
 }
 
 impl Downtime {
-    /// Returns the downtime without the time by which the system clock was set back since the start.
+    /// Returns the downtime, shortened by the amount by which the system clock has been set back since the start.
     #[must_use]
     pub fn corrected(self, now: ClockReading) -> Self {
         let set_back_ms = now.clock_change_since(self.start).min(0).unsigned_abs();
@@ -39,7 +40,7 @@ impl Downtime {
         Downtime { duration, ..self }
     }
 
-    /// Returns the rest of the grace period.
+    /// Returns the time left until the downtime counts towards the expiry of sessions and messages.
     pub fn grace_left(&self, now: ClockReading) -> Duration {
         (self.start.wall + self.grace) - now.wall
     }

@@ -40,8 +40,8 @@ impl Dispatch {
                 self.request_all_acks(),
             );
         }
-        // A will with QoS 2 needs no confirmation: it must not be published twice, and is kept in this node's queues for
-        // the persistent sessions of other nodes.
+        // A will with QoS 2 needs no confirmation: it must not be published twice, and is kept in this node's queues
+        // for the persistent sessions of other nodes.
         let needs_confirmation = router.cluster().is_some() && will.qos != Qos::ExactlyOnce;
         let origin = if session.is_stored() && !needs_confirmation {
             Origin::Will(session.id)
@@ -218,14 +218,14 @@ impl Dispatch {
             self.counters()
                 .add(Counter::DroppedSessionEnded, queue.len() as u64);
             let messages = std::mem::take(queue).into_iter();
-            // If the list is full, it returns the messages, and they are freed here.
+            // If too many messages already wait for cleanup, `push` returns these messages, and they are freed at once.
             drop(self.router().sessions.discarded.push(messages));
         }
     }
 }
 
-/// Returns the changes that keep an ended session in the store as an [`OrphanedBacklog`], without the messages that go
-/// to other members at once.
+/// Returns the changes that mark an ended session as expired, so that the store keeps it as an [`OrphanedBacklog`].
+/// They also dequeue the messages of shared subscriptions in `in_memory`, which go to other members at once.
 fn orphaned_backlog_changes<'d>(
     session: SessionId,
     in_memory: impl Iterator<Item = &'d Delivery>,

@@ -6,8 +6,8 @@
 //! ```
 //!
 //! The state "online" is on all disks before the connect event is published, and stays until the disconnect event is
-//! durable. A crash between two steps can therefore repeat a disconnect, but not lose it. The messages that rules derive
-//! are published within that time, too.
+//! durable. A crash between two steps can therefore repeat a disconnect, but not lose it. The messages that rules
+//! derive are published within that time, too.
 
 use std::iter::{once, repeat};
 use std::sync::Arc;
@@ -28,7 +28,8 @@ use crate::publish::dispatch::Dispatch;
 use crate::router::Router;
 use crate::sessions::session::Session;
 
-/// Steps that publish nothing, and so need no [`Dispatch`].
+/// Operations on the presence (online or offline state) of clients that publish no message, and so need no
+/// [`Dispatch`].
 pub struct Presence<'r>(pub &'r Router);
 
 impl Presence<'_> {
@@ -41,7 +42,8 @@ impl Presence<'_> {
             .store(seconds, Ordering::Relaxed);
     }
 
-    /// Sets the rules that derive messages from events and states.
+    /// Sets the rules that create additional messages from the connect and disconnect events and the online states of
+    /// clients.
     pub fn set_rules(&self, rules: Arc<dyn EventRules>) {
         *self.0.presence.rules.lock() = Some(rules);
     }
@@ -62,8 +64,9 @@ impl Presence<'_> {
             .map_or(now_ms, |previous| previous.next_time(now_ms));
         record.ts = record.connected_at;
         record.connected = true;
-        // The time is a lower bound, so that sequence numbers keep growing after a state has expired. One number is
-        // skipped, for a disconnect that may be pending.
+        // The current time is a lower bound for the sequence number, so that the numbers keep growing after the
+        // client's retained state has expired. One number is skipped, because the previous connection's disconnect
+        // event may still be published with it.
         record.seq = previous
             .map_or(0, |previous| previous.seq.saturating_add(2))
             .max(record.ts.saturating_mul(1000));
@@ -78,8 +81,8 @@ impl Presence<'_> {
             .save_presence(&session.client_id, &record.encode())
     }
 
-    /// Stops tracking a connection without publishing an event, because the connection moves to another node or was never
-    /// reported.
+    /// Stops tracking a connection without publishing an event, because the connection moves to another node or was
+    /// never reported.
     pub fn withdraw(&self, session: &Session) {
         self.0.presence.online.lock().remove(&session.client_id);
         if let Some(cluster) = self.0.cluster() {
@@ -115,7 +118,7 @@ impl Presence<'_> {
     }
 }
 
-/// Disconnect that is ready to be published.
+/// Disconnect event of a client, ready to be published.
 enum PreparedDisconnect {
     /// Messages of a broker without a cluster. They share one log, so they become durable in this order.
     Local(Vec<Message>),
@@ -124,24 +127,27 @@ enum PreparedDisconnect {
 }
 
 impl Dispatch {
-    /// Publishes the state "online". Returns the position in the store's log that [`Dispatch::report_connect`] must wait
-    /// for. If the connection ends before `report_connect` is called, its connect event is published together with its
-    /// disconnect event.
+    /// Publishes the state "online". Returns the position in the store's log that [`Dispatch::report_connect`] must
+    /// wait for. If the connection ends before `report_connect` is called, its connect event is published together with
+    /// its disconnect event.
     pub fn report_online(&mut self, session: &Session, record: &PresenceRecord) -> Commit {
-        debug_assert!(record.is_connect_pending, "the state precedes the connect");
+        debug_assert!(
+            record.is_connect_pending,
+            "the online state is published before the connect event"
+        );
         let [_, pending] = self.presence_messages(record, session.id);
         Presence(self.router()).set_online(session, pending);
         let [_, state] = self.presence_messages(&record.started(), session.id);
         self.publish_state(&state)
     }
 
-    /// Publishes the connect. Returns the position in the store's log that CONNACK must wait for.
+    /// Publishes a client's connect event. Returns the position in the store's log that CONNACK must wait for.
     pub fn report_connect(&mut self, session: &Session, record: &mut PresenceRecord) -> Commit {
         record.is_connect_pending = false;
         let (messages, state) = self.event_messages(record, session.id);
         let commit = self.publish_in_order(&messages, Origin::Untracked);
         let presence = Presence(self.router());
-        // Sharing the retained message saves memory for each connection.
+        // The retained state message is reused instead of a second copy, which saves memory for each connection.
         let retained = presence.state_of(&session.client_id);
         let retained = retained.filter(|retained| retained.payload() == state.payload());
         presence.set_online(session, retained.unwrap_or(state));
@@ -185,9 +191,9 @@ impl Dispatch {
         }
     }
 
-    /// Publishes a disconnect that was handed to the cluster. If the connection's node has failed, `record` describes the
-    /// connect instead. Returns the position in the store's log that must be committed before the event is safe, and the
-    /// state to publish after that commit.
+    /// Publishes a disconnect event that was passed to the cluster. If the connection's node has failed, `record` still
+    /// describes the open connection, and the disconnect event is derived from it. Returns the position in the store's
+    /// log that must be committed before the event is safe, and the state to publish after that commit.
     pub fn publish_disconnect(
         &mut self,
         record: &[u8],
@@ -195,7 +201,7 @@ impl Dispatch {
     ) -> Option<(Commit, Message)> {
         let Some(mut record) = PresenceRecord::decode(record) else {
             tracing::warn!(
-                "cannot decode another node's record of a connection, publishing no disconnect"
+                "cannot decode the presence record from another node, not publishing the client's disconnect event"
             );
             return None;
         };
@@ -215,8 +221,8 @@ impl Dispatch {
         self.publish_in_order(std::slice::from_ref(state), Origin::Untracked)
     }
 
-    /// Publishes an event, but not to subscribers on this node that already have it. Returns the event's position in the
-    /// store's log, and the state message.
+    /// Publishes an event, but not to subscribers on this node that already have it. Returns the event's position in
+    /// the store's log, and the state message.
     fn publish_event_once(
         &mut self,
         record: &PresenceRecord,
@@ -234,7 +240,7 @@ impl Dispatch {
         (commit, state)
     }
 
-    /// Prepares the disconnect of the connection that an online `state` describes.
+    /// Creates the disconnect event for a connection from its retained "online" message `state`.
     fn prepare_disconnect(
         &mut self,
         publisher: SessionId,
@@ -277,7 +283,8 @@ impl Dispatch {
         }
     }
 
-    /// Returns the event for a record, followed by the derived messages, and the state.
+    /// Returns the messages for a presence record: a list with the connect or disconnect event and the messages that
+    /// rules derive, and separately the retained state message.
     fn event_messages(
         &mut self,
         record: &PresenceRecord,
@@ -288,7 +295,7 @@ impl Dispatch {
         (once(event).chain(derived).collect(), state)
     }
 
-    /// Returns the event and the state for a record.
+    /// Returns the connect or disconnect event and the retained state message for a presence record.
     fn presence_messages(&mut self, record: &PresenceRecord, publisher: SessionId) -> [Message; 2] {
         let client_id = record.client_id();
         let router = self.router();
@@ -344,13 +351,14 @@ impl Dispatch {
             self.complete_now(&mut published);
             commit = commit.max(published.commit);
         }
-        // Another thread may publish the client's next event.
+        // The mailboxes are flushed, because another thread may publish the client's next event, which must not
+        // overtake these messages.
         self.flush_mailboxes();
         commit
     }
 }
 
-/// Pass over the clients that are reported as online, but have no connection to this node.
+/// Scan of the clients whose retained state says "online", but that have no connection to this node.
 #[derive(Default)]
 pub struct OnlineScan {
     filter: usize,
@@ -358,7 +366,7 @@ pub struct OnlineScan {
 }
 
 impl OnlineScan {
-    /// Returns the next client IDs, possibly none, or `None` at the end of the pass.
+    /// Returns the next client IDs, possibly none, or `None` at the end of the scan.
     pub fn next_page(&mut self, router: &Router) -> Option<Vec<Arc<str>>> {
         let filter = TopicFilter::new(topics::STATE_FILTERS.get(self.filter)?).ok()?;
         let page = router.scan_retained(filter, self.from.as_ref());

@@ -15,7 +15,7 @@ use crate::router::Router;
 use crate::sessions::detached::DetachedSession;
 use crate::sessions::session::{QueueOwner, Session};
 
-/// Maximum time for the connection of a remote system to give up its session.
+/// Maximum time for the connection of a bridge, webhook or connector to release its session.
 const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
@@ -51,14 +51,17 @@ pub async fn purge(session: &Arc<Session>, dispatch: &RefCell<Dispatch>) -> Opti
     purged
 }
 
-/// Takes the state of an offline session. A bridge or webhook is disconnected first, because the messages that it keeps
-/// retrying are in flight.
+/// Takes ownership of an offline session and returns its state. A bridge or webhook is disconnected first, because the
+/// messages that it keeps retrying are in flight.
 async fn take_session_state(
     router: &Router,
     session: &Arc<Session>,
 ) -> Option<Box<DetachedSession>> {
     let is_closing = if session.owner() == QueueOwner::Bridge {
-        session.disconnect(ReasonCode::AdministrativeAction, "the queue is purged")
+        session.disconnect(
+            ReasonCode::AdministrativeAction,
+            "an operator is purging the session's queue",
+        )
     } else {
         false
     };

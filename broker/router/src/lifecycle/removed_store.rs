@@ -28,8 +28,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// Time from which messages are dropped, for each shared subscription whose members have accepted none lately.
 type Deadlines = BTreeMap<NonZeroU32, Instant>;
 
-/// Empties the queue for a removed session store, one part of its backlog at a time. Messages for shared subscriptions go
-/// to members in other stores, and all others are dropped. The routes to the removed store must be gone.
+/// Empties the queue for a removed session store, one part of its backlog at a time. Messages for shared subscriptions
+/// go to members in other stores, and all others are dropped. The routes to the removed store must be gone.
 pub async fn drain_node_queue(queue: &Arc<Session>, dispatch: &RefCell<Dispatch>) {
     let router = dispatch.borrow().router().clone();
     let Some(mut detached) = take_queue_state(queue, dispatch).await else {
@@ -61,7 +61,7 @@ pub async fn drain_node_queue(queue: &Arc<Session>, dispatch: &RefCell<Dispatch>
     if unplaced > 0 {
         tracing::warn!(
             messages = unplaced,
-            "dropped messages of shared subscriptions that waited for a removed node, no other member has accepted them"
+            "dropped shared subscription messages queued for a removed node, because no other member accepted them"
         );
     }
     let mut dispatch = dispatch.borrow_mut();
@@ -69,7 +69,8 @@ pub async fn drain_node_queue(queue: &Arc<Session>, dispatch: &RefCell<Dispatch>
     dispatch.flush();
 }
 
-/// Takes the state of a queue from its connection. Returns `None` if the queue has ended.
+/// Closes the connection that reads a queue for another node, and returns the queue's session state. Returns `None` if
+/// the session has ended.
 async fn take_queue_state(
     queue: &Session,
     dispatch: &RefCell<Dispatch>,
@@ -79,7 +80,10 @@ async fn take_queue_state(
         if let Some(detached) = router.sessions.hold_session(queue) {
             return Some(detached);
         }
-        queue.disconnect(ReasonCode::AdministrativeAction, "the store was removed");
+        queue.disconnect(
+            ReasonCode::AdministrativeAction,
+            "the session store was removed from the cluster",
+        );
         sleep(RETRY_INTERVAL).await;
     }
     None

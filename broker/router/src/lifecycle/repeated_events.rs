@@ -13,8 +13,8 @@ use crate::presence::seen::SeenEvents;
 use crate::presence::topics;
 use crate::router::Router;
 
-/// Filter for one batch of messages. At the first event or state, it takes a lock that blocks the filters of other
-/// threads, so drop it once the batch is published.
+/// Filter that finds repeated or outdated connect and disconnect events in one batch of messages. At the first presence
+/// message, it takes a lock that blocks the filters of other threads, so drop the filter once the batch is published.
 pub struct RepeatFilter<'r> {
     router: &'r Router,
     seen: Option<MutexGuard<'r, SeenEvents>>,
@@ -25,13 +25,15 @@ impl<'r> RepeatFilter<'r> {
         RepeatFilter { router, seen: None }
     }
 
-    /// Returns whether a message is an event that this node's subscribers must not get.
+    /// Returns whether a message is a connect or disconnect event that this node's subscribers must not get, because it
+    /// is repeated or outdated.
     #[inline]
     pub fn is_redundant(&mut self, message: &MessageParts<'_>) -> bool {
         if !topics::is_presence(message.topic) {
             return false;
         }
-        // States take the lock too, so that no disconnect is published between a state and its connect event.
+        // The lock is taken for state messages as well as events, so that no disconnect event is published between a
+        // client's "online" state and its connect event.
         self.lock();
         if topics::is_state(message.topic) {
             return false;
@@ -53,7 +55,8 @@ impl<'r> RepeatFilter<'r> {
     }
 
     fn is_known_as_offline(&self, client_id: &str) -> bool {
-        // A node that isn't ready may lack states.
+        // Until this node is ready, it may lack the retained states of some clients, so a missing state doesn't prove
+        // that the client is offline.
         self.router
             .cluster()
             .is_some_and(|cluster| cluster.is_ready())

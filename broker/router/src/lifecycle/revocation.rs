@@ -16,9 +16,9 @@ pub fn revoke(router: &Router, session: &Arc<Session>, reason: ReasonCode, messa
     });
 }
 
-/// Revokes the access that `decide` returns for the session's client. While `decide` runs, no other client can take over
-/// the session, and `decide` must not use the session. A revoked session can't be resumed, and [`Router::run_due_timers`]
-/// ends it.
+/// Calls `decide` for the session's client, and applies the [`Revocation`] that it returns, if any. While `decide`
+/// runs, no other client can take over the session, and `decide` must not use the session. A revoked session can't be
+/// resumed, and [`Router::run_due_timers`] ends it.
 pub fn revoke_if(
     router: &Router,
     session: &Arc<Session>,

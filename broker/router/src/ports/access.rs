@@ -47,17 +47,18 @@ pub enum ReadDecision {
     Undecided,
 }
 
-/// Time that a thread may spend in plugins for the subscribers of its messages, until its current turn ends. Keeps a
-/// slow plugin from blocking a thread that publishes to many subscribers.
+/// Budget for the time that a thread spends in plugins to check the read permissions of subscribers. It lasts for one
+/// turn, which ends when the thread flushes its deliveries. Keeps a slow plugin from blocking a thread that publishes
+/// to many subscribers.
 pub struct PluginTime {
     clock: Clock,
-    /// Time of the turn's first call of [`PluginTime::now`].
+    /// Cached result of [`PluginTime::now`], until the budget is reset.
     now: Option<Monotonic>,
     used: Duration,
     limit: Duration,
 }
 
-/// Maximum time for plugins in one turn. The last call may end later.
+/// Maximum time in plugins before the budget is reset. A plugin call that has started isn't interrupted at this limit.
 const MAX_PER_TURN: Duration = Duration::from_millis(10);
 /// Time for plugins after which a connection yields, so that its next message has most of `MAX_PER_TURN` available.
 const YIELD_AFTER: Duration = Duration::from_millis(1);
@@ -65,7 +66,7 @@ const YIELD_AFTER: Duration = Duration::from_millis(1);
 const MAX_WHILE_LOCKED: Duration = Duration::from_millis(2);
 
 impl PluginTime {
-    /// Creates the budget of one turn.
+    /// Creates an unused time budget for plugin calls.
     pub fn new(clock: Clock) -> Self {
         PluginTime {
             clock,
@@ -99,7 +100,8 @@ impl PluginTime {
         Some(result)
     }
 
-    /// Lowers the limit while the thread holds a lock that other workers need, or restores it.
+    /// Lowers the time limit for plugins while the thread holds a lock that other workers need, or restores the normal
+    /// limit.
     pub(crate) fn set_locked(&mut self, is_locked: bool) {
         self.limit = if is_locked {
             MAX_PER_TURN.min(self.used + MAX_WHILE_LOCKED)
@@ -108,13 +110,13 @@ impl PluginTime {
         };
     }
 
-    /// Returns whether the thread should end its turn before it handles another message.
+    /// Returns whether plugins have used so much time that the thread should yield before it handles another message.
     #[inline]
     pub(crate) fn should_yield(&self) -> bool {
         self.used >= YIELD_AFTER
     }
 
-    /// Starts a new turn.
+    /// Resets the time spent in plugins and the cached clock reading.
     #[inline]
     pub(crate) fn reset(&mut self) {
         self.now = None;

@@ -46,9 +46,9 @@ pub trait Cluster: Send + Sync + 'static {
     /// Reports that a message was added to this node's queue for another node's session store.
     fn message_queued(&self, destination: OfflineDestination, publisher: SessionId);
 
-    /// Announces a connected client, and its will if the session isn't stored. If this node fails, another node publishes
-    /// the will, provided that the access rules still allow it for the encoded `identity`. Returns the confirmations that
-    /// CONNACK must wait for.
+    /// Announces a connected client, and its will if the session isn't stored. If this node fails, another node
+    /// publishes the will, provided that the access rules still allow it for the encoded `identity`. Returns the
+    /// confirmations that CONNACK must wait for.
     fn client_connected(
         &self,
         client_id: &Arc<str>,
@@ -74,10 +74,12 @@ pub trait Cluster: Send + Sync + 'static {
     /// published. A further call for the connection replaces the record.
     fn save_presence(&self, client_id: &Arc<str>, record: &[u8]) -> Option<Arc<PendingAcks>>;
 
-    /// Withdraws the record of [`Cluster::save_presence`].
+    /// Withdraws the backup of a connection's presence record that [`Cluster::save_presence`] has saved on another
+    /// node.
     fn withdraw_presence(&self, client_id: &Arc<str>);
 
-    /// Publishes a disconnect like a [will](Cluster::publish_will).
+    /// Publishes a client's disconnect event once it is certain that no other node does, as [`Cluster::publish_will`]
+    /// does for wills.
     fn publish_disconnect(
         &self,
         client_id: &Arc<str>,
@@ -86,14 +88,14 @@ pub trait Cluster: Send + Sync + 'static {
         earlier_messages: Option<Arc<PendingAcks>>,
     );
 
-    /// Returns whether this node is about to publish a disconnect of the client.
+    /// Returns whether this node is about to publish a disconnect event for the client.
     fn has_due_disconnect(&self, client_id: &str) -> bool;
 
     /// Returns whether this node accepts clients, and so has the retained messages of the cluster.
     fn is_ready(&self) -> bool;
 
-    /// Returns confirmations that are complete once the wills of a client's earlier connections are published, and other
-    /// nodes have the messages of these connections. `None` if nothing is waiting.
+    /// Returns confirmations that are complete once the wills of a client's earlier connections are published, and
+    /// other nodes have the messages of these connections. `None` if nothing is waiting.
     fn wait_for_earlier_connections(&self, client_id: &str) -> Option<Arc<PendingAcks>>;
 
     /// Returns the number of nodes in the cluster and how many of them are up, including this one.
@@ -105,7 +107,8 @@ pub trait Cluster: Send + Sync + 'static {
     /// Returns the member counts of `$share/name/filter` that responsive other nodes have announced.
     fn remote_counts(&self, subscription: &str) -> MemberCounts;
 
-    /// Tells the other nodes how many members some shared subscriptions have on this node. The announcement may be lost.
+    /// Tells the other nodes how many members some shared subscriptions have on this node. The announcement may be
+    /// lost.
     fn announce_members(&self, groups: &[(&str, MemberCounts)]);
 
     /// Wakes `waker` once all other nodes have applied this node's announcements up to `barrier`. Returns `false`, and

@@ -12,9 +12,9 @@ pub trait Forwarder: Send {
     /// Decides which other nodes get a message, without sending anything.
     fn plan(&mut self, request: PlanRequest<'_>) -> RemotePlan;
 
-    /// Queues a message for each node that gets it now according to the plan. A retained message is also queued for all
-    /// other nodes that are up. It carries its [stamp](dunlin_session::Message::stamp), which determines the newer of two
-    /// retained messages of a topic. Without a `stamp`, no node retains the message, whatever its RETAIN flag is.
+    /// Queues a message for each node to which the plan sends it immediately. A retained message is also queued for all
+    /// other nodes that are up. It carries its [stamp](dunlin_session::Message::stamp), which determines the newer of
+    /// two retained messages of a topic. Without a `stamp`, no node retains the message, whatever its RETAIN flag is.
     /// [`Forwarder::flush`] sends the queued messages.
     fn send(
         &mut self,
@@ -23,9 +23,9 @@ pub trait Forwarder: Send {
         plan: &RemotePlan,
     ) -> Forwarded;
 
-    /// Returns the confirmations that a QoS 2 message must wait for, or `None` if it can't overtake earlier messages. It
-    /// must wait if the plan queues it for a node while earlier QoS 2 messages of its publisher are still on their way to
-    /// that node.
+    /// Returns the confirmations that a QoS 2 message must wait for, or `None` if it can't overtake earlier messages.
+    /// It must wait if the plan queues it for a node while earlier QoS 2 messages of its publisher are still on their
+    /// way to that node.
     fn wait_for_sent_qos_2(
         &mut self,
         publisher: SessionId,
@@ -75,7 +75,8 @@ pub struct Forwarded {
     /// Number of session stores and shared subscriptions in the plan, except those for which the message is queued on
     /// this node.
     pub matched: usize,
-    /// How many of `matched` don't get the message, for example because too much is already queued for their node.
+    /// Number of the destinations in `matched` that don't get the message, for example because too much is already
+    /// queued for their node.
     pub full: usize,
     /// Session stores whose node has become unreachable or slow since the plan was made. The message must be queued for
     /// them on this node.

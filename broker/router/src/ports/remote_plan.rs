@@ -19,8 +19,8 @@ pub struct PlanRequest<'a> {
     /// Whether the packet ID of the message is stored, so that a retransmission after a restart counts as a duplicate
     /// and isn't forwarded. The message must then be stored as well until the other nodes have it.
     pub is_recorded: bool,
-    /// Whether a message of a shared subscription may only go to a node that keeps it on disk until a member has received
-    /// it.
+    /// Whether a message of a shared subscription may only go to a node that keeps it on disk until a member has
+    /// received it.
     pub must_stay_stored: bool,
     /// Restricts the message to members of the shared subscription with this [identifier](crate::group_identifier).
     /// `None` if it is for all subscribers.
@@ -28,8 +28,8 @@ pub struct PlanRequest<'a> {
     /// Returns the members that a shared subscription `$share/name/filter` has on this node.
     pub local_members: &'a dyn Fn(&str) -> LocalMembers,
     pub strategy: ShareStrategy,
-    /// Whether the plan is only a preview and the message won't be sent. No member of a shared subscription then loses
-    /// its turn.
+    /// Whether the plan is only a preview and the message won't be sent. A preview doesn't advance the round-robin
+    /// order of shared subscriptions.
     pub is_preview: bool,
 }
 

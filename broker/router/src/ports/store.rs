@@ -42,8 +42,8 @@ pub trait Store: Send + Sync + 'static {
 
     /// Like [`Store::record`], for a first change that queues a message for very many sessions. The entries for these
     /// sessions are in `queued` instead of the change. The caller must then pass the same entries to
-    /// [`Store::apply_queued`], before it records other changes to these entries or another large record. The default is
-    /// for stores that don't keep queues.
+    /// [`Store::apply_queued`], before it records other changes to these entries or another large record. The default
+    /// is for stores that don't keep queues.
     fn record_large(
         &self,
         changes: &[Change<'_>],
@@ -53,7 +53,8 @@ pub trait Store: Send + Sync + 'static {
         self.record(changes, urgency)
     }
 
-    /// Adds some entries of the last large record to the store's view of the queues.
+    /// Applies some of the queue entries that [`Store::record_large`] has last written to the store's in-memory view of
+    /// the queues.
     fn apply_queued(&self, _queued: &[QueuedDelivery], _is_last: bool) {}
 
     /// Returns the stored state of a session, without its queue. The default is for stores that don't keep sessions.
@@ -101,13 +102,14 @@ pub trait Store: Send + Sync + 'static {
         Ok(Some(Excerpt::default()))
     }
 
-    /// Returns where the messages of a session are, or `None` while a [large record](Store::record_large) is incomplete.
+    /// Returns a snapshot of a session's stored queue, with the location of its messages. Returns `None` while a [large
+    /// record](Store::record_large) is incomplete.
     fn snapshot_queue(&self, _session: SessionId) -> Option<QueueSnapshot> {
         Some(QueueSnapshot::default())
     }
 
-    /// Returns the messages in a page of a [`QueueSnapshot`], with `None` for each damaged one. Returns `None` if the page is being
-    /// written or repaired. Unlike most methods, this blocks on the disk.
+    /// Returns the messages in a page of a [`QueueSnapshot`], with `None` for each damaged one. Returns `None` if the
+    /// page is being written or repaired. Unlike most methods, this blocks on the disk.
     ///
     /// # Errors
     /// The disk has failed.
@@ -115,8 +117,8 @@ pub trait Store: Send + Sync + 'static {
         Ok(None)
     }
 
-    /// Writes one or more messages in front of a session's backlog, and returns their size. All messages of the session must be
-    /// in its backlog, and it must have no reader.
+    /// Writes one or more messages in front of a session's backlog, and returns their size. All messages of the session
+    /// must be in its backlog, and it must have no reader.
     fn prepend(&self, _session: SessionId, _deliveries: Vec<Delivery>) -> Amount {
         Amount::default()
     }
@@ -131,7 +133,8 @@ pub trait Store: Send + Sync + 'static {
         true
     }
 
-    /// Returns whether queues can have backlogs. Once they can, they always can.
+    /// Returns whether queues can have backlogs. A backlog is the part of a queue that is only on disk. The result
+    /// never changes back to `false`.
     fn has_backlogs(&self) -> bool {
         false
     }
@@ -141,7 +144,8 @@ pub trait Store: Send + Sync + 'static {
         None
     }
 
-    /// Tells the store that [`Paging::next_request`](crate::Paging::next_request) has a new session.
+    /// Notifies the store that a session needs work on its backlog.
+    /// [`Paging::next_request`](crate::Paging::next_request) returns the session.
     fn load_requested(&self) {}
 
     /// Commits the changes up to a position as soon as possible, as if they had [`Urgency::Now`].
@@ -191,8 +195,8 @@ impl Store for NoStore {
     }
 }
 
-/// Position in the store's log of changes. Changes that are written together share a position. The default is before the
-/// first change.
+/// Position in the store's log of changes. Changes that are written together share a position. The default is before
+/// the first change.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Commit(pub u64);
 
@@ -213,8 +217,8 @@ pub enum Durability {
 pub enum Urgency {
     /// A client waits: commit as soon as possible.
     Now,
-    /// A client waits for the acknowledgement, but its next message doesn't depend on it: share a commit with the changes
-    /// of the next few milliseconds.
+    /// A client waits for the acknowledgement, but its next message doesn't depend on it: share a commit with the
+    /// changes of the next few milliseconds.
     Soon,
     /// No client waits: write after a short delay, and commit once a task waits for this change or a later one.
     Later,

@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 /// Reason of a disconnect that the connection's own process could not report.
 pub(crate) const NODE_DOWN: &str = "node_down";
 
-/// Description of one connection. The fields up to `ts` are those of EMQX. Times are milliseconds since 1970.
+/// Description of one connection. The fields up to `ts` match the payload of EMQX's connect and disconnect events.
+/// Times are milliseconds since 1970.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PresenceRecord {
     /// Client ID without the tenant.
@@ -30,7 +31,8 @@ pub struct PresenceRecord {
     pub reason: Option<String>,
     pub ts: u64,
     pub connected: bool,
-    /// Sequence number that grows with each event of the client ID. A disconnect has the number of its connect plus one.
+    /// Sequence number that grows with each event of the client ID. A disconnect has the number of its connect plus
+    /// one.
     pub seq: u64,
     pub node: String,
     pub listener: String,

@@ -5,9 +5,10 @@ use dunlin_session::Message;
 
 use crate::presence::record::PresenceRecord;
 
-/// Rules for the events and states of clients.
+/// Rules that create additional messages from the connect and disconnect events and the online states of clients.
 pub trait EventRules: Send + Sync {
-    /// Returns the messages to publish with `event`, whose payload is `record`. No rules apply to them.
+    /// Returns the messages to publish with `event`, whose payload is `record`. Rules aren't applied again to the
+    /// returned messages.
     fn derive(
         &self,
         record: &PresenceRecord,

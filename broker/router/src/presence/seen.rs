@@ -29,7 +29,7 @@ impl SeenEvents {
         true
     }
 
-    /// Returns whether the connect that belongs to a disconnect is known.
+    /// Returns whether the connect event of the same connection as `disconnect` was recorded.
     pub fn has_connect_of(&self, disconnect: &PresenceRecord) -> bool {
         let client = crc32fast::hash(disconnect.client_id().as_bytes());
         self.contains((client, disconnect.seq.saturating_sub(1)))

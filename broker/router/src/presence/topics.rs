@@ -4,7 +4,8 @@ use std::fmt::Write;
 
 use dunlin_topic::tenant;
 
-/// Filters that match all states. Clients of tenants can publish on topics that match the second one, too.
+/// Filters that match the retained online states of all clients. The second filter can also match topics on which a
+/// tenant's clients publish.
 pub const STATE_FILTERS: [&str; 2] = ["$SYS/clients/+/state", "$tenant/+/clients/+/state"];
 const EVENT_TOPIC_PREFIX: &str = "$SYS/brokers/";
 const STATE_TOPIC_PREFIX: &str = "$SYS/clients/";
@@ -33,7 +34,7 @@ pub fn is_state(topic: &str) -> bool {
     tenant::local(topic).starts_with(STATE_TOPIC_PREFIX)
 }
 
-/// Returns whether a topic is that of an event or a state.
+/// Returns whether a topic is that of a client's connect event, disconnect event or retained online state.
 #[inline]
 pub fn is_presence(topic: &str) -> bool {
     topic.starts_with('$')
@@ -47,8 +48,8 @@ fn client_topic(client_id: &str, topic: impl FnOnce(String) -> String) -> String
     }
 }
 
-/// Percent-encodes the characters that would end a topic level or make a subscriber close its connection (MQTT 5, section
-/// 1.5.4).
+/// Percent-encodes the characters that would end a topic level or make a subscriber close its connection (MQTT 5,
+/// section 1.5.4).
 fn encode_topic_level(name: &str) -> String {
     let (kept, rest) = name.split_at(name.floor_char_boundary(MAX_ID_BYTES));
     let mut level = String::with_capacity(kept.len());

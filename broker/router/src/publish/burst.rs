@@ -19,7 +19,8 @@ use crate::sessions::access;
 use crate::sessions::session::{QueueOwner, Session};
 use crate::subscriptions::target::Target;
 
-/// Limits for bursts. Larger packets gain nothing, because copying their payloads dominates.
+/// Limits for bursts, which are runs of PUBLISH packets that are routed with one lookup. Larger packets gain nothing,
+/// because copying their payloads dominates.
 const MAX_BURST: BurstLimits = BurstLimits {
     count: 256,
     bytes: 16 * 1024,
@@ -35,12 +36,13 @@ const MESSAGE_OVERHEAD_BYTES: usize = 64;
 pub struct PublishedBurst {
     /// Positions of the QoS 1 messages that no subscriber has accepted, in ascending order.
     pub refused: Vec<usize>,
-    /// Subscriber whose queue is more than half full; see [`Published::slow_consumer`](crate::Published::slow_consumer).
+    /// Subscriber whose queue is more than half full; see
+    /// [`Published::slow_consumer`](crate::Published::slow_consumer).
     pub slow_consumer: Option<Arc<Session>>,
 }
 
-/// Returns the limits for bursts. A burst takes at most a quarter of a queue, so that it still fits when the queue is half
-/// full and its publisher is told to wait.
+/// Returns the limits for bursts. A burst takes at most a quarter of a queue, so that it still fits when the queue is
+/// half full and its publisher is told to wait.
 pub(super) fn limits(queue: &QueueLimits) -> BurstLimits {
     // There are no bursts, at any QoS, in two cases: with `keep_qos_0`, because offline sessions store each message
     // separately, and if full queues refuse messages, because only single messages can be refused.
@@ -57,7 +59,8 @@ pub(super) fn limits(queue: &QueueLimits) -> BurstLimits {
     }
 }
 
-/// Returns whether all recipients in the plan for the first message of a burst can get the burst as a whole.
+/// Returns whether a burst can be queued as a whole for all recipients in `plan`, which is the plan for the burst's
+/// first message.
 pub(super) fn is_possible(router: &Router, plan: &Plan<'_>) -> bool {
     let qos = plan.message.qos;
     let is_ordinary = |target: &Target| match target {
@@ -78,7 +81,7 @@ pub(super) fn is_possible(router: &Router, plan: &Plan<'_>) -> bool {
         && plan.matches.iter().all(is_ordinary)
 }
 
-/// Queues a burst for the recipients in the plan for its first message.
+/// Queues all messages of a burst for the recipients that were planned for the burst's first message.
 pub(super) fn queue(
     fan_out: &mut FanOut,
     router: &Router,
@@ -143,7 +146,8 @@ fn queue_as_one(
     published
 }
 
-/// Queues the messages of a burst: all at once for a session of this thread that has enough space, otherwise one by one.
+/// Queues the messages of a burst: all at once for a session of this thread that has enough space, otherwise one by
+/// one.
 fn queue_separately(
     fan_out: &mut FanOut,
     router: &Router,
@@ -171,7 +175,8 @@ fn queue_separately(
             && let Some(space) =
                 session.lock_space_for(messages, &options.identifiers, &capacity.limits)
         {
-            // Moving the messages to their only recipient saves two atomic operations for each.
+            // If there is only one recipient, the messages are moved instead of cloned, which saves two atomic
+            // operations per message.
             let pushed = if is_for_one {
                 space.fill(messages.drain(..).map(delivery))
             } else {

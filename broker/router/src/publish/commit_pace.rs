@@ -11,11 +11,11 @@ use crate::ports::Commit;
 /// wait for a shared commit, so that this wait can't make a busy publisher look idle.
 const MIN_SERIES_GAP_US: u32 = 16_000;
 
-/// Length in microseconds of the start of a series. Messages within this time, such as the values of one measurement, can
-/// wait for a shared commit.
+/// Time in microseconds after a publisher's first message of a series, during which its messages may wait to share a
+/// commit with others. This covers, for example, the values of one measurement. Later messages are committed at once.
 const SHARED_COMMIT_WINDOW_US: u32 = 1_000;
 
-/// Number of publishers that a thread remembers, as a power of two.
+/// Binary logarithm of the number of publishers that a thread remembers.
 const SLOT_COUNT_LOG2: u32 = 11;
 
 /// Recent publishers of stored messages on one thread.
@@ -24,7 +24,8 @@ pub(crate) struct PublisherActivity {
     /// Node whose messages are being published. It is combined with the publisher's ID, because publishers on different
     /// nodes can have equal IDs.
     pub source: u64,
-    /// Latest series for each hash of a publisher. Empty until the first message.
+    /// Latest series of messages of each publisher, indexed by a hash of the publisher's ID. Empty until the first
+    /// message.
     slots: Vec<MessageSeries>,
     /// Latest commit that a busy publisher waits for. Cleared when the store is asked to expedite it.
     pub urgent: Option<Commit>,
@@ -39,7 +40,8 @@ struct MessageSeries {
 }
 
 impl PublisherActivity {
-    /// Notes a message whose acknowledgement waits for `commit`.
+    /// Adds a message whose acknowledgement waits for `commit` to its publisher's series. Marks the commit as urgent if
+    /// the publisher has been publishing without a pause.
     pub fn add(&mut self, publisher: SessionId, commit: Commit, now_us: u64) {
         self.slots
             .resize(1 << SLOT_COUNT_LOG2, MessageSeries::default());

@@ -24,8 +24,8 @@ use crate::sessions::session::Session;
 use crate::subscriptions::groups::Group;
 use crate::subscriptions::target::Target;
 
-/// Message that no subscriber has received yet. Pass it to [`Dispatch::retry`](crate::Dispatch::retry) when the obstacle
-/// is gone.
+/// Message that no subscriber has received yet. Pass it to [`Dispatch::retry`](crate::Dispatch::retry) when the
+/// obstacle is gone.
 #[derive(Debug)]
 pub struct Delayed {
     pub message: Message,
@@ -51,8 +51,8 @@ pub(super) enum NotAdmitted {
 }
 
 impl FanOut {
-    /// Returns why the message of a plan can't be published now. Without a `level`, the message may wait for the store,
-    /// but not for queues.
+    /// Returns why a planned message must wait or is refused, or `None` if it can be published now. Without a `level`,
+    /// the message may wait for the store, but not for queues.
     #[inline(always)]
     pub(super) fn check_admission(
         &mut self,
@@ -74,7 +74,7 @@ impl FanOut {
         self.find_full_queue(router, plan, 1, level)
     }
 
-    /// Returns whether a queue delays or refuses `messages` messages with the same plan.
+    /// Checks whether a full queue delays or refuses a number of messages that all have the recipients in `plan`.
     #[inline(always)]
     pub(super) fn find_full_queue(
         &mut self,
@@ -298,7 +298,7 @@ impl FanOut {
     }
 }
 
-/// Returns the fate of the message of a plan if the queue of a session is full.
+/// Returns whether a planned message is accepted, delayed, refused or dropped if the queue of `session` is full.
 fn verdict(
     router: &Router,
     plan: &Plan<'_>,
@@ -314,8 +314,8 @@ fn verdict(
     })
 }
 
-/// Returns whether a message may be refused. Messages from other nodes may not, because their publishers would not learn
-/// of it. Neither may the broker's own `$SYS` messages, because they contain the alarms about full queues.
+/// Returns whether a message may be refused. Messages from other nodes may not, because their publishers would not
+/// learn of it. Neither may the broker's own `$SYS` messages, because they contain the alarms about full queues.
 fn may_refuse(plan: &Plan<'_>) -> bool {
     !plan.is_from_node && !is_local_sys_message(plan.message)
 }

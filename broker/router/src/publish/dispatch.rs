@@ -97,11 +97,12 @@ impl Dispatch {
     }
 
     /// Returns what [`Dispatch::publish`] would do with a message now: which clients and nodes get it, and whether it
-    /// is retained. Has no effect: nothing is queued, sent or counted, and no member of a shared subscription loses its
-    /// turn.
+    /// is retained. Has no effect: nothing is queued, sent or counted, and the round-robin order of shared
+    /// subscriptions doesn't advance.
     ///
     /// The publisher's permissions and the checks of its connection are not included; see `dunlin-connection`. For a
-    /// message with unknown content, any payload that isn't empty will do: an empty one would clear the retained message.
+    /// message with unknown content, any payload that isn't empty will do: an empty one would clear the retained
+    /// message.
     pub fn plan(&mut self, publication: &Publication<'_>) -> RoutingPlan {
         let Dispatch {
             router,
@@ -133,7 +134,7 @@ impl Dispatch {
     /// Publishes a client's message like [`Dispatch::publish`].
     ///
     /// # Errors
-    /// Returns the message if it must wait, see [`Obstacle`].
+    /// Returns the message with the [`Obstacle`] if it must wait, for example for a busy store or a full queue.
     pub fn publish_for(
         &mut self,
         publication: &Publication<'_>,
@@ -196,8 +197,8 @@ impl Dispatch {
         burst::limits(&self.router.settings().queue)
     }
 
-    /// Queues all messages of a burst. `first` describes the first of them. Returns `None`, and has no effect, if they must
-    /// be published one by one.
+    /// Queues all messages of a burst. `first` describes the first of them. Returns `None`, and has no effect, if they
+    /// must be published one by one.
     pub fn publish_burst(
         &mut self,
         first: Publication<'_>,
@@ -225,14 +226,15 @@ impl Dispatch {
         Some(burst::queue(fan_out, router, &plan, burst, scratch))
     }
 
-    /// Queues the oldest message with very many recipients for some more of them.
+    /// Continues the oldest unfinished message with very many recipients: queues it for the next slice (batch) of them.
     pub fn run_slice(&mut self) -> SliceOutcome {
         let outcome = self.fan_out.run_slice(&self.router);
         self.flush();
         outcome
     }
 
-    /// Completes the result of a message with very many recipients on the calling thread, for callers that can't wait.
+    /// Queues a message with very many recipients for all remaining ones on the calling thread, and completes
+    /// `published`. For callers that can't wait asynchronously.
     pub fn complete_now(&mut self, published: &mut Published) {
         let is_incomplete = || !published.try_complete();
         self.fan_out.run_slices_while(&self.router, is_incomplete);
@@ -265,7 +267,7 @@ impl Dispatch {
         &mut self.fan_out
     }
 
-    /// Returns this turn's budget for plugins, and the counters for their decisions.
+    /// Returns this thread's time budget for plugin calls, and the counters for the plugins' access decisions.
     pub(crate) fn plugin_time(&mut self) -> (&mut crate::ports::PluginTime, &WorkerCounters) {
         (&mut self.fan_out.plugin_time, &self.fan_out.outbox.counters)
     }
@@ -289,12 +291,14 @@ impl Dispatch {
         let mut published = Published::default();
         self.fan_out
             .queue_for_failed_nodes(&self.router, message, &[offline], &mut published);
-        // Other threads may add newer messages to the queue next.
+        // The message is moved from the mailbox into the queue now, because newer messages from other threads could
+        // otherwise overtake it.
         self.router.queues.deliver_from(self.fan_out.outbox.thread);
         published.commit
     }
 
-    /// Publishes a message that had to wait. `waits_at` is as in [`Sender::waits_at`].
+    /// Publishes a message that had to wait. `waits_at` is the fill level of a subscriber's queue from which the
+    /// message waits again, or `None` if it can't wait for queues.
     ///
     /// # Errors
     /// The message must wait longer.
@@ -385,7 +389,8 @@ impl Dispatch {
         self.take_pending_acks()
     }
 
-    /// Like [`Dispatch::request_all_acks`], but leaves the counter to the next [`Dispatch::take_pending_acks`].
+    /// Requests acknowledgements from other nodes for all messages published so far. The next
+    /// [`Dispatch::take_pending_acks`] returns their counter.
     pub fn expect_all_acks(&mut self) {
         if let Some(forwarder) = &mut self.fan_out.forwarder {
             forwarder.request_all_acks();
@@ -397,7 +402,7 @@ impl Dispatch {
         self.fan_out.forwarder.as_mut()?.take_pending_acks()
     }
 
-    /// Sends on the messages that a session's connection has published on this thread, so that they are delivered before
+    /// Flushes the messages that a session's connection has published on this thread, so that they are delivered before
     /// those of the client's next connection.
     pub(crate) fn connection_ended(&mut self, session: &Session) {
         self.flush_mailboxes();
@@ -406,7 +411,8 @@ impl Dispatch {
         }
     }
 
-    /// Redistributes the queue of a session that has ended; see [`FanOut::redistribute`].
+    /// Passes the queued shared subscription messages of an ended session to other members, and drops its other
+    /// messages. See [`FanOut::redistribute`].
     pub(crate) fn redistribute(
         &mut self,
         deliveries: impl IntoIterator<Item = Delivery>,

@@ -35,7 +35,8 @@ pub(crate) struct FanOut {
     /// Deliveries from shared subscriptions whose chosen member's session ended before they were queued. They go to
     /// other members.
     pub(super) to_reassign: Vec<Delivery>,
-    /// The message of each entry in [`Outbox::stored`], while deliveries move to other members.
+    /// Messages that belong to the entries in [`Outbox::stored`], while deliveries move to other members of a shared
+    /// subscription.
     pub(super) reassigned: Vec<Message>,
     /// Messages of shared subscriptions that no local member accepts. They go to members on other nodes.
     pub(super) for_remote_members: Vec<(Arc<Group>, Message)>,
@@ -85,7 +86,8 @@ impl FanOut {
         });
     }
 
-    /// Queues a message for a session that counts as a recipient. `delivery` is `None` if the session doesn't get it.
+    /// Counts a session as a recipient and queues `delivery` for it. `delivery` is `None` if the session matches but
+    /// doesn't get the message, for example because of No Local.
     #[inline(always)]
     pub fn queue(
         &mut self,
@@ -123,8 +125,8 @@ impl FanOut {
         if access::is_qos_0_for_offline_client(session, delivery)
             && !router.queues.capacity.limits.keep_qos_0
         {
-            // The check can be skipped, because the queue will refuse the message. If the client connects in the
-            // meantime, the message is checked on delivery.
+            // The permission check is skipped, because the offline client's queue will refuse this QoS 0 message. If
+            // the client connects in the meantime, the message is checked on delivery.
             delivery.unchecked = true;
             return true;
         }

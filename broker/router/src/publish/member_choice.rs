@@ -21,7 +21,8 @@ pub(super) struct MemberChoice<'a> {
     pub is_from_node: bool,
     pub location: MessageLocation,
     pub router: &'a Router,
-    /// The message of each entry in [`Outbox::stored`], while deliveries move to other members.
+    /// Messages that belong to the entries in [`Outbox::stored`], while deliveries move to other members of a shared
+    /// subscription.
     pub reassigned: &'a mut Vec<Message>,
     pub outbox: &'a mut Outbox,
     pub plugin_time: &'a mut PluginTime,
@@ -88,8 +89,8 @@ impl MemberChoice<'_> {
         Choice::Full
     }
 
-    /// Queues the message for a member, or searches for another one if this member may not read it. Returns `None` if the
-    /// next member should be tried.
+    /// Queues the message for a member, or searches for another one if this member may not read it. Returns `None` if
+    /// the next member should be tried.
     #[inline(always)]
     fn offer_to(&mut self, member: &SessionTarget, may_wait: impl Fn() -> bool) -> Option<Choice> {
         let (decision, delivery) = self.check(member)?;
@@ -99,7 +100,8 @@ impl MemberChoice<'_> {
         self.queue(member, delivery).then_some(Choice::Accepted)
     }
 
-    /// Queues the message for a member if it may certainly read the message and has space. Returns whether it did.
+    /// Queues the message for a member if it is known to have read permission and its queue has space. Returns whether
+    /// the message was queued.
     pub fn hand_to(&mut self, member: &SessionTarget) -> bool {
         match self.check(member) {
             Some((ReadDecision::Allowed | ReadDecision::AllowedForNow, delivery)) => {
@@ -211,8 +213,8 @@ impl MemberChoice<'_> {
         )
     }
 
-    /// Queues a copy of a stored message for a clean session. If the QoS permits, the message itself (the original) stays
-    /// on disk until the copy is delivered.
+    /// Queues a copy of a stored message for a clean session. If the QoS permits, the message itself (the original)
+    /// stays on disk until the copy is delivered.
     #[cold]
     fn push_copy(&mut self, session: &Arc<Session>, mut delivery: Delivery) -> bool {
         let router = self.router;

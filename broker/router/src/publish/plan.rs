@@ -222,8 +222,8 @@ impl<'m> Plan<'m> {
                 || self.has_stored_recipient())
     }
 
-    /// Returns whether any of the matching subscribers has a session that is stored on disk. Assumes so if not
-    /// all are listed.
+    /// Returns whether any matching subscriber has a session that is stored on disk. Also returns `true` if there are
+    /// too many matches to list them all.
     #[cold]
     fn has_stored_recipient(&self) -> bool {
         self.matches.unlisted > 0
@@ -317,7 +317,8 @@ impl<'m> Plan<'m> {
         }
     }
 
-    /// Returns the delivery to a session with matching subscriptions, or `None` if the message is only for others.
+    /// Returns the delivery to a session with matching subscriptions, or `None` if the message's [`Recipients`] exclude
+    /// the session.
     #[inline]
     fn session_delivery(
         &self,
@@ -368,8 +369,9 @@ impl<'m> Plan<'m> {
     }
 }
 
-/// Decides about the retained message of a topic. The limits don't apply to messages from other nodes, because the
-/// publisher's node has decided. If another node had queued the message, it has sent the retained message separately.
+/// Decides whether a message replaces, clears or leaves the retained message of its topic. The limits for retained
+/// messages don't apply to messages from other nodes, because the publisher's node has checked them. A message that
+/// another node had queued changes nothing, because that node has sent the retained message separately.
 #[cold]
 fn plan_retained(
     router: &Router,

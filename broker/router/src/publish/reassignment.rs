@@ -1,5 +1,5 @@
-//! Moves messages from one member of a shared subscription to another. The store gets the addition and the removal in one
-//! record.
+//! Moves messages from one member of a shared subscription to another. The store gets the addition and the removal in
+//! one record.
 
 use std::borrow::Cow;
 use std::num::NonZeroU32;
@@ -110,8 +110,9 @@ impl FanOut {
         is_moved
     }
 
-    /// Queues a stored message for a member of the shared subscription with this identifier, on any node. `local` contains
-    /// the members on this node. Returns `false` if none accepts it. [`FanOut::record_reassigned`] must follow.
+    /// Queues a stored message for a member of the shared subscription with this identifier, on any node. `local`
+    /// contains the members on this node. Returns `false` if none accepts it. [`FanOut::record_reassigned`] must
+    /// follow.
     pub fn place_stored(
         &mut self,
         router: &Router,
@@ -170,9 +171,9 @@ impl FanOut {
         }
     }
 
-    /// Offers deliveries from shared subscriptions to other members. `left_groups` contains shared subscriptions that the
-    /// router may no longer know, because their last local member may have left. Returns the changes that remove the
-    /// stored originals, which are the messages kept on disk while a clean session had a copy.
+    /// Offers deliveries from shared subscriptions to other members. `left_groups` contains shared subscriptions that
+    /// the router may no longer know, because their last local member may have left. Returns the changes that remove
+    /// the stored originals, which are the messages kept on disk while a clean session had a copy.
     fn reassign(
         &mut self,
         router: &Router,
@@ -255,8 +256,8 @@ impl FanOut {
         self.for_remote_members.push((group, message.clone()));
     }
 
-    /// Puts a message into the queue for another node with members of a shared subscription, so that one record can move
-    /// it there from its previous session. Returns `false` if there is no such queue.
+    /// Puts a message into the queue for another node with members of a shared subscription, so that one record can
+    /// move it there from its previous session. Returns `false` if there is no such queue.
     fn queue_for_remote_member(
         &mut self,
         router: &Router,
@@ -290,7 +291,8 @@ impl FanOut {
         published.full == 0
     }
 
-    /// Notes that the latest entries for the store belong to this message.
+    /// Associates the newest entries in the outbox with `message`, so that [`FanOut::record_reassigned`] can record
+    /// them.
     pub fn note_reassigned(&mut self, message: &Message) {
         self.reassigned
             .resize_with(self.outbox.stored.len(), || message.clone());

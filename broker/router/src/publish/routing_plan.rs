@@ -56,7 +56,7 @@ pub struct QueueState {
     pub is_connected: bool,
     /// Whether a queue limit is reached.
     pub is_full: bool,
-    /// Fate of the message and its cause, if the queue is full.
+    /// Decision about the message (accept, delay, refuse or drop) and the resource that is short, if the queue is full.
     pub verdict: Option<(Verdict, Shortage)>,
     /// Number of queued messages, which the client gets first.
     pub messages: usize,
@@ -92,7 +92,7 @@ pub struct NodeDelivery {
     pub state: NodeDeliveryState,
 }
 
-/// Time at which another node gets a message.
+/// Whether a message for another node is sent now, queued, refused or dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodeDeliveryState {
     /// The message is sent to the node now.

@@ -37,8 +37,8 @@ impl FanOut {
         location: MessageLocation,
         published: &mut Published,
     ) -> GroupOutcome {
-        // An offline member doesn't get the message if a connected member on another node can take it. This rule doesn't
-        // apply if another node has already chosen this node for the message.
+        // An offline member doesn't get the message if a connected member on another node can take it. This rule
+        // doesn't apply if another node has already chosen this node for the message.
         let may_wait = || is_from_node || !has_available_remote_member(router, group);
         let mut members = self.member_choice(router, group, message, is_from_node, published);
         members.location = location;
@@ -124,7 +124,8 @@ impl FanOut {
         }
     }
 
-    /// Counts a message for a shared subscription and reports if it was dropped, unless other nodes should deliver it.
+    /// Handles the result of choosing a member of a shared subscription: counts the message, and reports it if it was
+    /// dropped or denied. Does neither if another node should deliver the message instead.
     #[inline]
     pub(super) fn finish_choice(
         &mut self,

@@ -1,7 +1,7 @@
 //! Queueing of a message for very many sessions, in slices between which the worker serves other clients.
 //!
-//! The steps are those of any other message, and the store still gets one record. After a crash, all persistent sessions
-//! therefore have the message, or none.
+//! The steps are those of any other message, and the store still gets one record. After a crash, all persistent
+//! sessions therefore have the message, or none.
 
 use std::borrow::Cow;
 
@@ -20,7 +20,8 @@ use crate::queues::pacing::FanOutPacing;
 use crate::router::Router;
 use crate::subscriptions::groups::FIRST_GROUP_KEY;
 
-/// Number of sessions in a slice. If all are connected, their worker needs about 2 ms to write to their sockets.
+/// Number of sessions for which a message with very many recipients is queued in one step (slice). If all are
+/// connected, their worker needs about 2 ms to write to their sockets.
 const SLICE_SESSIONS: usize = 256;
 /// Number of unfinished large fan-outs above which publishers that don't wait must help to finish them.
 const MAX_PENDING_FAN_OUTS: usize = 256;
@@ -37,9 +38,9 @@ pub enum SliceOutcome {
 }
 
 impl FanOut {
-    /// Starts a large fan-out, in which [`FanOut::run_slice`] queues the message for the matching sessions. If the origin
-    /// is tracked, the deliveries that are not recorded yet join the fan-out too, because they must be in one record with
-    /// the packet ID or the deletion of the will.
+    /// Starts a large fan-out, in which [`FanOut::run_slice`] queues the message for the matching sessions. If the
+    /// origin is tracked, the deliveries that are not recorded yet join the fan-out too, because they must be in one
+    /// record with the packet ID or the deletion of the will.
     #[cold]
     pub(super) fn start_slices(
         &mut self,
@@ -93,7 +94,7 @@ impl FanOut {
             return SliceOutcome::Done;
         };
         if router.is_shutting_down() {
-            // Workers that have stopped never catch up.
+            // This thread empties the mailboxes itself, because workers that have stopped never will.
             self.advance_and_flush_mailboxes(router, &mut oldest);
         } else if fan_out.pacing.must_wait(&router.queues) {
             return SliceOutcome::Wait;
@@ -115,8 +116,8 @@ impl FanOut {
         }
     }
 
-    /// Finishes the oldest large fan-out at once if too many are waiting. This limits the fan-outs whose publishers don't
-    /// wait for the result: wills, messages from other nodes, and messages of the server itself.
+    /// Finishes the oldest large fan-out at once if too many are waiting. This limits the fan-outs whose publishers
+    /// don't wait for the result: wills, messages from other nodes, and messages of the server itself.
     #[cold]
     pub(super) fn limit_pending_fan_outs(&mut self, router: &Router) {
         let backlog = &router.large_fan_outs;
@@ -256,8 +257,8 @@ impl FanOut {
     fn release_slice(&mut self, router: &Router, fan_out: &mut LargeFanOut) -> Option<Phase> {
         let count = fan_out.reserved.len().min(SLICE_SESSIONS);
         for (session, delivery) in fan_out.reserved.drain(..count) {
-            // The worker handles this wake-up after the wake-ups of its connections, so its reaction shows that it has
-            // caught up.
+            // The worker handles this wake-up after those of its connections. Its next poll of the mailboxes therefore
+            // shows that it has served the connections of this slice.
             self.outbox.wake_later(session.worker());
             self.outbox.reserved.push((session, delivery));
         }

@@ -15,9 +15,9 @@ use crate::sessions::session::Session;
 /// Bytes of a persistent queue that are kept in memory. The store keeps further messages in a backlog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QueueMemory {
-    /// Size from which the queue of a connected client defers messages. Must not be 0.
+    /// Bytes in memory from which new messages for a connected client go into the backlog on disk. Must not be 0.
     pub connected_bytes: usize,
-    /// Size from which the queue of an offline client defers messages.
+    /// Bytes in memory from which new messages for an offline client go into the backlog on disk.
     pub offline_bytes: usize,
     /// Size below which the queue of a connected client gets more messages from its backlog. Must not be 0.
     pub read_ahead_bytes: usize,
@@ -43,13 +43,15 @@ pub struct Erasure {
 pub(crate) struct Backlogs {
     /// The fields of [`QueueMemory`], in their order.
     memory: [AtomicUsize; 3],
-    /// See [`QueueLimits::backlog_bytes`]. Doesn't apply to declared queues, streams and protected sessions.
+    /// Size from which a backlog is full, because the disk budget is used up. Doesn't apply to declared queues, streams
+    /// and protected sessions.
     max_bytes: AtomicUsize,
     /// Whether the disk budget is used up.
     pub is_budget_full: AtomicBool,
-    // One for each declared queue on this node. No other lock is taken while it is held.
+    // Contains one selector for each declared queue on this node. No other lock is taken while it is held.
     pub selectors: Mutex<BTreeMap<SessionId, Arc<dyn Selector>>>,
-    // One for each command that is running. No other lock is taken while it is held.
+    // Contains one request for each running command that erases a tenant's messages. No other lock is taken while it is
+    // held.
     pub erasures: Mutex<VecDeque<Erasure>>,
     // Sessions that wait for the store, each at most once per backlog. No other lock is taken while it is held.
     requests: Mutex<VecDeque<Arc<Session>>>,
@@ -94,8 +96,8 @@ impl Backlogs {
         }
     }
 
-    /// Returns how much of a queue with these limits stays in memory. A quarter of its limit is left for messages that can't
-    /// go into the backlog.
+    /// Returns how much of a queue with these limits stays in memory. A quarter of its limit is left for messages that
+    /// can't go into the backlog.
     #[inline]
     pub fn memory_for(&self, limits: &QueueLimits) -> QueueMemory {
         let mut memory = self.memory();

@@ -164,7 +164,7 @@ impl Capacity {
         session.is_stored() && qos != Qos::AtMostOnce && self.store.has_backlogs()
     }
 
-    /// Returns a new budget for calls of plugins.
+    /// Returns a new time budget for plugin calls.
     pub fn plugin_time(&self) -> PluginTime {
         PluginTime::new(self.clock)
     }

@@ -11,8 +11,8 @@ use parking_lot::Mutex;
 use crate::admission::Shortage;
 use crate::sessions::session::{BRIDGE_CLIENT_ID_PREFIX, QueueOwner, Session};
 
-/// Number of messages that each remote system, declared queue and stream has dropped. Sessions have no such counter,
-/// to keep them small.
+/// Number of messages that each bridge, webhook, connector, declared queue and stream has dropped. Sessions have no
+/// such counter, to keep them small.
 #[derive(Default)]
 pub struct DropCountsByClientId {
     // Bounded by the number of names in the configuration. No other lock is taken while it is held.
@@ -28,7 +28,8 @@ impl DropCountsByClientId {
         }
     }
 
-    /// Returns the number of messages dropped for the remote system, queue or stream with this client ID.
+    /// Returns the number of messages dropped for the bridge, webhook, connector, declared queue or stream with this
+    /// client ID.
     pub fn get(&self, client_id: &str) -> u64 {
         self.counts.lock().get(client_id).copied().unwrap_or(0)
     }
@@ -73,7 +74,7 @@ pub fn report(
             Shortage::DiskBudget => "limits.disk",
             Shortage::Tenant => "max_stored_bytes",
             Shortage::DiskSpace => return "the disk is full (limits.disk_reserve), so messages with QoS 0 are not stored".into(),
-            Shortage::DiskSpeed => return "the disk is too slow to store all messages with QoS 0: publish with QoS 1, which waits for it".into(),
+            Shortage::DiskSpeed => return "the disk is too slow to store all messages with QoS 0: publish with QoS 1, which waits for the disk".into(),
             _ if session.owner().is_feed() => "max_bytes, limits.disk",
             _ => "limits.queued_messages, limits.queued_bytes",
         };
@@ -128,7 +129,7 @@ pub fn report_over_memory(session: &Session, topic: &str, counters: &WorkerCount
         });
 }
 
-/// Returns the record of the messages that [`report`] has reported for a client.
+/// Returns the incident record for the messages that were dropped from a client's queue, as reported by [`report`].
 pub fn find(client_id: &str, incidents: &IncidentLog) -> Option<IncidentRecord> {
     incidents.find(Recipient(client_id), "dropped")
 }

@@ -7,17 +7,17 @@ use dunlin_session::MessageParts;
 use dunlin_time::{Monotonic, WallTime};
 use parking_lot::Mutex;
 
-/// Minimum pause between two searches.
+/// Minimum pause between two searches for expired messages.
 const MIN_PAUSE: Duration = Duration::from_secs(1);
-/// Pause for each session, so that searches take a small share of the time.
+/// Pause between two searches for expired messages, per session, so that the searches use little CPU time.
 const PAUSE_PER_SESSION: Duration = Duration::from_micros(20);
 
 /// Message Expiry Intervals that the broker sets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MessageExpiry {
-    /// Interval for messages that have none and aren't retained.
+    /// Message Expiry Interval for non-retained messages whose publisher has set none.
     pub default: Option<Duration>,
-    /// Longest interval of any message.
+    /// Upper limit of the Message Expiry Interval of all messages.
     pub maximum: Option<Duration>,
 }
 
@@ -37,7 +37,7 @@ impl MessageExpiry {
 
     /// Returns the expiry of a message that is accepted now.
     pub(crate) fn of(&self, message: &MessageParts<'_>, now: WallTime) -> Option<WallTime> {
-        // The deletion of a retained message must reach all nodes.
+        // A message that clears a retained message gets no default or maximum expiry, because it must reach all nodes.
         if message.retain && message.payload.is_empty() {
             return message.expires;
         }
@@ -51,13 +51,13 @@ impl MessageExpiry {
 impl ExpirySearch {
     pub fn new() -> Self {
         ExpirySearch {
-            // Restored sessions may have messages that expire.
+            // The first search is always needed, because restored sessions may have messages that expire.
             is_needed: AtomicBool::new(true),
             progress: Mutex::default(),
         }
     }
 
-    /// Notes that a queue has a message that expires.
+    /// Requests a search for expired messages, because a queue has got a message with an expiry.
     #[inline]
     pub fn request(&self) {
         if !self.is_needed.load(Ordering::Relaxed) {

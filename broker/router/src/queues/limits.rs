@@ -12,13 +12,14 @@ pub struct QueueLimits {
     pub bytes: usize,
     /// Whether QoS 0 messages are queued for offline sessions.
     pub keep_qos_0: bool,
-    /// Whether a remote system gets QoS 0 messages with the QoS of its subscription, so that they wait like all others.
+    /// Whether a bridge, webhook or connector gets QoS 0 messages with the QoS of its subscription, so that they wait
+    /// in its queue like messages above QoS 0.
     pub upgrades_qos_0: bool,
     pub when_full: WhenFull,
     /// Limits that the disk budget replaces if the queue can have a backlog.
     pub lifted: LiftedLimits,
-    /// Size from which the backlog is full, because the disk budget is used up. With 0, even an empty queue is full. Set by
-    /// the router.
+    /// Size from which the backlog is full, because the disk budget is used up. With 0, even an empty queue is full.
+    /// Set by the router.
     pub backlog_bytes: usize,
 }
 
@@ -30,8 +31,8 @@ pub enum WhenFull {
     DropNew,
     /// The oldest messages make room for the new one.
     DropOldest,
-    /// The publisher gets an error, and no subscriber gets the message. The queue exceeds its limits for messages that can
-    /// no longer be refused.
+    /// The publisher gets an error, and no subscriber gets the message. The queue exceeds its limits for messages that
+    /// can no longer be refused.
     Refuse,
 }
 
@@ -55,7 +56,7 @@ pub struct LiftedLimits {
     pub bytes: bool,
 }
 
-/// Content of a queue.
+/// Number and size of the messages in a queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct QueueUsage {
     pub total: Amount,
@@ -94,16 +95,16 @@ impl QueueLimits {
         }
     }
 
-    /// Returns whether a queue with this content counts as full for operators.
+    /// Returns whether a queue with this usage is shown to operators as full.
     pub fn are_reached(&self, usage: QueueUsage) -> bool {
         let Amount { messages, bytes } = usage.total;
         let limit = match usage.backlog.messages {
             0 => self.bytes,
             _ => self.total_bytes(),
         };
-        // A queue refuses a message that would exceed the limit, so a full queue is slightly below the limit. The size of
-        // the next message is estimated as the average, but capped, because a few very large messages say little about
-        // it.
+        // A queue refuses a message that would exceed the limit, so a full queue is slightly below the limit. The size
+        // of the next message is estimated as the average, but capped, because a few very large messages say little
+        // about it.
         let next_bytes = (bytes / messages.max(1)).min(limit / 5).max(1);
         messages >= self.messages
             || bytes.saturating_add(next_bytes) > limit

@@ -2,8 +2,8 @@
 //! direction. The threads without connections share one mailbox per receiving worker. A receiving thread is woken at
 //! most once until it polls its mailboxes.
 //!
-//! Each delivery in a mailbox has reserved space in its session's queue. Limits and back-pressure are therefore the same
-//! for publishers on all threads, and a mailbox never drops a message.
+//! Each delivery in a mailbox has reserved space in its session's queue. Limits and back-pressure are therefore the
+//! same for publishers on all threads, and a mailbox never drops a message.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -131,7 +131,7 @@ impl Queues {
         Poll::Ready(())
     }
 
-    /// Returns how often worker `to` has reacted to [`Queues::wake`].
+    /// Returns how often worker `to` has polled its mailboxes after [`Queues::wake`].
     pub fn poll_count(&self, to: u16) -> u64 {
         self.receivers[to as usize].polls.load(Ordering::Relaxed)
     }

@@ -10,7 +10,8 @@ pub(crate) struct NodeLimits {
     configured: QueueLimits,
     /// Whether a queued message may be for a declared queue that refuses messages when it is full.
     has_refusing_queues: AtomicBool,
-    /// Whether a queued message may be for a tenant that is guaranteed to lose no messages while it is within its quota.
+    /// Whether a queued message may be for a tenant that is guaranteed to lose no messages while it is within its
+    /// quota.
     has_promised_quotas: AtomicBool,
 }
 

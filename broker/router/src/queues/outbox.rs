@@ -24,8 +24,8 @@ pub(crate) struct Outbox {
     /// Deliveries that are added to their sessions' queues once the store has recorded the message. Each has reserved
     /// space in its session's queue.
     pub reserved: Vec<(Arc<Session>, Delivery)>,
-    /// Declared queues and streams whose backlogs get the message. Their hosts are notified after the message is
-    /// recorded.
+    /// Declared queues and streams whose backlogs get the message. The tasks that serve them are notified after the
+    /// message is recorded.
     pub deferred_feeds: Vec<Arc<Session>>,
     /// Workers that got deliveries since the last [`Outbox::wake_workers`].
     workers_to_wake: Vec<u16>,
@@ -191,8 +191,8 @@ fn is_stored(capacity: &Capacity, session: &Session, delivery: &Delivery) -> boo
 }
 
 /// Adds a timestamp to a delivery if its subscription requests one and the store can't keep the provenance of its
-/// message. Connectors and webhooks need this while a cluster has nodes that don't support provenance. Call it before the
-/// delivery is queued or stored.
+/// message. Connectors and webhooks need this while a cluster has nodes that don't support provenance. Call it before
+/// the delivery is queued or stored.
 #[inline]
 pub fn add_timestamp_if_requested(session: &Session, delivery: &mut Delivery, capacity: &Capacity) {
     if delivery.identifiers.as_slice().first() == Some(&timestamp::REQUEST) {
@@ -202,7 +202,8 @@ pub fn add_timestamp_if_requested(session: &Session, delivery: &mut Delivery, ca
 
 #[cold]
 fn add_timestamp(session: &Session, delivery: &mut Delivery, capacity: &Capacity) {
-    // For other clients, the identifier has no special meaning.
+    // Only bridges, webhooks and connectors can request timestamps. For other clients, this Subscription Identifier has
+    // no special meaning.
     if session.owner() != QueueOwner::Bridge {
         return;
     }

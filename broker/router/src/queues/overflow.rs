@@ -1,5 +1,5 @@
-//! Handling of full queues whose clients make progress. Such a queue must not drop a message that was acknowledged to its
-//! publisher.
+//! Handling of full queues whose clients make progress. Such a queue must not drop a message that was acknowledged to
+//! its publisher.
 //!
 //! If a queue is full, a message above QoS 0 and its publisher normally wait until there is space. Some messages can't
 //! wait: they come from another node, from a connection that is closing, or from another thread at the same moment. The
@@ -29,7 +29,7 @@ pub enum WaitLevel {
     Overflowing,
 }
 
-/// Rules for queues that are full.
+/// Rules for how long publishers wait for a full queue, and by how much the queue may exceed its limits.
 pub(crate) struct Overflow {
     bytes: usize,
     timeout: Duration,
@@ -55,8 +55,8 @@ impl Overflow {
         self.stalls_at(session).is_some()
     }
 
-    /// Returns the latest time until which `messages` messages above QoS 0 must wait for a session's queue, or `None` if
-    /// they needn't wait. `waker` is woken when the queue may have space.
+    /// Returns the latest time until which `messages` messages above QoS 0 must wait for a session's queue, or `None`
+    /// if they needn't wait. `waker` is woken when the queue may have space.
     pub fn wait_until(
         &self,
         session: &Session,

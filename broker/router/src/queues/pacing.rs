@@ -2,8 +2,8 @@
 
 use super::mailbox::Queues;
 
-/// Number of slices by which a worker may fall behind. The worker's other clients wait until it has served the
-/// connections that these slices have woken.
+/// Number of slices (batches of recipients) of a large fan-out that may wait for a worker. The worker's other clients
+/// wait until it has served the connections that these slices have woken.
 const MAX_SLICES_AHEAD: u8 = 3;
 
 /// Progress of the workers that got deliveries from a large fan-out.

@@ -13,8 +13,8 @@ use super::overflow::WaitLevel;
 /// Publishers that other nodes have asked to wait.
 pub(crate) struct PausedPublishers {
     has_any: AtomicBool,
-    // Bounded by the publishers that have sent a message within the duration of a pause. No other lock is taken while it
-    // is held.
+    // Bounded by the publishers that have sent a message within the duration of a pause. No other lock is taken while
+    // it is held.
     pauses: Mutex<BTreeMap<SessionId, Pause>>,
     clock: Clock,
 }
@@ -35,7 +35,7 @@ impl PausedPublishers {
         }
     }
 
-    /// Starts, extends or, without a `level`, ends the pause of publishers.
+    /// Pauses `publishers` until the time `until`, or ends their pause if `level` is `None`.
     pub fn set(&self, publishers: &[SessionId], level: Option<WaitLevel>, until: Monotonic) {
         let mut pauses = self.pauses.lock();
         let mut wakers = Vec::new();

@@ -7,11 +7,12 @@ use dunlin_time::{Clock, Monotonic};
 use dunlin_topic::{TopicFilter, TopicName};
 use parking_lot::RwLock;
 
-/// Filters that other nodes have asked this one to refuse, each until some time.
+/// Topic filters whose messages this node refuses, because a queue on another node is full. Each entry has an expiry
+/// time.
 pub(crate) struct RefusedFilters {
     has_any: AtomicBool,
-    // Both maps are bounded by the filters that other nodes announce within the duration of a refusal. Only `sweep` holds
-    // both locks at once, and it locks `topics` first.
+    // Both maps are bounded by the filters that other nodes announce within the duration of a refusal. Only `sweep`
+    // holds both locks at once, and it locks `topics` first.
     topics: RwLock<BTreeMap<Box<str>, Monotonic>>,
     with_wildcards: RwLock<BTreeMap<Box<str>, Monotonic>>,
     clock: Clock,

@@ -11,8 +11,8 @@ use tokio::sync::Notify;
 use crate::sessions::access;
 use crate::sessions::session::Session;
 
-/// Maximum number of listed filters. Messages for further filters aren't refused, and the queues accept them beyond their
-/// limits.
+/// Maximum number of listed filters. Messages for further filters aren't refused, and the queues accept them beyond
+/// their limits.
 const MAX_FILTERS: usize = 4096;
 
 type FilterOfSession = (Box<str>, SessionId);
@@ -26,7 +26,8 @@ pub(crate) struct RefusingQueues {
 }
 
 impl RefusingQueues {
-    /// Notes that a message with this topic has reached a full queue.
+    /// Records that a message with this topic has reached the session's full queue, so that other nodes refuse further
+    /// matching messages.
     #[cold]
     pub fn add(&self, session: &Arc<Session>, topic: &str) {
         let key = (readable_filter(session, topic), session.id);

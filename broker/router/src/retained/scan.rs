@@ -26,8 +26,8 @@ use crate::sessions::subscriptions::RetainedScan;
 /// Number of retained topics that one call of [`Dispatch::queue_retained`](crate::Dispatch::queue_retained) visits.
 pub const RETAINED_TOPICS_PER_STEP: usize = 32;
 
-/// Retained messages fill a queue to its limits divided by this number. Publishers wait for a queue that is more than
-/// half full, so retained messages must leave room below that mark.
+/// Divisor for a queue's limits that gives the part that retained messages may fill. Publishers wait for a queue that
+/// is more than half full, so retained messages must stay below that level.
 const QUEUE_LIMIT_DIVISOR: usize = 4;
 
 /// Limits for queueing a retained message. Messages of any size are accepted while the queue is less than a quarter
@@ -47,7 +47,7 @@ pub enum ScanOutcome {
     StoreBusy,
 }
 
-/// Turn of the connection for which retained messages are queued.
+/// Work counter and plugin time budget of the connection for which retained messages are queued.
 pub(crate) struct ScanTurn<'a> {
     pub wall: WallTime,
     pub capacity: &'a Capacity,

@@ -22,8 +22,8 @@ use crate::tenants::Tenants;
 const TOPIC_LOCKS: usize = 1024;
 
 /// Exclusive right to publish the retained message of a topic. It is held from the lookup of the subscribers until the
-/// message is recorded and queued. The store and all subscribers thus agree on the latest message, and a new subscription
-/// either matches the message or finds it retained.
+/// message is recorded and queued. The store and all subscribers thus agree on the latest message, and a new
+/// subscription either matches the message or finds it retained.
 pub(crate) struct TopicLock<'r> {
     _topic: MutexGuard<'r, ()>,
     _all: RwLockReadGuard<'r, ()>,
@@ -32,7 +32,7 @@ pub(crate) struct TopicLock<'r> {
 /// Retained messages of this node.
 pub(crate) struct Retained {
     // The three locks are taken in this order.
-    /// Shared by the holders of a [`TopicLock`].
+    /// Lock for all topics. Each [`TopicLock`] holds it for reading.
     all_topics: RwLock<()>,
     topics: [Mutex<()>; TOPIC_LOCKS],
     // Locked to look up or replace retained messages.
@@ -114,7 +114,11 @@ impl Retained {
         match TopicName::new_bounded(message.topic(), usize::MAX) {
             Ok(topic) => drop(self.lock().set(topic, message)),
             Err(error) => {
-                tracing::warn!(topic = message.topic(), %error, "cannot restore a retained message, dropping it")
+                tracing::warn!(
+                    topic = message.topic(),
+                    %error,
+                    "cannot restore a retained message because its topic is invalid, dropping it"
+                )
             }
         }
     }

@@ -50,14 +50,14 @@ pub(crate) struct RetainedMessages {
     /// Number and bytes of the retained presence states of clients. The limits apply to the states separately, so that
     /// they don't take the space of other retained messages.
     states: (usize, usize),
-    /// State topics of the clients that went offline according to a [copy](Self::set_without_delivery), which the subscribers on this
-    /// node have not received. A subset of `values`.
+    /// State topics of clients whose "offline" state was [set without delivery](Self::set_without_delivery), so that
+    /// the subscribers on this node have not received it. A subset of `values`.
     unannounced: BTreeSet<Box<str>>,
     /// Topics of tenants' expired messages that no longer count towards a quota. The messages stay until all nodes have
     /// them. A subset of `values`.
     uncharged: BTreeSet<Box<str>>,
-    /// ID of the last message from before a downtime of the broker, and the length of that downtime. Messages up to this
-    /// ID expire earlier by this length.
+    /// ID of the last message from before a downtime of the broker, and the length of that downtime. Messages up to
+    /// this ID expire earlier by this length.
     downtime: (u64, Duration),
     tenants: Arc<Tenants>,
 }
@@ -192,7 +192,7 @@ impl RetainedMessages {
         let Some(account) = self.tenants.owner_of(topic) else {
             return self.limits;
         };
-        // The clients outside the tenants have a share too.
+        // One share is added for the clients that belong to no tenant.
         let owners = self.tenants.configured_count() + 1;
         let limit_with = |own: u64, limit: usize| {
             if own > (limit / owners) as u64 {
@@ -256,7 +256,8 @@ impl RetainedMessages {
         RetainedChange::Set
     }
 
-    /// Like [`set`](Self::set), for a message that the subscribers on this node don't get.
+    /// Sets the retained message of a topic like [`set`](Self::set), if the message isn't delivered to the subscribers
+    /// on this node.
     pub fn set_without_delivery(
         &mut self,
         topic: TopicName<'_>,
@@ -274,7 +275,8 @@ impl RetainedMessages {
         change
     }
 
-    /// Returns whether the last state that the subscribers on this node have received on this state topic says "online".
+    /// Returns whether the last state that the subscribers on this node have received on this state topic says
+    /// "online".
     pub fn is_announced_online(&self, topic: TopicName<'_>) -> bool {
         self.get(topic)
             .is_some_and(|state| state.expires().is_none())
@@ -320,8 +322,8 @@ impl RetainedMessages {
         }
     }
 
-    /// Stops counting an expired message towards its tenant's quota, unless the tenant's expired messages are already as
-    /// large as the quota. Returns whether the message no longer counts.
+    /// Stops counting an expired message towards its tenant's quota, unless the tenant's expired messages are already
+    /// as large as the quota. Returns whether the message no longer counts.
     fn uncharge(&self, topic: &str, message: &Message) -> bool {
         let Some(account) = self.tenants.owner_of(topic) else {
             return false;
@@ -390,7 +392,7 @@ impl RetainedMessages {
         entries.map(|entry| &entry.message)
     }
 
-    /// Makes [`Self::sweep`] remove the messages with IDs up to `last_message` earlier by `downtime`.
+    /// Makes the messages with IDs up to `last_message` expire earlier by `downtime` in [`Self::sweep`].
     pub fn add_downtime(&mut self, last_message: u64, downtime: Duration) {
         self.downtime = (last_message, downtime);
     }
@@ -470,7 +472,7 @@ pub(crate) fn is_retained_durably(message: &Message) -> bool {
     message.retain() && !is_local_sys_message(&message.parts())
 }
 
-/// Returns the wanted messages of a page, without tombstones.
+/// Returns the messages in a page of scan results for which `is_wanted` returns `true`, without tombstones.
 fn messages_of(
     page: ScanPage<RetainedEntry>,
     is_wanted: impl Fn(&RetainedEntry) -> bool,

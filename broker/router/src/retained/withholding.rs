@@ -11,7 +11,7 @@ use dunlin_session::Message;
 /// messages, so it must return within microseconds.
 pub type WithholdCheck = Box<dyn Fn(&Message) -> bool + Send>;
 
-/// Current check for retained messages.
+/// Current check that decides which retained messages are hidden from new subscribers.
 #[derive(Default)]
 pub(super) struct Withholding {
     check: Option<WithholdCheck>,
@@ -26,7 +26,7 @@ pub(super) struct RetainedEntry {
     pub verdict: Cell<Verdict>,
 }
 
-/// Result of the check with the number `generation`.
+/// Cached result of a [`WithholdCheck`] for one message. It is valid while `generation` matches the current check.
 #[derive(Clone, Copy)]
 pub(super) struct Verdict {
     generation: u32,
@@ -49,7 +49,8 @@ impl Withholding {
         RetainedEntry { message, verdict }
     }
 
-    /// Returns whether a message is hidden. If this needs a check, passes the result to `remember`.
+    /// Returns whether a message is hidden. If there is no cached result for the current check, runs the check and
+    /// passes its result to `remember`.
     pub fn hides(&self, entry: &RetainedEntry, remember: impl FnOnce(Verdict)) -> bool {
         let Some(check) = &self.check else {
             return false;

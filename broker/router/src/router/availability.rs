@@ -58,7 +58,8 @@ impl Router {
         self.availability.state(now, &self.clock)
     }
 
-    /// Returns whether this node may serve clients now, see [`service_state`](Self::service_state).
+    /// Returns whether this node may serve clients now. It may not if its lease in the cluster has expired or may have
+    /// expired.
     pub fn may_serve(&self, now: Monotonic) -> bool {
         self.service_state(now) == ServiceState::Serving
     }

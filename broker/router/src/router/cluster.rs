@@ -66,8 +66,8 @@ impl Router {
         cluster.is_some_and(|cluster| cluster.wake_on_barrier(barrier, waker))
     }
 
-    /// Makes messages of `publishers` wait if they are above QoS 0 and go to other nodes, because a queue on another node
-    /// has reached `level`. The pause ends after `duration`, or at once if `level` is `None`.
+    /// Makes messages of `publishers` wait if they are above QoS 0 and go to other nodes, because a queue on another
+    /// node has reached `level`. The pause ends after `duration`, or at once if `level` is `None`.
     pub fn pause_publishers(
         &self,
         publishers: &[SessionId],
@@ -78,15 +78,16 @@ impl Router {
         self.queues.paused.set(publishers, level, until);
     }
 
-    /// Refuses messages above QoS 0 that match a filter and go to other nodes, for `duration`. Called because a queue on
-    /// another node is full.
+    /// Refuses messages above QoS 0 that match a filter and go to other nodes, for `duration`. Called because a queue
+    /// on another node is full.
     pub fn refuse_remotely(&self, filter: TopicFilter<'_>, duration: Duration) {
         self.queues
             .refused
             .add(filter, self.now().monotonic + duration);
     }
 
-    /// Returns the filters that other nodes must [refuse](Router::refuse_remotely), because a queue on this node is full.
+    /// Returns the filters that other nodes must [refuse](Router::refuse_remotely), because a queue on this node is
+    /// full.
     pub fn refused_filters(&self) -> Vec<Box<str>> {
         self.queues.capacity.refused_filters()
     }

@@ -21,14 +21,15 @@ impl Router {
         self.queues.capacity.verdict(session, "", qos)
     }
 
-    /// Sets the queue limits of the remote system, queue or stream with this client ID. With `None`, a remote system has
-    /// the limits of clients, and a queue or stream only the disk budget.
+    /// Sets the queue limits of the bridge, webhook, connector, declared queue or stream with this client ID. With
+    /// `None`, only the disk budget limits a declared queue or stream, and the others have the limits of ordinary
+    /// clients.
     pub fn set_own_limits(&self, client_id: &str, limits: Option<QueueLimits>) {
         self.queues.capacity.own_limits.set(client_id, limits);
     }
 
-    /// Returns the queue limits of the remote system, queue or stream with this client ID, even if it has no session yet.
-    /// Without limits of its own, returns those of clients.
+    /// Returns the queue limits of the bridge, webhook, connector, declared queue or stream with this client ID, even
+    /// if it has no session yet. Without limits of its own, returns those of clients.
     pub fn own_limits(&self, client_id: &str) -> QueueLimits {
         let own = self.queues.capacity.own_limits.get(client_id);
         let is_stored = self
@@ -46,7 +47,8 @@ impl Router {
         node_limits.set_has_refusing_queues(has_any);
     }
 
-    /// Sets whether tenants are promised their quotas. Full queues for other nodes then refuse messages instead of dropping them.
+    /// Sets whether tenants are guaranteed to lose no messages while they are within their quotas. Full queues for
+    /// other nodes then refuse messages instead of dropping them.
     pub fn set_has_promised_quotas(&self, has_any: bool) {
         let node_limits = &self.queues.capacity.node_limits;
         node_limits.set_has_promised_quotas(has_any);
@@ -57,7 +59,8 @@ impl Router {
         dropped::find(client_id, self.metrics().incidents())
     }
 
-    /// Returns the number of messages that didn't fit into the queue of the remote system, queue or stream with this client ID.
+    /// Returns the number of messages that didn't fit into the queue of the bridge, webhook, connector, declared queue
+    /// or stream with this client ID.
     pub fn dropped_for(&self, client_id: &str) -> u64 {
         self.queues.capacity.own_drops.get(client_id)
     }

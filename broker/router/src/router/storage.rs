@@ -102,13 +102,14 @@ impl Router {
         })
     }
 
-    /// Starts to commit the changes up to position `commit`. Callers that poll [`Router::is_committed`] need this, because
-    /// the store defers syncs for which no task waits.
+    /// Starts to commit the changes up to position `commit`. Callers that poll [`Router::is_committed`] need this,
+    /// because the store defers syncs for which no task waits.
     pub fn expedite(&self, commit: Commit) {
         self.store.expedite(commit);
     }
 
-    /// Like [`Router::wait_for_commit`], but doesn't let changes with [`Urgency::Later`] wait for their delay.
+    /// Starts to commit the store's log up to position `commit`, and waits for the commit. Unlike
+    /// [`Router::wait_for_commit`], this skips the delay of changes with [`Urgency::Later`].
     pub async fn commit_now(&self, commit: Commit) {
         if !self.is_committed(commit, Durability::Full) {
             self.store.expedite(commit);

@@ -22,7 +22,8 @@ impl Router {
         counters: &WorkerCounters,
     ) -> SubscribeOutcome {
         let own_limits = || self.queues.capacity.own_limits.get(&session.client_id);
-        // Only deliveries above QoS 0 stay in the queue until the remote system has accepted them.
+        // QoS 0 messages for a bridge, webhook or connector may be upgraded, because only deliveries above QoS 0 stay
+        // in the queue until the destination has accepted them.
         let upgrades_qos = self.settings.upgrade_qos
             || session.owner().is_feed()
             || session.owner() == QueueOwner::Bridge

@@ -20,8 +20,9 @@ pub enum FullQueue {
 }
 
 impl FullQueue {
-    /// Returns until when a publisher must wait for the queue, or `None` if it may continue. Call it again at that time,
-    /// or when `waker` is woken. Call [`Session::cancel_wait`] if the publisher stops waiting for a local queue earlier.
+    /// Returns until when a publisher must wait for the queue, or `None` if it may continue. Call it again at that
+    /// time, or when `waker` is woken. Call [`Session::cancel_wait`] if the publisher stops waiting for a local queue
+    /// earlier.
     pub fn wait_until(
         &self,
         router: &Router,

@@ -137,7 +137,7 @@ pub(crate) fn check(
     decision
 }
 
-/// Returns the request to read a delivery.
+/// Returns the topic, QoS and RETAIN flag of a delivery, for a check of the client's read permission.
 pub(crate) fn request(delivery: &Delivery) -> ReadRequest<'_> {
     ReadRequest {
         topic: delivery.message.topic(),

@@ -80,8 +80,8 @@ impl Session {
         self.back_pressure.load(Ordering::Relaxed) == ACTIVE
     }
 
-    /// Returns since when the client has made no progress, or `None` if it is offline. The time starts with the first call
-    /// after the client's last progress, so that sessions that keep up need no clock.
+    /// Returns the time since which the client has made no progress, or `None` if it is offline. The time is that of
+    /// the first call after the client's last progress, so that sessions that keep up never read the clock.
     pub(crate) fn idle_since(&self, now: Monotonic) -> Option<Monotonic> {
         let mut inbox = self.inbox.lock();
         if !inbox.is_connected {
@@ -115,7 +115,8 @@ impl Session {
         lacks_space
     }
 
-    /// Activates back-pressure unless the session is lagging. Returns whether publishers should pause.
+    /// Activates back-pressure unless the queue has already failed to drain in time. Returns whether publishers should
+    /// pause.
     #[cold]
     pub(super) fn activate_back_pressure(&self) -> bool {
         if !self.is_congested() {

@@ -48,10 +48,12 @@ pub enum AttachError {
     #[error("a newer connection uses the same client ID")]
     Superseded,
     /// The client's old connection did not hand over the session in time and still owns it (reason code 0x89).
-    #[error("the old connection has not released the session in time")]
+    #[error("the client's previous connection has not released the session in time: connect again")]
     Busy,
     /// The new connection would delete a will from the store that other nodes may lack (reason code 0x88).
-    #[error("other nodes have not confirmed the will of the previous connection")]
+    #[error(
+        "cannot take over the session yet: other nodes have not confirmed the will of the previous connection"
+    )]
     UnconfirmedWill,
     /// The session belongs to a client behind another mount point (reason code 0x85).
     #[error(
@@ -59,7 +61,7 @@ pub enum AttachError {
     )]
     OtherMountPoint,
     /// The maximum number of sessions is reached (reason code 0x97).
-    #[error("limits.sessions is reached")]
+    #[error("cannot create a session: limits.sessions is reached")]
     TooManySessions,
     /// Client IDs, topic filters and wills of all sessions have reached their memory limit (reason code 0x97).
     #[error(
@@ -134,7 +136,8 @@ impl SessionTable {
         self.hold_if(client_id, |_| true)
     }
 
-    /// Like [`SessionTable::hold`], unless another session has replaced this one.
+    /// Takes ownership of an offline session like [`SessionTable::hold`]. Returns `None` if the session isn't offline,
+    /// or another session has replaced it.
     pub fn hold_session(&self, session: &Session) -> Option<Box<DetachedSession>> {
         let held = self.hold_if(&session.client_id, |found| found.id == session.id);
         held.map(|(_, detached)| detached)

@@ -31,16 +31,16 @@ pub struct ClientInfo {
     pub revocation: Option<Revocation>,
 }
 
-/// Consequence of a client's loss of access, from mildest to hardest.
+/// Consequence of a client's loss of access, from least to most severe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Revocation {
     /// The connection ends, and the will is discarded.
     Connection,
-    /// The session ends as well.
+    /// The connection and the session end, and the will is discarded.
     Session,
 }
 
-/// [`ClientInfo`] as a session keeps it, eight bytes smaller.
+/// Compact form of [`ClientInfo`] that saves eight bytes in each session.
 #[derive(Clone, Default)]
 pub(super) struct PackedClientInfo {
     user: Option<Arc<str>>,
@@ -49,7 +49,8 @@ pub(super) struct PackedClientInfo {
     ip: Option<IpAddr>,
     port: u16,
     version: Option<Version>,
-    /// The login, and above it the flags [`RELAYED`], [`LOCAL`], [`CONNECTION_REVOKED`] and [`SESSION_REVOKED`].
+    /// [`ClientInfo::login`] in the low 28 bits, and the flags [`RELAYED`], [`LOCAL`], [`CONNECTION_REVOKED`] and
+    /// [`SESSION_REVOKED`] in the high bits.
     bits: u32,
 }
 

@@ -1,7 +1,8 @@
 //! Messages of a queue that only the store has, in the session's [backlog](dunlin_journal::Backlog).
 //!
-//! A deferred message keeps the space that it has reserved in the queue, so limits and back-pressure apply as if it were
-//! in memory. While a queue has deferred messages, it defers all further ones that it can, which keeps their order.
+//! A deferred message keeps the space that it has reserved in the queue, so limits and back-pressure apply as if it
+//! were in memory. While a queue has deferred messages, it defers all further ones that it can, which keeps their
+//! order.
 
 use dunlin_journal::Amount;
 
@@ -43,7 +44,8 @@ impl Inbox {
         self.cold_state.as_mut()?.deferred.as_deref_mut()
     }
 
-    /// Returns the number of deferred messages that are purged.
+    /// Returns the number of messages in the backlog that an operator has purged, and that the store has not dropped
+    /// yet.
     pub(super) fn purged_count(&self) -> usize {
         let deferred = self
             .cold_state
@@ -72,8 +74,8 @@ impl Inbox {
     /// have in memory, including this message.
     #[inline]
     pub(super) fn must_defer(&self, bytes: usize, max_bytes: usize) -> bool {
-        // The first message stays in memory unless `max_bytes` is 0, so that a client that keeps up needs no backlog for
-        // large messages.
+        // The first message stays in memory unless `max_bytes` is 0, so that a client that keeps up needs no backlog
+        // for large messages.
         let is_long = self.bytes + bytes > max_bytes && (self.bytes > 0 || max_bytes == 0);
         self.deferred().messages > 0 || is_long && !self.is_moving()
     }

@@ -17,8 +17,8 @@ use super::memory_limit::SessionMemory;
 use super::page::Page;
 use super::session::Session;
 
-/// Number of timer wheels. Sessions that expire at about the same time move through a wheel together, which would lock a
-/// single wheel for too long. The number is prime, because session numbers often advance in even steps.
+/// Number of timer wheels. Sessions that expire at about the same time move through a wheel together, which would lock
+/// a single wheel for too long. The number is prime, because session numbers often advance in even steps.
 const WHEEL_COUNT: u8 = 17;
 
 /// Returns the shard for a hash. Avoids the bits that `HashTable` uses within a shard: the highest 7, with which it
@@ -45,8 +45,8 @@ pub(crate) struct Directory {
     sorted_shards: AtomicUsize,
     /// Memory used by the client IDs, topic filters and wills of all sessions.
     session_memory: Arc<SessionMemory>,
-    /// Timers for delayed wills and session expiry of offline sessions. The first wheel has all sessions with a will, so
-    /// that wills are published in the order of their times.
+    /// Timers for delayed wills and session expiry of offline sessions. The first wheel has all sessions with a will,
+    /// so that wills are published in the order of their times.
     // A thread that locks a shard and the timers must lock the shard first.
     timers: Vec<Mutex<TimerWheel<Arc<Session>>>>,
     /// Sessions whose timer has expired, in reverse order.

@@ -23,7 +23,7 @@ impl Session {
         inbox.waker = Some(waker.clone());
     }
 
-    /// Notes that the store has added a message to the backlog.
+    /// Records that the store has added a message to the backlog, and wakes the task that waits for the next message.
     pub(crate) fn note_deferred(&self) {
         let mut inbox = self.inbox.lock();
         inbox.feed().has_grown = true;
@@ -41,8 +41,9 @@ impl Session {
         !was_requested
     }
 
-    /// Counts all messages in memory as deferred, and returns them. The store must write them in front of the backlog.
-    /// Returns `None` while newer messages are on their way into memory, or the backlog is being purged.
+    /// Removes all messages from memory, counts them as a part of the backlog, and returns them. The store must write
+    /// them in front of the backlog. Returns `None` while newer messages are on their way into memory, or the backlog
+    /// is being purged.
     pub(crate) fn defer_all(&self) -> Option<Vec<Delivery>> {
         let mut inbox = self.inbox.lock();
         let is_settled =

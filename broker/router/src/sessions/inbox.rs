@@ -19,8 +19,8 @@ pub(super) struct Inbox {
     pub(super) queue: VecDeque<Delivery>,
     /// Bytes of the queued deliveries, and of those that have reserved space in memory.
     pub(super) bytes: usize,
-    /// Number of messages that have reserved space in the queue: they wait in a mailbox or for their record in the store,
-    /// or are [deferred](super::deferred).
+    /// Number of messages that have reserved space in the queue: they wait in a mailbox or for their record in the
+    /// store, or are [deferred](super::deferred).
     pub(super) reserved: u32,
     pub(super) cold_state: Option<Box<ColdState>>,
     /// Waker of the connection while it waits for deliveries or control messages.
@@ -29,11 +29,12 @@ pub(super) struct Inbox {
     pub(super) wants_deliveries: bool,
     pub(super) is_connected: bool,
     pub(super) phase: Phase,
-    /// Whether the queue may contain messages that were published with QoS 0, which can be dropped if the queue is full.
+    /// Whether the queue may contain messages that were published with QoS 0, which can be dropped if the queue is
+    /// full.
     pub(super) may_have_qos_0: bool,
 }
 
-/// Deliveries that a queue accepts.
+/// Stage in the life of a queue, which determines the deliveries that it accepts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Phase {
     #[default]
@@ -51,7 +52,7 @@ pub(super) struct Congestion {
     pub(super) waiting_for_drain: VecDeque<Waker>,
     /// Publishers whose next message doesn't fit into the queue, in the order of their arrival.
     pub(super) waiting_for_space: VecDeque<Waker>,
-    /// Time at which a publisher first noticed the queue after the client's last progress.
+    /// Time at which a publisher first checked the congested queue after the client's last progress.
     pub(super) idle_since: Option<Monotonic>,
 }
 
@@ -78,7 +79,7 @@ pub(super) struct ColdState {
     /// Number of QoS 0 messages refused since the last call of [`Session::accept_qos_0`](crate::Session::accept_qos_0).
     /// Set only while the session's client is a bridge that can't reach its remote broker.
     pub(super) refused_qos_0: Option<u32>,
-    /// Number of queued messages that share their entry with an earlier message of their burst.
+    /// Number of queued messages that have no entry of their own, because one entry holds a whole burst of messages.
     in_bursts: usize,
     /// Whether the session has moved here while its client is still connected to the old node. The queue then behaves
     /// like that of a connected client.
@@ -86,7 +87,8 @@ pub(super) struct ColdState {
     pub(super) deferred: Option<Box<Deferred>>,
     /// Whether the session is moving between nodes, so that it starts no backlog.
     pub(super) is_moving: bool,
-    /// Whether messages leave the queue although no client is connected: they go to other members of a shared subscription.
+    /// Whether messages leave the queue although no client is connected: they go to other members of a shared
+    /// subscription.
     pub(super) is_draining: bool,
     /// Recent messages of the current connection.
     pub(super) traffic: TrafficMeter,
@@ -102,14 +104,14 @@ pub(super) struct ColdState {
 pub(super) struct FeedState {
     /// Bytes that new messages may take in memory. Further ones go into the backlog.
     pub(super) window_bytes: usize,
-    /// Whether messages have entered the backlog since the host last asked.
+    /// Whether messages have entered the backlog since the last call of `Session::set_window`.
     pub(super) has_grown: bool,
     /// Whether the store has been asked to run the session's selector.
     pub(super) is_requested: bool,
 }
 
-/// Bytes in the queue of a clean session that its tenant isn't charged for. A client that keeps up thus causes no writes to
-/// the shared account.
+/// Bytes in the queue of a clean session that its tenant isn't charged for. A client that keeps up thus causes no
+/// writes to the shared account.
 pub(super) const FREE_BUFFER_BYTES: usize = 64 << 10;
 
 impl Drop for Inbox {
@@ -137,7 +139,8 @@ impl Inbox {
         self.cold_state.as_ref().map_or(0, |state| state.in_bursts)
     }
 
-    /// Adds the messages of a burst after the first one to `in_bursts`, when the burst is added to the queue.
+    /// Counts the additional messages in `in_bursts` if `delivery` holds a burst of several messages. Call it when the
+    /// delivery enters the queue.
     #[inline]
     pub(super) fn count_burst(&mut self, delivery: &Delivery) {
         if let count @ 2.. = delivery.message.count() {
@@ -294,7 +297,7 @@ impl Inbox {
         control
     }
 
-    /// Resets the rates of a client that has disconnected.
+    /// Resets the message and byte rates of a client that has disconnected.
     pub(super) fn clear_traffic(&mut self) {
         if let Some(cold_state) = &mut self.cold_state {
             cold_state.traffic = TrafficMeter::default();
@@ -302,7 +305,7 @@ impl Inbox {
         self.release_cold_state();
     }
 
-    /// Frees the cold state if it is empty.
+    /// Frees the boxed [`ColdState`] if none of its fields is in use.
     fn release_cold_state(&mut self) {
         self.cold_state.take_if(|state| {
             state.control.is_empty()
@@ -363,7 +366,8 @@ impl Inbox {
         }
     }
 
-    /// Returns by how much the queue would exceed its limits with `added` more messages. A single message may be larger.
+    /// Returns by how much the queue would exceed its limits with `added` more messages. A queue with only one message
+    /// may exceed the byte limit.
     pub(super) fn excess(&self, limits: &QueueLimits, added: Amount) -> Amount {
         let messages = self.len_with_reserved();
         let bytes = self.limited_bytes(limits);
@@ -376,7 +380,8 @@ impl Inbox {
         }
     }
 
-    /// Returns whether the queue respects its limits, including reserved space. A single message may be larger.
+    /// Returns whether the queue respects its limits, including reserved space. A queue with only one message may
+    /// exceed the byte limit.
     pub(super) fn is_within(&self, limits: &QueueLimits) -> bool {
         self.excess(limits, Amount::default()) == Amount::default()
     }

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use parking_lot::Mutex;
 
-/// Maximum number of items that wait.
+/// Maximum number of messages or subscriptions of ended sessions that wait for cleanup.
 const MAX_ITEMS: usize = 8_000_000;
 
 /// Items that wait for cleanup, oldest first.
@@ -29,7 +29,7 @@ impl<T> CleanupQueue<T> {
         }
     }
 
-    /// Adds a batch of items, without visiting them.
+    /// Adds a batch of items for later cleanup, in constant time.
     ///
     /// # Errors
     /// Returns the items if too many are waiting.

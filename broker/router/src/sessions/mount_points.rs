@@ -33,9 +33,9 @@ impl MountPoints {
         !self.others.is_empty()
     }
 
-    /// Returns whether a client of this listener may take over a session. It may not if the session has the different
-    /// mount point of another listener. It may if no listener has the session's mount point any more, because the
-    /// session's own client couldn't return otherwise.
+    /// Returns whether a client of this listener may take over a session. This is forbidden if the session's mount
+    /// point differs from this listener's and belongs to another listener. It is allowed if no listener has the
+    /// session's mount point any more, because the session's own client couldn't return otherwise.
     pub(crate) fn may_take_over(&self, session: &Session) -> bool {
         !self
             .others

@@ -2,7 +2,7 @@
 
 use std::collections::BinaryHeap;
 
-/// The smallest entries of all shards that were added so far.
+/// Page of a sorted list that is collected from several shards. Keeps the smallest entries that were added so far.
 pub(crate) struct Page<T> {
     entries: BinaryHeap<T>,
     capacity: usize,

@@ -41,7 +41,7 @@ impl PushOutcome {
     }
 }
 
-/// Kinds of messages left in a session after [`Session::take`].
+/// Result of [`Session::take`]: which kinds of messages remain in the session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TakeOutcome {
     /// Whether the session still has [`Control`](crate::Control) messages for its connection, such as a request to
@@ -49,7 +49,8 @@ pub struct TakeOutcome {
     pub has_control: bool,
     /// Whether the session's queue still has deliveries.
     pub has_deliveries: bool,
-    /// Whether the store has further messages. The caller must then call [`Router::read_ahead`](crate::Router::read_ahead).
+    /// Whether the store has further messages. The caller must then call
+    /// [`Router::read_ahead`](crate::Router::read_ahead).
     pub has_backlog: bool,
     /// Whether a member of a shared subscription has run out of send quota, or has caught up. The caller must then call
     /// [`Router::note_stall_change`](crate::Router::note_stall_change).
@@ -141,15 +142,16 @@ impl Session {
     }
 
     /// Reserves space in the queue for a delivery that goes through a mailbox, or that the store must record first.
-    /// [`Session::push_reserved`] adds the delivery afterwards. This order ensures that limits apply before a message is
-    /// acknowledged, and that the store records a message before its acknowledgement or removal.
+    /// [`Session::push_reserved`] adds the delivery afterwards. This order ensures that limits apply before a message
+    /// is acknowledged, and that the store records a message before its acknowledgement or removal.
     #[inline]
     pub(crate) fn reserve(&self, delivery: &Delivery, limits: &QueueLimits) -> PushOutcome {
         self.reserve_or_defer(delivery, limits, None).0
     }
 
-    /// Like [`Session::reserve`], but with `memory`, the delivery may be [deferred](super::deferred). The second result
-    /// is `true` in that case, and the caller must then record the delivery as deferred instead of pushing it.
+    /// Reserves space like [`Session::reserve`]. If `memory` is set, the delivery may go into the
+    /// [backlog](super::deferred) instead. The returned flag is then `true`, and the caller must record the delivery as
+    /// deferred instead of pushing it.
     #[inline]
     pub(crate) fn reserve_or_defer(
         &self,
@@ -165,7 +167,8 @@ impl Session {
             let max_bytes = if inbox.has_reader() {
                 memory.connected_bytes
             } else if self.owner().is_feed() {
-                // Unlike in other queues, even the first message goes into the backlog if it is larger than the window.
+                // In a declared queue or stream, even the first message goes into the backlog if it is larger than the
+                // memory allowed for new messages.
                 let window = inbox.feed().window_bytes;
                 if delivery.memory_bytes() <= window {
                     window
@@ -273,7 +276,7 @@ impl Session {
         let wakers = self.release_publishers(&mut inbox, taken);
         let has_backlog = inbox.deferred().messages > 0;
         let has_stall_changed = if limit == 0 && !is_empty {
-            // Messages wait, but the client has no send quota.
+            // The session is stalled: messages are queued, but the client has no send quota.
             self.set_stalled(true)
         } else if limit > 0 && is_empty && !has_backlog {
             self.set_stalled(false)
@@ -388,7 +391,7 @@ impl Session {
     }
 }
 
-/// [Deferred](super::deferred) messages.
+/// Methods for the [deferred](super::deferred) messages of a queue, which are only in its backlog in the store.
 impl Session {
     /// Returns the number and size of the queued messages that are not in memory.
     pub fn deferred(&self) -> Amount {
@@ -411,7 +414,7 @@ impl Session {
     }
 
     /// Removes the oldest messages from the backlog, and adds their deliveries to the queue. `amount` includes messages
-    /// that were dropped instead. Returns the deliveries that are purged.
+    /// that were dropped instead. Deliveries that an operator has purged are returned instead of queued.
     pub(crate) fn end_deferral(
         &self,
         amount: Amount,
@@ -449,8 +452,8 @@ impl Session {
         self.inbox.lock().needs_load(read_ahead_bytes)
     }
 
-    /// Returns whether the store must be asked to load or drop messages, and hasn't been yet. `has_excess` is set if the
-    /// oldest messages must make room.
+    /// Returns whether the store must be asked to load or drop messages, and hasn't been yet. `has_excess` is set if
+    /// the oldest messages must make room.
     pub(crate) fn begin_load_request(&self, read_ahead_bytes: usize, has_excess: bool) -> bool {
         let mut inbox = self.inbox.lock();
         if !has_excess && !inbox.needs_load(read_ahead_bytes) {

@@ -82,7 +82,7 @@ pub(super) const LAGGING: u8 = 2;
 const ENDED: u8 = 1;
 /// Bit of [`Session::flags`]: the session is or was a member of a shared subscription.
 const GROUP_MEMBER: u8 = 2;
-/// Bit of [`Session::flags`] for [`Session::is_stalled`].
+/// Bit of [`Session::flags`]: the client is a member of a shared subscription and has run out of send quota.
 const STALLED: u8 = 4;
 /// Bit of [`Session::flags`]: the session belongs to a tenant within its quota, so the disk budget doesn't limit it.
 const PROTECTED: u8 = 8;
@@ -92,7 +92,7 @@ const PERSISTENT: u8 = 64;
 /// Reason why a declared queue is full although it may be empty. The discriminant is a bit of [`Session::flags`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FullReason {
-    /// Together with its dead letters and unacknowledged messages, it has reached `max_bytes`.
+    /// Together with its dead letters and unacknowledged messages, the queue has reached `max_bytes`.
     Size = 16,
     DiskBudget = 32,
 }
@@ -161,7 +161,7 @@ impl Session {
         }
     }
 
-    /// Charges a new persistent session to its tenant, if it has one.
+    /// Counts a new persistent session and its queue towards the quotas of its tenant, if it has one.
     pub(crate) fn charge_to(&self, tenants: &Tenants) {
         if let Some(account) = tenants.owner_of(&self.client_id) {
             account.sessions.add(1);
@@ -169,7 +169,7 @@ impl Session {
         }
     }
 
-    /// Charges the queue of a new clean session to its tenant, if it has one.
+    /// Counts the queue of a new clean session towards the quota of its tenant, if it has one.
     pub(crate) fn charge_buffer_to(&self, tenants: &Tenants) {
         if let Some(account) = tenants.owner_of(&self.client_id) {
             let mut inbox = self.inbox.lock();
@@ -363,7 +363,8 @@ impl Session {
         self.flags.fetch_or(GROUP_MEMBER, Ordering::Relaxed);
     }
 
-    /// Returns whether the client, as a member of a shared subscription, has run out of send quota and not caught up since.
+    /// Returns whether the client, as a member of a shared subscription, has run out of send quota and not caught up
+    /// since.
     #[inline]
     pub(crate) fn is_stalled(&self) -> bool {
         self.flags.load(Ordering::Relaxed) & STALLED != 0

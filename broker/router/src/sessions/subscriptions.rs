@@ -10,9 +10,9 @@ use dunlin_topic::{Cursor, SubscriptionBuf};
 use super::filter_index::FilterIndex;
 use crate::ports::ReadAccess;
 
-/// Number of topic filters from which a change uses a [`FilterIndex`] instead of keeping them sorted.
+/// Number of topic filters from which a session uses a [`FilterIndex`] instead of keeping the filters sorted.
 const MIN_FILTERS_FOR_INDEX: usize = 1024;
-/// Number of topic filters at which the index is dropped and they are sorted again.
+/// Number of topic filters at or below which a session drops its [`FilterIndex`] and sorts the filters again.
 const DROP_INDEX_AT_FILTERS: usize = 256;
 
 /// Subscriptions of a session.
@@ -63,7 +63,7 @@ impl SessionSubscriptions {
         let candidates = match self.index() {
             Some(index) if index.shared == 0 => 0..0,
             Some(_) => 0..self.filters.len(),
-            // `0` is the character after `/`.
+            // `0` follows `/` in ASCII, so this range contains exactly the filters that start with `$share/`.
             None => position("$share/")..position("$share0"),
         };
         let candidates = self.filters[candidates].iter();

@@ -1,4 +1,5 @@
-//! Removal of messages that can't be delivered: they expired, are denied or purged, the session ended, or space is short.
+//! Removal of messages that can't be delivered: they expired, are denied or purged, the session ended, or space is
+//! short.
 
 use std::collections::VecDeque;
 use std::num::NonZeroU32;
@@ -41,8 +42,8 @@ impl Session {
         self.remove_matching(self.inbox.lock(), is_taken)
     }
 
-    /// Removes up to `limit` of the oldest messages of a shared subscription, and returns them. Returns none while the session
-    /// is moving to another node.
+    /// Removes up to `limit` of the oldest messages of a shared subscription, and returns them. Returns none while the
+    /// session is moving to another node.
     pub(crate) fn take_shared(&self, group: NonZeroU32, mut limit: usize) -> VecDeque<Delivery> {
         let mut inbox = self.inbox.lock();
         let is_shared = |delivery: &Delivery| delivery.group == Some(group);
@@ -66,8 +67,8 @@ impl Session {
         taken
     }
 
-    /// Removes the oldest messages that were published with QoS 0, and therefore not acknowledged: at least `bytes`, and
-    /// at least a sixteenth of the queue, so that a full queue is rarely searched.
+    /// Removes the oldest messages that were published with QoS 0, and therefore not acknowledged: at least `bytes`,
+    /// and at least a sixteenth of the queue, so that a full queue is rarely searched.
     pub(crate) fn take_qos_0(&self, mut bytes: usize) -> VecDeque<Delivery> {
         let inbox = self.inbox.lock();
         if !inbox.may_have_qos_0 {
@@ -110,8 +111,8 @@ impl Session {
         excess
     }
 
-    /// Removes the messages in memory, and marks the messages in the backlog as purged. Returns the removed messages and
-    /// the number of newly marked ones. Returns `None` if the session is moving to another node.
+    /// Removes the messages in memory, and marks the messages in the backlog as purged. Returns the removed messages
+    /// and the number of newly marked ones. Returns `None` if the session is moving to another node.
     pub(crate) fn take_all(&self) -> Option<(VecDeque<Delivery>, usize)> {
         let mut inbox = self.inbox.lock();
         if inbox.is_moving() {

@@ -80,7 +80,8 @@ impl Groups {
         if let Some(group) = groups.by_subscription.get(subscription) {
             return group.insert(target);
         }
-        // The counter wraps to zero after 2^32 shared subscriptions. Zero isn't a valid number, so number 1 is then used again.
+        // The counter wraps to zero after 2^32 shared subscriptions. Zero isn't a valid number, so number 1 is then
+        // used again.
         let number = NonZeroU32::new(self.next_number.fetch_add(1, Ordering::Relaxed));
         let number = number.unwrap_or(NonZeroU32::MIN);
         let strategy = self.strategy;
@@ -113,8 +114,8 @@ impl Groups {
     }
 
     /// Puts a shared subscription back into the table after its last member has left, unless it was created again. It
-    /// keeps its number, because queued deliveries refer to it. Calls `on_first` like [`Groups::join`], which the caller
-    /// must call next.
+    /// keeps its number, because queued deliveries refer to it. Calls `on_first` like [`Groups::join`], which the
+    /// caller must call next.
     pub fn reopen(&self, group: &Arc<Group>, on_first: impl FnOnce()) {
         let mut groups = self.groups.lock();
         if !groups.by_subscription.contains_key(group.subscription()) {

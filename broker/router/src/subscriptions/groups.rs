@@ -142,7 +142,7 @@ impl Group {
         self.strategy
     }
 
-    /// Asks for a check whether unsent messages should move to other members.
+    /// Asks the balancer to check whether unsent messages should move to other members.
     #[inline]
     pub(crate) fn mark_uneven(&self) {
         // All workers read the flag, so it is only written if it changes.
@@ -151,7 +151,8 @@ impl Group {
         }
     }
 
-    /// Makes the next [`Group::mark_uneven`] ask for another check. Call it before a check.
+    /// Clears the flag that [`Group::mark_uneven`] sets, so that its next call requests another check by the balancer.
+    /// Call it before a check.
     pub(crate) fn clear_uneven(&self) {
         self.is_uneven.swap(false, Ordering::AcqRel);
     }
@@ -226,8 +227,8 @@ impl Group {
         chosen.or_else(|| members.limited.advance_to_ready())
     }
 
-    /// Returns the member that gets the messages with a key. An offline member is only chosen if all members are offline
-    /// and `may_wait` is set.
+    /// Returns the member that a sticky strategy chooses for `key`, the hash of a topic or client ID. An offline member
+    /// is only chosen if all members are offline and `may_wait` is set.
     pub(crate) fn member_of_key(&self, key: ShareKey, may_wait: bool) -> Option<SessionTarget> {
         let members = self.members.lock();
         let offline = may_wait.then_some(&members.offline);
@@ -242,8 +243,8 @@ impl Group {
         best.next().map(|(_, member)| member.clone())
     }
 
-    /// Returns the members whose queues decide whether a message finds space, like [`Group::fallback_members`]. With a sticky
-    /// strategy, this is only the member of its key.
+    /// Returns the members whose queues must be checked for space for a message. With a sticky strategy, this is only
+    /// the member for the message's topic or publisher. Otherwise, these are the [`Group::fallback_members`].
     pub(crate) fn candidates(
         &self,
         message: &MessageParts<'_>,

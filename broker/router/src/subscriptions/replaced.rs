@@ -22,7 +22,8 @@ impl ReplacedGroups {
         self.has_any.store(has_any, Ordering::Release);
     }
 
-    /// Returns whether a queue takes the messages with a topic in place of the shared subscription `$share/name/filter`.
+    /// Returns whether a queue takes the messages with a topic in place of the shared subscription
+    /// `$share/name/filter`.
     #[inline]
     pub fn is_replaced(&self, subscription: &str, topic: TopicName<'_>) -> bool {
         self.has_any.load(Ordering::Acquire) && self.is_replaced_slow_path(subscription, topic)

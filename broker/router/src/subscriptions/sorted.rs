@@ -18,7 +18,7 @@ use crate::sessions::directory::Directory;
 use crate::sessions::page::Page;
 use crate::sessions::session::Session;
 
-/// Time after the last read at which the copy is freed.
+/// Time after the last read at which the sorted copy of the subscriptions is freed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Subscriptions of clients and bridges, sorted by their key: the topic filter, a space and the client ID.
@@ -83,7 +83,7 @@ impl SortedSubscriptions {
         }
     }
 
-    /// Does one step of building the copy. Returns whether another step is needed.
+    /// Does one step of building the sorted copy of the subscriptions. Returns whether another step is needed.
     pub fn build_step(&self, directory: &Directory, now: Monotonic) -> bool {
         let mut state = self.state.lock();
         let mut shards = match *state {
@@ -111,7 +111,8 @@ impl SortedSubscriptions {
         sessions.is_some()
     }
 
-    /// Does one step of freeing the copy if it is idle or memory is short. Returns whether another step is needed.
+    /// Does one step of freeing the sorted copy of the subscriptions if it is idle or memory is short. Returns whether
+    /// another step is needed.
     pub fn free_step(&self, now: Monotonic, is_memory_short: bool) -> bool {
         let mut state = self.state.lock();
         *state = match *state {
@@ -139,7 +140,7 @@ impl SortedSubscriptions {
         }
         let start = filter.map_or_else(String::new, |filter| format!("{filter} "));
         let start = Entry::position(after.max(start.as_str()));
-        // `!` is the character after the space.
+        // `!` follows the space in ASCII, so this position comes after all keys that start with the filter and a space.
         let end = filter.map(|filter| Entry::position(&format!("{filter}!")));
         let mut page = Page::new(count);
         for shard in &self.shards {

@@ -23,7 +23,8 @@ impl ShareStrategy {
         matches!(self, ShareStrategy::Topic | ShareStrategy::ClientId)
     }
 
-    /// Returns the key of a message, or `None` if members take turns.
+    /// Returns the hash of a message's topic or publisher, which selects the member. Returns `None` for a round-robin
+    /// strategy.
     #[inline]
     pub fn key(self, message: &MessageParts<'_>) -> Option<ShareKey> {
         let text = match self {
@@ -42,8 +43,8 @@ impl ShareStrategy {
 pub struct ShareKey(u64);
 
 impl ShareKey {
-    /// Returns the score of a candidate in rendezvous hashing. The candidate with the highest score gets the key, so a key
-    /// only moves if its member leaves, or to a new member.
+    /// Returns the score of a candidate in rendezvous hashing. The candidate with the highest score gets the key, so a
+    /// key only moves if its member leaves, or to a new member.
     pub fn score(self, candidate: u64) -> u64 {
         mix(self.0 ^ mix(candidate))
     }

@@ -266,8 +266,8 @@ impl Subscriptions {
         Some(SubscriptionState { flags, identifier })
     }
 
-    /// Removes all subscriptions of a session that ends, and returns its shared subscriptions. If `may_defer` is set and
-    /// the session has many non-shared subscriptions, these stay in the topic index without effect until
+    /// Removes all subscriptions of a session that ends, and returns its shared subscriptions. If `may_defer` is set
+    /// and the session has many non-shared subscriptions, these stay in the topic index without effect until
     /// [`Subscriptions::remove_ended_subscriptions`] removes them.
     pub fn unsubscribe_all(
         &self,

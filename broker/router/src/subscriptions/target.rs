@@ -13,7 +13,7 @@ pub enum Target {
     Session(SessionTarget),
     /// Shared subscription: one of its members gets each message.
     Group(Arc<Group>),
-    /// An observer, which is not a subscriber.
+    /// Observer that records matching messages for the dashboard. It doesn't count as a subscriber.
     Observer(Arc<Observer>),
 }
 

@@ -193,7 +193,7 @@ impl Connecting {
         }
         if connack.session_present && (self.clean_start || self.state.is_none()) {
             return Err(Failure::protocol(
-                "Session Present, but the client has no session [MQTT-3.2.2-4]",
+                "CONNACK has Session Present set, but the client has no session [MQTT-3.2.2-4]",
             ));
         }
         let known = connack.session_present || !self.version.has_session_present();

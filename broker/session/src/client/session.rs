@@ -339,7 +339,9 @@ impl Client {
             Packet::Disconnect(disconnect) => return Ok(Event::Disconnected(disconnect)),
             Packet::Auth(auth) => return self.receive_auth(auth),
             Packet::Connack(_) => {
-                return Err(Failure::protocol("a second CONNACK [MQTT-3.2.0-2]"));
+                return Err(Failure::protocol(
+                    "received a second CONNACK [MQTT-3.2.0-2]",
+                ));
             }
             // Only PINGRESP is left: `check_sender` has already refused packets that only clients may send.
             _ => return Ok(Event::Nothing),

@@ -5,14 +5,14 @@
 //! The sender therefore releases an ID with PUBREL, and only uses it for QoS 2 after the peer has answered. It releases
 //! no more IDs than it needs at once.
 //!
-//! Some clients ignore a PUBREL for an ID that they don't hold, or disconnect, despite [MQTT-4.3.3-11]. So the first ID is
-//! released alone, and the caller can give up if there is no answer.
+//! Some clients ignore a PUBREL for an ID that they don't hold, or disconnect, despite [MQTT-4.3.3-11]. So the first ID
+//! is released alone, and the caller can give up if there is no answer.
 
 use dunlin_codec::{AckKind, PacketId, Qos, ReasonCode, Version, encode_ack};
 
 use super::Outbound;
 
-/// Maximum number of packet IDs that are released in one step.
+/// Maximum number of packet IDs for which PUBREL is sent in one step, in case the peer still holds them.
 const MAX_RELEASED_IDS_PER_STEP: usize = 32;
 
 impl Outbound {
@@ -23,7 +23,8 @@ impl Outbound {
         }
     }
 
-    /// If the peer has not answered the first PUBREL for an unknown packet ID, returns on how many connections it was sent.
+    /// If the peer has not answered the first PUBREL for an unknown packet ID, returns on how many connections it was
+    /// sent.
     pub(crate) fn unanswered_releases(&self) -> Option<u8> {
         self.find_first_release().map(|_| self.first_releases)
     }

@@ -21,8 +21,8 @@ impl Server {
     }
 
     /// Continues a connection that another server has accepted. Call it instead of [`Server::resume`], with the other
-    /// server's [`Server::client_aliases`]. The aliases that the other server has set aren't needed, because a sender may
-    /// redefine an alias.
+    /// server's [`Server::client_aliases`]. The aliases that the other server has set aren't needed, because a sender
+    /// may redefine an alias.
     pub fn continue_connection<'a>(&mut self, aliases: impl IntoIterator<Item = (u16, &'a str)>) {
         self.outbound.mark_sent();
         for (alias, topic) in aliases {

@@ -103,10 +103,12 @@ impl Server {
             }
             Packet::Disconnect(disconnect) => self.receive_disconnect(disconnect),
             Packet::Auth(auth) => self.receive_auth(auth),
-            Packet::Connect(_) => Err(Failure::protocol("a second CONNECT [MQTT-3.1.0-2]")),
-            Packet::Connack(_) | Packet::Suback(_) | Packet::Unsuback(_) | Packet::Pingresp => {
-                Err(Failure::protocol("a packet that only a server may send"))
-            }
+            Packet::Connect(_) => Err(Failure::protocol(
+                "received a second CONNECT [MQTT-3.1.0-2]",
+            )),
+            Packet::Connack(_) | Packet::Suback(_) | Packet::Unsuback(_) | Packet::Pingresp => Err(
+                Failure::protocol("received a packet that only a server may send"),
+            ),
         }
     }
 
@@ -156,8 +158,8 @@ impl Server {
         })
     }
 
-    /// Processes the PUBACK packets at the start of `bytes` for which the caller has nothing to do: those that arrive in
-    /// order, for messages that aren't stored. Returns their number. Each packet is [`AckKind::SHORT_BYTES`] long.
+    /// Processes the PUBACK packets at the start of `bytes` for which the caller has nothing to do: those that arrive
+    /// in order, for messages that aren't stored. Returns their number. Each packet is [`AckKind::SHORT_BYTES`] long.
     #[inline]
     pub fn receive_plain_pubacks(&mut self, now: Now, bytes: &[u8]) -> usize {
         let packets = bytes
@@ -245,7 +247,7 @@ impl Server {
         }
         if let Some(topic) = publish.properties.response_topic() {
             TopicName::new_bounded(topic, self.options.maximum_topic_levels).map_err(|_| {
-                Failure::protocol("a response topic with wildcards [MQTT-3.3.2-14]")
+                Failure::protocol("received a response topic with wildcards [MQTT-3.3.2-14]")
             })?;
         }
         Ok(())
@@ -316,7 +318,9 @@ impl Server {
                 let data = auth.properties.authentication_data();
                 Ok(ClientRequest::Reauthenticate(data.unwrap_or_default()))
             }
-            _ => Err(Failure::protocol("AUTH out of order [MQTT-4.12.0-3]")),
+            _ => Err(Failure::protocol(
+                "received AUTH at the wrong step of a re-authentication [MQTT-4.12.0-3]",
+            )),
         }
     }
 }

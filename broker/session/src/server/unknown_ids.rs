@@ -3,7 +3,8 @@
 use crate::Server;
 
 impl Server {
-    /// Calls [`Outbound::assume_unknown_ids`](crate::Outbound::assume_unknown_ids).
+    /// Assumes that the client may still hold any QoS 2 packet ID, because a part of the session state was lost. Each
+    /// ID is then released with PUBREL before it is used for QoS 2.
     pub fn assume_unknown_ids(&mut self) {
         self.outbound.assume_unknown_ids();
     }

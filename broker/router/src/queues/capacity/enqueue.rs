@@ -15,8 +15,8 @@ use crate::sessions::queue::PushOutcome;
 use crate::sessions::session::{QueueOwner, Session};
 
 impl Capacity {
-    /// Adds a delivery to a session's queue. If the queue is full, tries to drop less important messages first, and then
-    /// to use its [`Overflow`](crate::queues::overflow::Overflow). See [`Session::push`].
+    /// Adds a delivery to a session's queue. If the queue is full, tries to drop less important messages first, and
+    /// then to use its [`Overflow`](crate::queues::overflow::Overflow). See [`Session::push`].
     #[inline(always)]
     pub fn push(
         &self,
@@ -118,14 +118,14 @@ impl Capacity {
         if has_dropped && let Some(outcome) = add_within() {
             return outcome;
         }
-        // The plan has already dealt with publishers that can wait or be refused.
+        // The message can no longer wait or be refused: that was decided when it was planned.
         let mut case = Case {
             can_wait: false,
             can_be_refused: false,
             ..self.full_queue_case(session, limits, qos)
         };
-        // The server's own messages don't use the overflow: nothing would slow their publishers down, and the result
-        // tells them of full queues.
+        // The server's own messages must not exceed the queue's limits, because backpressure doesn't slow their
+        // publishers down. These publishers learn of full queues from the result.
         if case.pace == SubscriberProgress::Progressing
             && delivery.message.publisher() != SessionId::SERVER
             && decide(case) == Verdict::Accept
@@ -133,7 +133,7 @@ impl Capacity {
         {
             return outcome;
         }
-        // A queue whose overflow is used up too counts as stalled.
+        // If the queue has also used up the extra space beyond its limits, its client counts as stalled.
         case.pace = SubscriberProgress::Stalled;
         let outcome = match decide(case) {
             Verdict::Accept => {

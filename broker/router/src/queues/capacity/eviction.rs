@@ -72,7 +72,8 @@ impl Capacity {
         self.discard(session, &dropped, counters);
     }
 
-    /// Reports and records that messages have left a full queue. Returns whether there are any.
+    /// Reports messages that were dropped from a full queue, and records their removal in the store. Returns whether
+    /// there was at least one.
     pub fn discard(
         &self,
         session: &Session,

@@ -14,7 +14,8 @@ impl Capacity {
         self.report_dropped_messages(session, Some(topic), 1, counters);
     }
 
-    /// Like [`Capacity::report_dropped`] for one or more messages. `topic` is that of the first, if it is known.
+    /// Reports one or more messages that were dropped because a session's queue is full or memory is short. `topic` is
+    /// the topic of the first message, if it is known.
     pub fn report_dropped_messages(
         &self,
         session: &Session,
@@ -34,7 +35,7 @@ impl Capacity {
         self.report_dropped_with_cause(shortage, session, topic, messages, counters);
     }
 
-    /// Like [`Capacity::report_dropped_messages`], if the caller knows the cause.
+    /// Reports one or more messages that were dropped from a session's queue because of `shortage`.
     pub fn report_dropped_with_cause(
         &self,
         shortage: Shortage,

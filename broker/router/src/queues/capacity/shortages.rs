@@ -16,7 +16,8 @@ use crate::sessions::session::{FullReason, QueueOwner, Session};
 const KEEPING_UP_THRESHOLD: (usize, usize) = (1024, 256 * 1024);
 
 impl Capacity {
-    /// See [`Router::verdict`](crate::Router::verdict).
+    /// Returns what would happen now to a message for a session, and which resource is short. Returns `None` if the
+    /// session's queue has room.
     pub fn verdict(&self, session: &Session, topic: &str, qos: Qos) -> Option<(Verdict, Shortage)> {
         let mut limits = match qos {
             Qos::AtMostOnce => self.limits_in_memory(session),
@@ -30,7 +31,7 @@ impl Capacity {
         Some((verdict, self.shortage_of(session)))
     }
 
-    /// Returns the case of a client's message for the full queue of a session.
+    /// Returns the inputs of [`decide`] for a client's message to a session whose queue is full.
     pub fn full_queue_case(&self, session: &Session, limits: &QueueLimits, qos: Qos) -> Case {
         Case {
             pace: SubscriberProgress::of(self.overflow.makes_progress(session)),
@@ -54,7 +55,7 @@ impl Capacity {
         }
     }
 
-    /// Returns why a message with QoS 0 can't be stored for a remote system, a declared queue or a stream.
+    /// Returns why a message with QoS 0 can't be stored for a bridge, webhook, connector, declared queue or a stream.
     pub fn obstacle_to_storing_qos_0(&self, session: &Session, topic: &str) -> Option<Shortage> {
         let is_tenant_full = || {
             self.tenants
