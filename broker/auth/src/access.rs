@@ -69,7 +69,7 @@ struct Sources {
     uses_managed_users: bool,
     uses_managed_rules: bool,
     /// Whether anonymous access is turned off automatically once users are managed through the admin API.
-    is_anonymous_automatic: bool,
+    managed_users_end_anonymous: bool,
     /// The policy as configured, before users and rules from the admin API were added. `None` if none were added.
     configured: Option<Arc<AccessPolicy>>,
     /// Version number of the users and rules that are managed through the admin API. Increases with each change.
@@ -276,7 +276,7 @@ impl AccessPolicy {
             .max_by_key(|(_, decision)| precedence(*decision))
         {
             Some((_, Decision::Next)) if granted.is_none() => {
-                self.no_plugin_allows().as_str().into()
+                self.no_decision_reason().as_str().into()
             }
             Some((rules, decision)) if decision != Decision::Next => {
                 rules.explain(principal, request)
@@ -347,7 +347,7 @@ impl AccessPolicy {
         let rule = self
             .acl_file()
             .and_then(|file| file.explain_refusal(principal, subscription));
-        rule.map_or_else(|| self.no_plugin_allows(), |rule| rule.to_string())
+        rule.map_or_else(|| self.no_decision_reason(), |rule| rule.to_string())
     }
 
     /// Returns whether a retained message must be withheld when its publisher has lost the permission to publish to the

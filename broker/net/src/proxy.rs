@@ -25,7 +25,7 @@ const V2_FIXED_BYTES: usize = 16;
 
 /// Size in bytes of the first read from a connection. No PROXY header is shorter, so this never reads data that follows
 /// the header.
-const FIRST_READ: usize = V2_START.len();
+const FIRST_READ_BYTES: usize = V2_START.len();
 
 /// PP2_SUBTYPE_SSL_CLIENT_CERT: the DER-encoded client certificate. Older versions of the specification don't contain
 /// it.
@@ -87,8 +87,8 @@ pub(crate) fn parse_partial(header: &[u8]) -> Result<ParseProgress, Error> {
     if !starts_like(V1_START) && !starts_like(V2_START) {
         return Err(Error::Missing);
     }
-    if header.len() < FIRST_READ {
-        return Ok(ParseProgress::Incomplete(FIRST_READ - header.len()));
+    if header.len() < FIRST_READ_BYTES {
+        return Ok(ParseProgress::Incomplete(FIRST_READ_BYTES - header.len()));
     }
     let missing = if starts_like(V1_START) {
         missing_bytes_v1(header)?

@@ -191,14 +191,14 @@ fn chain(
     certificate: &File<'_>,
     intermediates: &[PathBuf],
 ) -> Result<Vec<CertificateDer<'static>>, SettingsError> {
-    let mut chain: Vec<CertificateDer<'static>> = certificate.objects("certificate")?;
+    let mut chain: Vec<CertificateDer<'static>> = certificate.read_pem_sections("certificate")?;
     if chain.len() > 1 {
         return Ok(chain);
     }
     let key = "tls.intermediates";
     let mut authorities = Vec::new();
     for path in authority_files(key, intermediates)? {
-        match (File { key, path: &path }).objects("certificate") {
+        match (File { key, path: &path }).read_pem_sections("certificate") {
             // A file that is listed in `intermediates` must contain certificates. Unusable files in a listed directory
             // are skipped.
             Err(error) if intermediates.contains(&path) => return Err(error),
@@ -241,7 +241,7 @@ fn client_verifier(
     let key = "tls.client_ca";
     for path in authority_files(key, &settings.client_ca)? {
         let authorities = File { key, path: &path };
-        for certificate in authorities.objects("certificate")? {
+        for certificate in authorities.read_pem_sections("certificate")? {
             roots
                 .add(certificate)
                 .map_err(|error| authorities.error(explain(&error)))?;
@@ -261,7 +261,7 @@ fn client_verifier(
         path,
     };
     let crls: Vec<CertificateRevocationListDer<'static>> =
-        revocation_lists.objects("revocation list")?;
+        revocation_lists.read_pem_sections("revocation list")?;
     // Client certificates are refused unless a current revocation list covers them. Lists for the CAs themselves are
     // not required. Mosquitto does the same.
     builder
@@ -289,7 +289,7 @@ struct File<'a> {
 
 impl File<'_> {
     /// Reads all PEM sections of type `T` in the file, such as certificates. Fails if there are none.
-    fn objects<T: PemObject>(&self, kind: &'static str) -> Result<Vec<T>, SettingsError> {
+    fn read_pem_sections<T: PemObject>(&self, kind: &'static str) -> Result<Vec<T>, SettingsError> {
         pem::read_sections(self.path, kind).map_err(|problem| self.error(problem))
     }
 

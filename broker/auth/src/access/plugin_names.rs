@@ -18,8 +18,8 @@ impl AccessPolicy {
         let mut asked = plugins.filter(|_| has_several);
         let failed =
             asked.find(|it| it.authorize(principal, request).decision == Decision::Unavailable);
-        let name = list(failed.and_then(|it| it.plugin_name()).into_iter());
-        name.or_else(|| list(self.acl_plugins()))
+        let name = format_plugin_names(failed.and_then(|it| it.plugin_name()).into_iter());
+        name.or_else(|| format_plugin_names(self.acl_plugins()))
             .unwrap_or_else(|| "a plugin".into())
     }
 
@@ -34,8 +34,8 @@ impl AccessPolicy {
     }
 
     /// Returns the explanation for a request that is refused because no ACL plugin has allowed or denied it.
-    pub fn no_plugin_allows(&self) -> String {
-        match list(self.acl_plugins()) {
+    pub fn no_decision_reason(&self) -> String {
+        match format_plugin_names(self.acl_plugins()) {
             Some(names) => format!("no plugin allows it: no decision by {names}"),
             None => "no plugin allows it".into(),
         }
@@ -52,7 +52,7 @@ impl AccessPolicy {
 
     /// Names the auth plugins. Returns `None` if there are none.
     pub(super) fn auth_plugins(&self) -> Option<String> {
-        list(self.authenticators.iter().filter_map(|it| it.plugin_name()))
+        format_plugin_names(self.authenticators.iter().filter_map(|it| it.plugin_name()))
     }
 
     fn acl_plugins(&self) -> impl Iterator<Item = &str> {
@@ -61,7 +61,7 @@ impl AccessPolicy {
 }
 
 /// Formats names as "plugin a or b". Returns `None` if there are none.
-fn list<'a>(names: impl Iterator<Item = &'a str>) -> Option<String> {
+fn format_plugin_names<'a>(names: impl Iterator<Item = &'a str>) -> Option<String> {
     let names: Vec<_> = names.collect();
     (!names.is_empty()).then(|| format!("plugin {}", names.join(" or ")))
 }

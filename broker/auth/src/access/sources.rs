@@ -31,7 +31,7 @@ impl AccessPolicy {
     #[must_use]
     pub fn accepting_managed_users(mut self, ends_anonymous: bool) -> Self {
         self.sources.uses_managed_users = true;
-        self.sources.is_anonymous_automatic = ends_anonymous;
+        self.sources.managed_users_end_anonymous = ends_anonymous;
         self
     }
 
@@ -58,7 +58,7 @@ impl AccessPolicy {
             let combined = CombinedPasswords::new(file, users.clone());
             policy.authenticators.insert(0, Arc::new(combined));
             policy.sources.managed_users = Some(users.clone());
-            if sources.is_anonymous_automatic {
+            if sources.managed_users_end_anonymous {
                 policy.anonymous = AllowAnonymous::No;
             }
         }
@@ -148,7 +148,7 @@ impl AccessPolicy {
     /// the admin API.
     pub fn is_anonymous_until_first_user(&self) -> bool {
         self.uses_managed_users()
-            && self.sources.is_anonymous_automatic
+            && self.sources.managed_users_end_anonymous
             && self.anonymous != AllowAnonymous::No
     }
 

@@ -26,10 +26,10 @@ const ROOT: &str = "$tenant";
 /// `$tenant` only in its last character, so a rule that uses the client ID `$t` as a topic prefix matches both.
 const DECOY_ROOT: &str = "$tenan_";
 /// Common prefix of the topic levels [`ROOT`] and [`DECOY_ROOT`].
-const STEM: &str = "$tenan";
-/// Text that replaces a client ID, user name or attribute containing [`STEM`] when plugins are asked about a topic
-/// below `$tenant/`.
-const MASK: &str = "(masked)";
+const ROOT_PREFIX: &str = "$tenan";
+/// Text that replaces a client ID, user name or attribute containing [`ROOT_PREFIX`] when plugins are asked about a
+/// topic below `$tenant/`.
+const MASKED_NAME: &str = "(masked)";
 
 /// Returns whether a topic or topic filter is reserved for tenants. This includes the topic `$tenant` itself, because a
 /// decision about it may be cached for all of `$tenant/#`.
@@ -43,7 +43,7 @@ pub(super) fn contains(topic: &[u8]) -> bool {
 pub(super) fn has_literal_rules(authorizers: &[Arc<dyn Authorizer>], client: &Principal) -> bool {
     // Granted rules don't count if a name of the client resembles `$tenant`, because the authentication plugin may have
     // built the rules from that name.
-    let has_granted_rules = client.granted_rules().is_some() && !supplies_root(client);
+    let has_granted_rules = client.granted_rules().is_some() && !has_tenant_like_name(client);
     has_granted_rules || authorizers.iter().any(|rules| rules.is_name_based())
 }
 
@@ -61,7 +61,7 @@ pub(super) fn restrict(
     let decision = ask_plugins(authorizers, client, |plugin, client| {
         probe_message(plugin, client, request)
     });
-    if decision == Decision::Allow && !supplies_root(client) {
+    if decision == Decision::Allow && !has_tenant_like_name(client) {
         return allowed;
     }
     // `combine` also drops the topic filter for which the plugin wants its response cached, so the result is cached for
@@ -89,14 +89,14 @@ pub(super) fn subscribe(
     })
 }
 
-/// Returns `Allow` if `ask` does so for any plugin. The plugins see [`MASK`] instead of each name of the client that
-/// resembles `$tenant`.
+/// Returns `Allow` if `ask` does so for any plugin. The plugins see [`MASKED_NAME`] instead of each name of the client
+/// that resembles `$tenant`.
 fn ask_plugins(
     plugins: &[Arc<dyn Authorizer>],
     client: &Principal,
     ask: impl Fn(&dyn Authorizer, &Principal) -> Decision,
 ) -> Decision {
-    let masked = supplies_root(client).then(|| with_masked_names(client));
+    let masked = has_tenant_like_name(client).then(|| with_masked_names(client));
     let mut total = Decision::Deny;
     for plugin in plugins {
         match ask(&**plugin, masked.as_ref().unwrap_or(client)) {
@@ -166,25 +166,29 @@ fn probe(topic: &str, ask: impl Fn(&str) -> Option<Decision>) -> Decision {
 
 /// Returns whether the client ID, the user name or an attribute contains `$tenan`, so that a rule with a placeholder
 /// could match `$tenant` by accident.
-fn supplies_root(client: &Principal) -> bool {
+fn has_tenant_like_name(client: &Principal) -> bool {
     let mut attributes = client
         .details()
         .into_iter()
         .flat_map(|details| &details.attributes);
-    has_stem(client.client_id())
-        || client.username().is_some_and(has_stem)
-        || attributes.any(|(_, value)| has_stem(value))
+    contains_root_prefix(client.client_id())
+        || client.username().is_some_and(contains_root_prefix)
+        || attributes.any(|(_, value)| contains_root_prefix(value))
 }
 
-/// Returns whether `name` contains [`STEM`] at any position, ignoring case, because plugins may split, trim or convert
-/// names.
-fn has_stem(name: &str) -> bool {
-    let mut parts = name.as_bytes().windows(STEM.len());
-    parts.any(|part| part.eq_ignore_ascii_case(STEM.as_bytes()))
+/// Returns whether `name` contains [`ROOT_PREFIX`] at any position, ignoring case, because plugins may split, trim or
+/// convert names.
+fn contains_root_prefix(name: &str) -> bool {
+    let mut parts = name.as_bytes().windows(ROOT_PREFIX.len());
+    parts.any(|part| part.eq_ignore_ascii_case(ROOT_PREFIX.as_bytes()))
 }
 
 fn mask(name: &str) -> &str {
-    if has_stem(name) { MASK } else { name }
+    if contains_root_prefix(name) {
+        MASKED_NAME
+    } else {
+        name
+    }
 }
 
 fn with_masked_names(client: &Principal) -> Principal {

@@ -20,7 +20,7 @@ pub(super) fn client<'a>(tenancy: &Tenancy, client: &'a Principal) -> Cow<'a, Pr
 }
 
 pub(super) fn request<'a>(client: &Principal, request: &AccessRequest<'a>) -> AccessRequest<'a> {
-    let topic = local(client, request.topic.as_str())
+    let topic = strip_tenant_prefix(client, request.topic.as_str())
         .and_then(|it| TopicName::new_bounded(it, usize::MAX).ok());
     AccessRequest {
         topic: topic.unwrap_or(request.topic),
@@ -29,8 +29,8 @@ pub(super) fn request<'a>(client: &Principal, request: &AccessRequest<'a>) -> Ac
 }
 
 pub(super) fn filter<'a>(client: &Principal, filter: TopicFilter<'a>) -> TopicFilter<'a> {
-    let local =
-        local(client, filter.as_str()).and_then(|it| TopicFilter::new_bounded(it, usize::MAX).ok());
+    let local = strip_tenant_prefix(client, filter.as_str())
+        .and_then(|it| TopicFilter::new_bounded(it, usize::MAX).ok());
     local.unwrap_or(filter)
 }
 
@@ -56,7 +56,7 @@ pub(super) fn response(client: &Principal, mut response: AccessResponse) -> Acce
     response
 }
 
-fn local<'t>(client: &Principal, topic: &'t str) -> Option<&'t str> {
+fn strip_tenant_prefix<'t>(client: &Principal, topic: &'t str) -> Option<&'t str> {
     let (owner, local) = tenant::split(topic)?;
     (client.tenant() == Some(owner)).then_some(local)
 }

@@ -38,7 +38,7 @@ impl PasswordAuthenticator {
     ) -> Result<Self, HashError> {
         Ok(Self {
             file: file.into(),
-            verified: pool.verified()?,
+            verified: pool.verified_cache()?,
             pool,
             had_users: false,
             login: Login::PasswordFile,

@@ -30,7 +30,7 @@ impl CombinedPasswords {
 
     /// Returns the authenticator for a user name. Unknown names are spread over both, so that the response time doesn't
     /// reveal which users exist.
-    fn responsible(&self, user: &str) -> &PasswordAuthenticator {
+    fn authenticator_for(&self, user: &str) -> &PasswordAuthenticator {
         match &self.configured {
             Some(configured) if configured.file().contains_user(user) => configured,
             _ if self.managed.file().contains_user(user) => &self.managed,
@@ -46,11 +46,11 @@ impl Authenticator for CombinedPasswords {
         request: &'a ConnectRequest,
     ) -> BoxFuture<'a, AuthenticatorOutcome> {
         let user = request.username.as_deref().unwrap_or_default();
-        self.responsible(user).authenticate(request)
+        self.authenticator_for(user).authenticate(request)
     }
 
     fn may_know_user(&self, username: Option<&str>) -> bool {
-        username.is_some_and(|user| self.responsible(user).may_know_user(username))
+        username.is_some_and(|user| self.authenticator_for(user).may_know_user(username))
     }
 
     fn may_log_usernames(&self) -> bool {

@@ -11,7 +11,7 @@ use super::hash::{HashError, salted_sha512};
 /// confused 0, 1, l and o. Their number divides 256, so a random byte selects each with equal probability.
 const ALPHABET: &[u8; 32] = b"23456789abcdefghijkmnpqrstuvwxyz";
 /// Number of characters of a generated password. Each character contains 5 random bits.
-const LENGTH: usize = 28;
+const PASSWORD_CHARS: usize = 28;
 /// Salt length that Mosquitto expects.
 const SALT_BYTES: usize = 12;
 
@@ -27,9 +27,9 @@ pub struct GeneratedPassword {
 /// # Errors
 /// If the operating system provides no random bytes.
 pub fn generate_password() -> Result<GeneratedPassword, HashError> {
-    let mut random = [0; LENGTH + SALT_BYTES];
+    let mut random = [0; PASSWORD_CHARS + SALT_BYTES];
     getrandom::fill(&mut random).map_err(|_| HashError::NoRandomness)?;
-    let (secret, salt) = random.split_at(LENGTH);
+    let (secret, salt) = random.split_at(PASSWORD_CHARS);
     let character = |byte: &u8| char::from(ALPHABET[usize::from(*byte) % ALPHABET.len()]);
     let password: String = secret.iter().map(character).collect();
     let digest = salted_sha512(password.as_bytes(), salt);

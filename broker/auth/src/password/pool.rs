@@ -89,7 +89,7 @@ impl HashingPool {
         HashingBacklog { clients, duration }
     }
 
-    pub(super) fn verified(&self) -> Result<Arc<VerifiedCache>, HashError> {
+    pub(super) fn verified_cache(&self) -> Result<Arc<VerifiedCache>, HashError> {
         let unused = VerifiedCache::new(MAX_VERIFIED, VERIFIED_LIFETIME)?;
         Ok(self.verified.get_or_init(|| Arc::new(unused)).clone())
     }

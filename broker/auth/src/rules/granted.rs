@@ -14,10 +14,10 @@ use crate::{AccessRequest, Coverage, Decision};
 ///
 /// As in an [`AclFile`](crate::AclFile), deny rules are evaluated first, and topics without a matching rule are denied.
 #[derive(Clone, Debug)]
-pub struct GrantedRules(Arc<Granted>);
+pub struct GrantedRules(Arc<GrantedRulesInner>);
 
 #[derive(Debug)]
-struct Granted {
+struct GrantedRulesInner {
     rules: RuleSet,
     /// Permissions and topic filters from which `rules` was created.
     originals: Vec<(Permission, Box<str>)>,
@@ -56,7 +56,10 @@ impl GrantedRules {
             originals.push((permission, filter.into()));
         }
         let rules = RuleSet::new(granted);
-        Ok(GrantedRules(Arc::new(Granted { rules, originals })))
+        Ok(GrantedRules(Arc::new(GrantedRulesInner {
+            rules,
+            originals,
+        })))
     }
 
     /// Returns the permissions and topic filters from which the rules were created.

@@ -76,7 +76,7 @@ impl RuleIndex {
         topic: TopicName<'_>,
     ) -> Option<&'r Rule> {
         let candidates = self.search(kind, client, topic.as_str(), false).flatten();
-        first(rules, candidates, |rule| rule.matches(client, topic))
+        first_applying(rules, candidates, |rule| rule.matches(client, topic))
     }
 
     /// Returns `All` if a single rule of this kind matches all topics of `filter`, `Mixed` if rules may match some of
@@ -123,7 +123,7 @@ impl RuleIndex {
         let mut names = query.client_id.into_iter().chain(query.username);
         if names.all(|name| self.keeps_filters_valid(name)) {
             let candidates = self.kinds[kind as usize].candidates(query);
-            return first(rules, candidates, is_excluded);
+            return first_applying(rules, candidates, is_excluded);
         }
         // A name of the client may turn rules into invalid filters, which the trie can't find. Such a filter counts as
         // matching every topic, so this linear search usually ends at the first rule with a placeholder.
@@ -163,7 +163,7 @@ impl RuleIndex {
 }
 
 /// Returns the first rule in `rules` whose index is among `candidates` and for which `applies` returns `true`.
-fn first(
+fn first_applying(
     rules: &[Rule],
     candidates: impl Iterator<Item = usize>,
     applies: impl Fn(&Rule) -> bool,

@@ -78,7 +78,7 @@ pub(super) enum Part {
 }
 
 /// Part of a topic filter after its placeholders were replaced for one client.
-enum Resolved<'a> {
+enum ResolvedPart<'a> {
     Text(Cow<'a, str>),
     SingleLevel,
     MultiLevel,
@@ -191,9 +191,9 @@ impl Rule {
             let may_be_wildcard = index > 0 || !topic.is_system();
             let after = match self.resolve(index, part, client) {
                 // `#` also matches its parent level, so it matches even if no topic levels are left.
-                Some(Resolved::MultiLevel) => return may_be_wildcard,
-                Some(Resolved::SingleLevel) if may_be_wildcard => left.map(after_level),
-                Some(Resolved::Text(text)) => left.and_then(|left| after_text(left, &text)),
+                Some(ResolvedPart::MultiLevel) => return may_be_wildcard,
+                Some(ResolvedPart::SingleLevel) if may_be_wildcard => left.map(after_level),
+                Some(ResolvedPart::Text(text)) => left.and_then(|left| after_text(left, &text)),
                 _ => None,
             };
             match after {
@@ -266,9 +266,9 @@ impl Rule {
                 text.push('/');
             }
             match self.resolve(index, part, client)? {
-                Resolved::Text(level) => text.push_str(&level),
-                Resolved::SingleLevel => text.push('+'),
-                Resolved::MultiLevel => text.push('#'),
+                ResolvedPart::Text(level) => text.push_str(&level),
+                ResolvedPart::SingleLevel => text.push('+'),
+                ResolvedPart::MultiLevel => text.push('#'),
             }
         }
         // A filter that consists only of an empty user name or client ID is not valid, and matches no topic.
@@ -280,11 +280,11 @@ impl Rule {
         index: usize,
         part: &'a Part,
         client: &'a ClientNames,
-    ) -> Option<Resolved<'a>> {
+    ) -> Option<ResolvedPart<'a>> {
         match part {
-            Part::Text(text) => Some(Resolved::Text(Cow::Borrowed(text))),
-            Part::SingleLevel => Some(Resolved::SingleLevel),
-            Part::MultiLevel => Some(Resolved::MultiLevel),
+            Part::Text(text) => Some(ResolvedPart::Text(Cow::Borrowed(text))),
+            Part::SingleLevel => Some(ResolvedPart::SingleLevel),
+            Part::MultiLevel => Some(ResolvedPart::MultiLevel),
             Part::ClientId => self.insert(
                 index,
                 client.client_id().into(),
@@ -303,12 +303,17 @@ impl Rule {
     /// Inserts a client ID or user name as a topic level. If the name isn't a single level, a deny rule uses `+`
     /// instead, and an allow rule returns `None`, because it could match the topics of other clients. An allow rule
     /// also returns `None` if its first level would start with `$`.
-    fn insert<'a>(&self, index: usize, name: Cow<'a, str>, is_level: bool) -> Option<Resolved<'a>> {
+    fn insert<'a>(
+        &self,
+        index: usize,
+        name: Cow<'a, str>,
+        is_level: bool,
+    ) -> Option<ResolvedPart<'a>> {
         if self.denies() {
             return Some(if is_level {
-                Resolved::Text(name)
+                ResolvedPart::Text(name)
             } else {
-                Resolved::SingleLevel
+                ResolvedPart::SingleLevel
             });
         }
         let fits = is_level && !(index == 0 && name.starts_with('$'));
@@ -318,7 +323,7 @@ impl Rule {
                 "ignored an ACL pattern, because the name cannot replace its placeholder"
             );
         }
-        fits.then_some(Resolved::Text(name))
+        fits.then_some(ResolvedPart::Text(name))
     }
 }
 

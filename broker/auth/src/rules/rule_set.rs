@@ -44,7 +44,7 @@ impl RuleSet {
         client: &ClientNames,
         topic: TopicName<'_>,
     ) -> Option<&Rule> {
-        let section = self.section(kind);
+        let section = self.deny_or_allow_rules(kind);
         match &self.index {
             Some(index) if !section.is_empty() => {
                 index.first_match(&self.rules, kind, client, topic)
@@ -96,22 +96,25 @@ impl RuleSet {
             Ok(_) => Coverage::None,
             Err(_) => Coverage::Mixed,
         };
-        greatest([spanning, self.coverage(kind, client, filter)].into_iter())
+        widest_coverage([spanning, self.coverage(kind, client, filter)].into_iter())
     }
 
     fn coverage(&self, kind: RuleKind, client: &ClientNames, filter: TopicFilter<'_>) -> Coverage {
         match &self.index {
             Some(index) => index.coverage(&self.rules, kind, client, filter),
             None => {
-                let rules = self.section(kind).iter().filter(|rule| rule.is(kind));
-                greatest(rules.map(|rule| rule.coverage(client, filter)))
+                let rules = self
+                    .deny_or_allow_rules(kind)
+                    .iter()
+                    .filter(|rule| rule.is(kind));
+                widest_coverage(rules.map(|rule| rule.coverage(client, filter)))
             }
         }
     }
 
     /// Returns all deny rules if `kind` denies access, and otherwise all allow rules.
     #[inline]
-    fn section(&self, kind: RuleKind) -> &[Rule] {
+    fn deny_or_allow_rules(&self, kind: RuleKind) -> &[Rule] {
         let (deny, allow) = self.rules.split_at(self.deny_count);
         if kind.denies() { deny } else { allow }
     }
@@ -158,13 +161,13 @@ pub(crate) fn coverage(
     let (mut some_denied, mut some_allowed) = (false, false);
     for group in groups {
         let sets = || group.iter().flatten();
-        match greatest(sets().map(|rules| rules.deny_coverage(client, filter))) {
+        match widest_coverage(sets().map(|rules| rules.deny_coverage(client, filter))) {
             Coverage::All if some_allowed => return Coverage::Mixed,
             Coverage::All => return Coverage::None,
             Coverage::Mixed => some_denied = true,
             Coverage::None => {}
         }
-        match greatest(sets().map(|rules| rules.coverage(RuleKind::Read, client, filter))) {
+        match widest_coverage(sets().map(|rules| rules.coverage(RuleKind::Read, client, filter))) {
             Coverage::All if some_denied => return Coverage::Mixed,
             Coverage::All => return Coverage::All,
             Coverage::Mixed => some_allowed = true,
@@ -180,7 +183,7 @@ pub(crate) fn coverage(
 
 /// Returns the widest of the coverages of single rules, in the order `None`, `Mixed`, `All`. If only several rules
 /// together match all topics, the result is `Mixed`.
-fn greatest(coverages: impl Iterator<Item = Coverage>) -> Coverage {
+fn widest_coverage(coverages: impl Iterator<Item = Coverage>) -> Coverage {
     let mut total = Coverage::None;
     for coverage in coverages {
         match coverage {

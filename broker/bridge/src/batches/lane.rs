@@ -16,13 +16,13 @@ use crate::system::mapper::TransitMessage;
 
 /// State that all concurrent requests to a remote system share: the source of the messages and the protocol that sends
 /// them.
-pub(super) struct Ends<P> {
+pub(super) struct SharedState<P> {
     pub context: Context,
     pub source: BatchSource,
     pub protocol: P,
 }
 
-impl<P: BatchProtocol> Ends<P> {
+impl<P: BatchProtocol> SharedState<P> {
     fn skip(&mut self, now: Now, message: &TransitMessage, error: &str) {
         let server = self.protocol.address();
         self.context.status.set_remote_error(&server, error);
@@ -131,7 +131,7 @@ impl<P: BatchProtocol> Lane<P> {
     /// Divides new messages into requests. Skips those that the protocol can't send.
     pub fn add_requests(
         &mut self,
-        ends: &mut Ends<P>,
+        ends: &mut SharedState<P>,
         now: Now,
         mut messages: Vec<TransitMessage>,
     ) {
@@ -155,7 +155,7 @@ impl<P: BatchProtocol> Lane<P> {
 
     /// Creates the batch to send next from new messages or half of a rejected batch. Skips messages that can't be
     /// encoded.
-    fn add_batch(&mut self, ends: &mut Ends<P>, now: Now, messages: Vec<TransitMessage>) {
+    fn add_batch(&mut self, ends: &mut SharedState<P>, now: Now, messages: Vec<TransitMessage>) {
         if messages.is_empty() {
             return;
         }
@@ -166,7 +166,7 @@ impl<P: BatchProtocol> Lane<P> {
     }
 
     /// Handles the outcome of a request.
-    pub fn on_answered(&mut self, ends: &mut Ends<P>, now: Now, outcome: Outcome) {
+    pub fn on_answered(&mut self, ends: &mut SharedState<P>, now: Now, outcome: Outcome) {
         ends.context
             .status
             .outgoing()
@@ -207,7 +207,7 @@ impl<P: BatchProtocol> Lane<P> {
     /// Handles a separate outcome for each message of a request.
     fn on_each_answered(
         &mut self,
-        ends: &mut Ends<P>,
+        ends: &mut SharedState<P>,
         now: Now,
         messages: Vec<TransitMessage>,
         outcomes: &[Outcome],
@@ -236,7 +236,7 @@ impl<P: BatchProtocol> Lane<P> {
         }
     }
 
-    fn on_delivered(&mut self, ends: &mut Ends<P>, messages: Vec<TransitMessage>) {
+    fn on_delivered(&mut self, ends: &mut SharedState<P>, messages: Vec<TransitMessage>) {
         self.backoff.reset();
         for message in messages {
             let bytes = message.content_bytes();
@@ -246,7 +246,13 @@ impl<P: BatchProtocol> Lane<P> {
 
     /// Handles a failure of the first batch that one of its messages may have caused. If an operator has asked to skip
     /// that message, splits the batch or skips its only message. Otherwise schedules a retry.
-    fn on_failed(&mut self, ends: &mut Ends<P>, now: Now, error: &str, after: Option<Duration>) {
+    fn on_failed(
+        &mut self,
+        ends: &mut SharedState<P>,
+        now: Now,
+        error: &str,
+        after: Option<Duration>,
+    ) {
         self.blocking_error = Some(error.to_owned());
         let is_searched = self.search.is_some_and(|later| self.batches.len() > later);
         let Some(blocking) = self.blocking_batch().filter(|_| is_searched) else {
@@ -274,14 +280,20 @@ impl<P: BatchProtocol> Lane<P> {
         ))
     }
 
-    fn end_search(&mut self, ends: &Ends<P>, outcome: &SkipOutcome) {
+    fn end_search(&mut self, ends: &SharedState<P>, outcome: &SkipOutcome) {
         if self.search.take().is_some() {
             ends.context.status.answer_skip(outcome);
         }
     }
 
     /// Schedules another attempt after a failed request.
-    fn schedule_retry(&mut self, ends: &Ends<P>, now: Now, error: &str, after: Option<Duration>) {
+    fn schedule_retry(
+        &mut self,
+        ends: &SharedState<P>,
+        now: Now,
+        error: &str,
+        after: Option<Duration>,
+    ) {
         self.is_failing = true;
         let pause = match after {
             Some(after) => after.max(ends.source.settings.restart.base),
@@ -303,7 +315,7 @@ impl<P: BatchProtocol> Lane<P> {
     /// are `divisible`, and otherwise skips them.
     fn on_rejected(
         &mut self,
-        ends: &mut Ends<P>,
+        ends: &mut SharedState<P>,
         now: Now,
         mut messages: Vec<TransitMessage>,
         error: &str,

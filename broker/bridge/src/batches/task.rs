@@ -7,7 +7,7 @@ use std::time::Duration;
 use dunlin_time::{Monotonic, Now};
 
 use super::by_topic::TopicQueues;
-use super::lane::{Ends, Lane};
+use super::lane::{Lane, SharedState};
 use super::protocol::{BatchProtocol, Outcome};
 use super::settings::BatchSettings;
 use super::source::BatchSource;
@@ -20,7 +20,7 @@ use crate::topics::Topics;
 
 /// The state of a running remote system that receives messages in batches.
 pub(super) struct BatchTask<P: BatchProtocol> {
-    ends: Ends<P>,
+    ends: SharedState<P>,
     lanes: Vec<Lane<P>>,
     /// Messages that the mapper plugin has processed and that wait to be assigned to a request. Always empty if
     /// `concurrency` is 1.
@@ -39,7 +39,7 @@ impl<P: BatchProtocol> BatchTask<P> {
     pub fn new(context: Context, settings: BatchSettings, topics: Topics, protocol: P) -> Self {
         BatchTask {
             lanes: Vec::from_iter((0..settings.concurrency).map(|_| Lane::new(settings.restart))),
-            ends: Ends {
+            ends: SharedState {
                 source: BatchSource::new(&context, settings, topics),
                 context,
                 protocol,
@@ -86,7 +86,7 @@ impl<P: BatchProtocol> BatchTask<P> {
 
     /// Moves the waiting messages for one request into an idle lane.
     fn fill_lane(&mut self, now: Now, index: usize) {
-        let Ends {
+        let SharedState {
             source, protocol, ..
         } = &mut self.ends;
         let idle = self.lanes.iter().filter(|it| it.is_idle()).count();
@@ -203,7 +203,7 @@ impl<P: BatchProtocol> Task for BatchTask<P> {
         Ok(())
     }
 
-    fn taken(&mut self) -> usize {
+    fn unacknowledged_count(&mut self) -> usize {
         self.ends.source.intake.acknowledgements().unacknowledged()
     }
 
@@ -232,7 +232,7 @@ impl<P: BatchProtocol> Task for BatchTask<P> {
     }
 
     async fn disconnect(mut self) {
-        let Ends {
+        let SharedState {
             context, source, ..
         } = &mut self.ends;
         source.count_lost(self.lanes.iter().flat_map(Lane::messages));

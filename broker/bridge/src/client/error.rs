@@ -91,7 +91,7 @@ impl ConnectionError {
     pub fn may_reject_connect(&self) -> bool {
         match self {
             ConnectionError::NoConnack(error) => is_closed_by_peer(error),
-            ConnectionError::Refused(failure) => may_blame_packet(failure.reason),
+            ConnectionError::Refused(failure) => may_be_caused_by_packet(failure.reason),
             ConnectionError::RefusedWithCode(_) => true,
             _ => false,
         }
@@ -102,7 +102,7 @@ impl ConnectionError {
     pub fn may_reject_message(&self) -> bool {
         match self {
             ConnectionError::Lost(error) => is_closed_by_peer(error),
-            ConnectionError::Disconnected { reason, .. } => may_blame_packet(*reason),
+            ConnectionError::Disconnected { reason, .. } => may_be_caused_by_packet(*reason),
             ConnectionError::IgnoresQos2 => true,
             _ => false,
         }
@@ -119,7 +119,7 @@ fn is_closed_by_peer(error: &io::Error) -> bool {
 
 /// Whether the content of a packet can be the cause of this reason code. Other codes describe the state of the broker
 /// or of the session, such as a shutdown, an exceeded quota or a takeover.
-fn may_blame_packet(reason: ReasonCode) -> bool {
+fn may_be_caused_by_packet(reason: ReasonCode) -> bool {
     matches!(
         reason,
         ReasonCode::UnspecifiedError

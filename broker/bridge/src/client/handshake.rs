@@ -82,7 +82,7 @@ impl Handshake {
     ) -> Result<Established, ConnectionFailure> {
         let deadline = Instant::now() + self.timeout;
         let error = match timeout_at(deadline, open).await {
-            Ok(Ok(stream)) => return self.introduce(stream, state, clock, deadline).await,
+            Ok(Ok(stream)) => return self.exchange_connect(stream, state, clock, deadline).await,
             Ok(Err(error)) => ConnectionError::Unreachable(error),
             Err(_) => ConnectionError::ConnectTimeout,
         };
@@ -90,7 +90,7 @@ impl Handshake {
     }
 
     /// Sends CONNECT over a new stream and waits for the CONNACK.
-    async fn introduce(
+    async fn exchange_connect(
         &self,
         stream: Box<dyn ReadWrite>,
         state: SessionState,
@@ -132,11 +132,13 @@ impl Handshake {
         wire: &mut BufferedStream,
         connecting: &mut Connecting,
         clock: Clock,
-    ) -> Result<Accepted, ConnectionError> {
+    ) -> Result<AcceptedHandshake, ConnectionError> {
         let maximum = self.options.maximum_packet_size.get();
         loop {
             wire.drive(true).await.map_err(ConnectionError::NoConnack)?;
-            if self.options.version.has_properties() && wire.input.starts_with(UNKNOWN_VERSION) {
+            if self.options.version.has_properties()
+                && wire.input.starts_with(UNSUPPORTED_VERSION_CONNACK)
+            {
                 return Err(ConnectionError::NoMqtt5);
             }
             let decoded = decode(&wire.input, self.options.version, maximum);
@@ -155,7 +157,7 @@ impl Handshake {
                 Err(failure) if refuses => return Err(ConnectionError::Refused(failure)),
                 Err(failure) => return Err(ConnectionError::Violation(failure)),
             };
-            let accepted = Accepted::new(*connected);
+            let accepted = AcceptedHandshake::new(*connected);
             wire.input.advance(length);
             return Ok(accepted);
         }
@@ -164,7 +166,7 @@ impl Handshake {
 
 /// CONNACK with which a broker that supports only MQTT 3 refuses a connection with MQTT 5. A CONNACK of MQTT 5 is
 /// longer.
-const UNKNOWN_VERSION: &[u8] = &[0x20, 2, 0, 1];
+const UNSUPPORTED_VERSION_CONNACK: &[u8] = &[0x20, 2, 0, 1];
 
 /// Returns the code of a CONNACK that cannot be decoded, unless the code means success. Some brokers refuse connections
 /// with codes that the standard doesn't define.
@@ -178,7 +180,7 @@ fn refusal_code(packet: &[u8]) -> Option<u8> {
 }
 
 /// Values from a successful CONNACK that are needed to create the `Connection`.
-struct Accepted {
+struct AcceptedHandshake {
     client: Client,
     session_present: bool,
     maximum_qos: Qos,
@@ -186,7 +188,7 @@ struct Accepted {
     discarded: Vec<u64>,
 }
 
-impl Accepted {
+impl AcceptedHandshake {
     fn new(connected: Connected<'_>) -> Self {
         let Connack {
             session_present,
@@ -194,7 +196,7 @@ impl Accepted {
             ..
         } = connected.connack;
         let discarded = connected.discarded.iter();
-        Accepted {
+        AcceptedHandshake {
             client: connected.client,
             session_present,
             maximum_qos: properties.maximum_qos().unwrap_or(Qos::ExactlyOnce),

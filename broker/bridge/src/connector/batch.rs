@@ -16,10 +16,10 @@ use crate::system::mapper::TransitMessage;
 const TRAPS_BEFORE_SPLIT: u32 = 2;
 /// Number of plugin traps after which a single message is skipped, if the plugin has processed other messages since the
 /// first trap.
-const TRAPS_WITH_EVIDENCE: u32 = 2;
+const TRAPS_BEFORE_SKIP: u32 = 2;
 /// Number of plugin traps after which a single message becomes a dead letter even if the plugin has processed no other
 /// message. The retry delay grows with each trap, so that a plugin that traps on all messages loses only few.
-const TRAPS_WITHOUT_EVIDENCE: u32 = 8;
+const TRAPS_BEFORE_FORCED_SKIP: u32 = 8;
 
 /// Messages that are acknowledged together to the local broker.
 pub(super) struct Batch {
@@ -124,7 +124,7 @@ impl Batch {
 
     /// Narrows down which message blocks the delivery, after a failed attempt. If several messages have failed, splits
     /// them into two deliveries. If only one has failed, marks it as rejected and returns it.
-    pub fn narrow(&mut self, error: &str) -> Option<BlockingMessage> {
+    pub fn split_or_reject(&mut self, error: &str) -> Option<BlockingMessage> {
         let (blocking, unsettled) = (self.blocking(error)?, self.unsettled());
         if let [alone] = unsettled[..] {
             self.reject_last(alone, blocking.skip_reason());
@@ -196,8 +196,8 @@ impl Batch {
         let traps = part.traps;
         let unsettled = self.unsettled();
         if let [alone] = unsettled[..] {
-            let is_guilty = self.has_evidence && traps >= TRAPS_WITH_EVIDENCE
-                || keeps_dead_letters && traps >= TRAPS_WITHOUT_EVIDENCE;
+            let is_guilty = self.has_evidence && traps >= TRAPS_BEFORE_SKIP
+                || keeps_dead_letters && traps >= TRAPS_BEFORE_FORCED_SKIP;
             if !is_guilty {
                 return false;
             }

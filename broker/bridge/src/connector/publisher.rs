@@ -90,13 +90,15 @@ impl Publisher {
 
     /// Returns the message that the local broker keeps refusing, or on which the mapper plugin fails.
     pub fn blocking(&self) -> Option<BlockingMessage> {
-        let refused = self.refused().map(|(_, message)| self.describe(message));
+        let refused = self
+            .oldest_refused()
+            .map(|(_, message)| self.describe(message));
         refused.or_else(|| self.intake.blocking())
     }
 
     /// Handles an operator's request to skip the blocking message. Returns `None` if the outcome follows later.
     pub fn skip_blocking(&mut self, now: Monotonic) -> Option<SkipOutcome> {
-        self.to_skip = self.refused().map(|(position, _)| position);
+        self.to_skip = self.oldest_refused().map(|(position, _)| position);
         if self.to_skip.is_some() {
             return None;
         }
@@ -105,7 +107,7 @@ impl Publisher {
     }
 
     /// Returns the oldest message and its position, if the local broker has refused it.
-    fn refused(&self) -> Option<(u64, &TransitMessage)> {
+    fn oldest_refused(&self) -> Option<(u64, &TransitMessage)> {
         self.retry_at?;
         let waiting = self.waiting.first_key_value().map(|(at, it)| (*at, it));
         let in_flight = self.in_flight.values().map(|it| (it.position, &it.message));
@@ -138,7 +140,7 @@ impl Publisher {
         if let Some(local) = local.as_deref_mut() {
             self.publish_waiting(now, local);
         }
-        if self.to_skip.is_some() && self.to_skip != self.refused().map(|(at, _)| at) {
+        if self.to_skip.is_some() && self.to_skip != self.oldest_refused().map(|(at, _)| at) {
             self.to_skip = None;
             self.context.status.answer_skip(&SkipOutcome::NotBlocked);
         }

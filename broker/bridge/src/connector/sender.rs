@@ -212,7 +212,7 @@ impl Sender {
         // contain the same messages.
         self.runner.restart();
         if std::mem::replace(&mut search.has_new_instance, true) {
-            batch.narrow(text)
+            batch.split_or_reject(text)
         } else {
             None
         }

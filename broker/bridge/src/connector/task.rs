@@ -181,7 +181,7 @@ impl Task for ConnectorTask {
         Ok(())
     }
 
-    fn taken(&mut self) -> usize {
+    fn unacknowledged_count(&mut self) -> usize {
         self.source.intake.acknowledgements().unacknowledged()
     }
 

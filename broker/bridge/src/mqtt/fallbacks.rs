@@ -13,7 +13,7 @@ use super::features::{Feature, Features};
 const FIRST_DURATION: Duration = Duration::from_secs(600);
 const MAX_DURATION: Duration = Duration::from_secs(24 * 3600);
 /// Factor by which the time without a feature grows each time the remote broker rejects that feature again.
-const GROWTH: u32 = 4;
+const DURATION_GROWTH_FACTOR: u32 = 4;
 
 /// MQTT features that a bridge has turned off temporarily, because the remote broker has rejected them.
 #[derive(Default)]
@@ -32,7 +32,7 @@ impl Fallbacks {
         let fallback = &mut self.0[feature as usize];
         let duration = match *fallback {
             Some(last) if now < last.until => return false,
-            Some(last) => (last.duration * GROWTH).min(MAX_DURATION),
+            Some(last) => (last.duration * DURATION_GROWTH_FACTOR).min(MAX_DURATION),
             None => FIRST_DURATION,
         };
         let until = now + duration;

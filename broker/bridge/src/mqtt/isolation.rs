@@ -30,12 +30,12 @@ use dunlin_time::Monotonic;
 use super::features::{Feature, Features};
 use super::outbound::OutboundMessage;
 use crate::client::connection::Connection;
-use control::Control;
+use control::StatusProbe;
 use history::TopicHistory;
 use qos_2_watch::Qos2Watch;
 use search::Search;
 use skip_limit::SkipLimit;
-use suspect::{FailedTrial, Suspect};
+use suspect::{FailedTrial, SuspectMessage};
 
 /// Time within which a broker is expected to answer a packet, unless the Keep Alive is shorter.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -44,7 +44,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_TRIAL_TIMEOUT: Duration = Duration::from_secs(600);
 /// Time for which the acknowledgement of a message that was sent alone counts as proof that the connection works.
 /// Within this time, the next message is sent alone without checking the connection first.
-const PROOF_LIFETIME: Duration = Duration::from_millis(100);
+const CONNECTION_CHECK_VALIDITY: Duration = Duration::from_millis(100);
 
 /// Decision about the next message for the remote broker.
 pub(super) enum Admission {
@@ -71,7 +71,7 @@ enum Step {
     /// connection works.
     Pinging(u64),
     /// The next message must be sent alone, and waits until the broker has acknowledged the bridge's status message
-    /// ([`Control`]), which shows that the broker accepts messages at all.
+    /// ([`StatusProbe`]), which shows that the broker accepts messages at all.
     Controlling,
     Sent(Trial),
 }
@@ -101,7 +101,7 @@ enum Confirmation {
 /// State of the search for messages that the remote broker rejects.
 pub(super) struct Isolation {
     search: Search,
-    control: Control,
+    control: StatusProbe,
     history: TopicHistory,
     skip_limit: SkipLimit,
     qos_2: Qos2Watch,
@@ -116,7 +116,7 @@ pub(super) struct Isolation {
     proven_at: Option<Monotonic>,
     /// Time at which the last QoS 0 message was sent normally, not alone, on this connection.
     qos_0_sent_at: Option<Monotonic>,
-    suspect: Option<Suspect>,
+    suspect: Option<SuspectMessage>,
     /// Message that was sent alone when the last connection ended, with the error. The failure only counts against the
     /// message if the next connection attempt succeeds.
     failed: Option<(Trial, FailedTrial, String)>,
@@ -138,7 +138,7 @@ impl Isolation {
         let answer_timeout = ANSWER_TIMEOUT.min(keep_alive);
         Isolation {
             search: Search::default(),
-            control: Control::new(status_topic),
+            control: StatusProbe::new(status_topic),
             history: TopicHistory::default(),
             skip_limit: SkipLimit::default(),
             qos_2: Qos2Watch::default(),
@@ -188,7 +188,7 @@ impl Isolation {
         }
         let is_untested = is_qos_0
             && !self.search.qos_0_time.is_zero()
-            && (self.search.is_thorough() || !self.history.was_accepted(message));
+            && (self.search.tests_all_qos_0() || !self.history.was_accepted(message));
         if self.isolates(outbound.sequence) || !self.is_suspended && (was_rejected || is_untested) {
             if !self.is_ready_for_trial(now, outbound, fallbacks, to) {
                 return Admission::Wait;
@@ -298,8 +298,8 @@ impl Isolation {
     }
 
     /// Whether the broker rejects the PUBREL packets that release the packet IDs of a previous process.
-    pub fn rejects_releases(&self) -> bool {
-        self.qos_2.rejects_releases()
+    pub fn rejects_pubrel(&self) -> bool {
+        self.qos_2.rejects_pubrel()
     }
 
     /// Returns the time at which the bridge stops sending messages alone on this connection, unless the broker answers
@@ -341,7 +341,9 @@ impl Isolation {
         if !is_drained || !to.has_released_ids() || self.quiet_until.is_some() {
             return false;
         }
-        let is_proven = self.proven_at.is_some_and(|at| now - at < PROOF_LIFETIME);
+        let is_proven = self
+            .proven_at
+            .is_some_and(|at| now - at < CONNECTION_CHECK_VALIDITY);
         if is_proven {
             return true;
         }
@@ -363,7 +365,7 @@ impl Isolation {
     ) -> Admission {
         let suspect = self.suspect.as_ref();
         let suspect = suspect.filter(|it| it.sequence == outbound.sequence);
-        let omitted = suspect.map_or(Features::NONE, Suspect::omitted);
+        let omitted = suspect.map_or(Features::NONE, SuspectMessage::omitted);
         let all_omitted = fallbacks.union(omitted);
         let (confirmation, admission) = if outbound.qos(to) == Qos::AtMostOnce {
             let ping = Confirmation::PingAt(now + self.search.settle_time);

@@ -35,7 +35,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(5);
 const TOO_LARGE: &str = "the message exceeds the maximum packet size";
 
 /// The destination broker's acknowledgement of a message.
-pub(super) struct Answer {
+pub(super) struct PublishAnswer {
     pub sequence: u64,
     pub message: Message,
     pub is_accepted: bool,
@@ -157,11 +157,11 @@ impl Pipe {
     }
 
     /// Handles the acknowledgement of a message by the destination broker. Returns `None` if the packet ID is unknown.
-    pub fn on_ack(&mut self, now: Now, id: PacketId, reason: ReasonCode) -> Option<Answer> {
+    pub fn on_ack(&mut self, now: Now, id: PacketId, reason: ReasonCode) -> Option<PublishAnswer> {
         let mut outbound = self.in_flight.remove(&id)?;
         let latency = now.monotonic - outbound.sent_at;
         self.intake.traffic().record_latency(latency);
-        let mut answer = Answer {
+        let mut answer = PublishAnswer {
             sequence: outbound.sequence,
             message: outbound.message.clone(),
             is_accepted: !reason.is_error(),

@@ -61,7 +61,7 @@ pub(super) enum RemoteEvent {
 }
 
 /// Reaction to a failed or lost connection to the remote broker.
-pub(super) enum Reaction {
+pub(super) enum FailureReaction {
     /// The bridge reconnects without a protocol feature that the broker has rejected. `resend` is set if messages in
     /// flight use this feature, so that they must be published again without it.
     Downgrade { resend: bool },

@@ -29,7 +29,7 @@ use crate::client::error::ConnectionError;
 use crate::client::handshake::Established;
 use crate::client::link::LinkEvent;
 use crate::session::local::LocalSession;
-use crate::session::retained::REQUESTED;
+use crate::session::retained::RETAINED_REQUEST_ID;
 use crate::system::blocking::{BlockingMessage, SkipOutcome};
 use crate::system::kind::LogEvent;
 use crate::system::life_cycle::{Context, GaveUp, Task};
@@ -125,7 +125,7 @@ impl BridgeTask {
         // Connect to the remote broker only while the local broker is connected. In a cluster, another node runs the
         // bridge if this node can't serve clients.
         if self.local.is_up() {
-            let may_release = !self.isolation.rejects_releases();
+            let may_release = !self.isolation.rejects_pubrel();
             self.remote.connect_if_due(now, &self.topics, may_release);
         }
         self.remote.probe_if_due(now);
@@ -189,7 +189,7 @@ impl BridgeTask {
         }
         if let Some(local) = self.local.connection() {
             self.egress.expect_retained();
-            local.request_retained(now, &self.topics, REQUESTED);
+            local.request_retained(now, &self.topics, RETAINED_REQUEST_ID);
             self.resend_retained = false;
         }
     }
@@ -291,7 +291,7 @@ impl Task for BridgeTask {
         Ok(())
     }
 
-    fn taken(&mut self) -> usize {
+    fn unacknowledged_count(&mut self) -> usize {
         self.egress.acknowledgements().unacknowledged()
     }
 

@@ -48,7 +48,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 const MAX_BYTES: usize = 32 << 20;
 /// Number of dead letters below which skipped QoS 1 and 2 messages are queued even if [`MAX_BYTES`] is exceeded. With
 /// the default Receive Maximum, the bridge has this many messages in memory anyway, and may skip them all at once.
-const MIN_LETTERS: usize = 100;
+const MIN_CAPACITY_LETTERS: usize = 100;
 /// Maximum number of characters of a reason, which can contain text from the remote system.
 const MAX_REASON_CHARS: usize = 1024;
 
@@ -192,8 +192,8 @@ impl DeadLetters {
             message,
         };
         let waiting = self.queue.len() + self.in_flight.len();
-        let is_full =
-            self.bytes >= MAX_BYTES && (origin.packet_id.is_none() || waiting >= MIN_LETTERS);
+        let is_full = self.bytes >= MAX_BYTES
+            && (origin.packet_id.is_none() || waiting >= MIN_CAPACITY_LETTERS);
         self.bytes += letter.bytes();
         if is_full {
             self.drop_letter(now, &letter, "too many dead letters are waiting");

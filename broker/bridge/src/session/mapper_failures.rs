@@ -15,7 +15,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// doesn't hold up the others.
 const SHORT_RETRY_DELAY: Duration = Duration::from_millis(10);
 /// Time after a skipped message in which [`SHORT_RETRY_DELAY`] applies.
-const RECENT_SKIP: Duration = Duration::from_secs(60);
+const RECENT_SKIP_PERIOD: Duration = Duration::from_secs(60);
 /// Number of times in a row that the mapper plugin must fail on a message, while accepting a different test message in
 /// between, before the failing message is skipped.
 const REQUIRED_FAILURES: u32 = 3;
@@ -144,7 +144,8 @@ impl MapperFailures {
 
     /// Whether a message was skipped a short time ago.
     pub fn has_skipped_recently(&self, now: Monotonic) -> bool {
-        self.last_skip.is_some_and(|at| now - at < RECENT_SKIP)
+        self.last_skip
+            .is_some_and(|at| now - at < RECENT_SKIP_PERIOD)
     }
 
     /// Forgets the failures of the oldest message.

@@ -11,7 +11,7 @@ use dunlin_codec::Publish;
 use foldhash::fast::RandomState;
 
 /// Subscription Identifier of the messages that arrive in response to a request for retained messages.
-pub(crate) const REQUESTED: u32 = 1;
+pub(crate) const RETAINED_REQUEST_ID: u32 = 1;
 
 /// Maximum number of remembered topics. Beyond it, a retained message may be forwarded twice.
 const MAX_TOPICS: usize = 16_384;
@@ -58,5 +58,5 @@ impl RecentRetained {
 }
 
 fn is_requested(publish: &Publish<'_>) -> bool {
-    publish.properties.subscription_identifier() == Some(REQUESTED)
+    publish.properties.subscription_identifier() == Some(RETAINED_REQUEST_ID)
 }

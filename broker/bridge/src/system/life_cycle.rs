@@ -18,7 +18,7 @@ use super::status::SystemStatus;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Minimum time between two updates of the blocking message in the status. Looking it up after every event would be too
 /// slow.
-const BLOCKING_INTERVAL: Duration = Duration::from_millis(250);
+const BLOCKING_UPDATE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Reason why a remote system has stopped without being told to. It is not restarted before its configuration is loaded
 /// again.
@@ -76,7 +76,7 @@ pub(crate) trait Task {
     fn on_event(&mut self, now: Now, event: Self::Event) -> Result<(), GaveUp>;
 
     /// Returns the number of unacknowledged QoS 1 and 2 messages from the local broker.
-    fn taken(&mut self) -> usize;
+    fn unacknowledged_count(&mut self) -> usize;
 
     /// Returns the message whose delivery has failed and is retried.
     fn blocking(&self, now: Monotonic) -> Option<BlockingMessage>;
@@ -130,10 +130,10 @@ async fn run_until(
         let now = clock.now();
         let mut wait = task.advance(now);
         status.record_time(now.wall);
-        status.set_taken(task.taken());
+        status.set_taken(task.unacknowledged_count());
         if search_at <= now.monotonic {
             status.set_blocking(task.blocking(now.monotonic));
-            search_at = now.monotonic + BLOCKING_INTERVAL;
+            search_at = now.monotonic + BLOCKING_UPDATE_INTERVAL;
         } else {
             wait = wait.min(search_at - now.monotonic);
         }
@@ -185,7 +185,7 @@ mod tests {
             Err(GaveUp("no answer".into()))
         }
 
-        fn taken(&mut self) -> usize {
+        fn unacknowledged_count(&mut self) -> usize {
             0
         }
 

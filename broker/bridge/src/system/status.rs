@@ -15,7 +15,7 @@ use super::blocking::{BlockingMessage, SkipOutcome, SkipRequests};
 /// time with [`SystemStatus::snapshot`].
 #[derive(Debug, Default)]
 pub struct SystemStatus {
-    links: Mutex<Links>,
+    links: Mutex<ConnectionStatus>,
     in_flight: AtomicU64,
     taken: AtomicU64,
     pub(super) skip_requests: SkipRequests,
@@ -26,7 +26,7 @@ pub struct SystemStatus {
 /// The part of a [`SystemStatus`] that changes only when a connection is opened, fails or recovers, or when a message is
 /// skipped.
 #[derive(Debug, Default)]
-struct Links {
+struct ConnectionStatus {
     local_connected: bool,
     connected: bool,
     was_connected: bool,

@@ -7,15 +7,15 @@ use ureq::http::uri::{Scheme, Uri};
 pub(crate) const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
 /// Maximum number of HTTP headers in the settings of a webhook.
-const MAX_FIELDS: usize = 64;
+const MAX_HEADERS: usize = 64;
 /// Maximum size in bytes of an HTTP header's name and value together.
-const MAX_FIELD_BYTES: usize = 8 << 10;
+const MAX_HEADER_BYTES: usize = 8 << 10;
 /// Maximum size in bytes of a webhook's URL.
 const MAX_URL_BYTES: usize = 8 << 10;
 
 /// HTTP headers that can't be configured, because the connection or the webhook sets them (RFC 9110, sections 7.2 and
 /// 7.6.1).
-const RESERVED: [&str; 13] = [
+const RESERVED_HEADERS: [&str; 13] = [
     "connection",
     "content-length",
     "content-type",
@@ -46,7 +46,7 @@ impl Target {
     pub fn new(url: &str, headers: &[(String, String)]) -> Result<Self, String> {
         Ok(Target {
             url: parse(url)?,
-            headers: fields(headers)?,
+            headers: parse_headers(headers)?,
         })
     }
 
@@ -106,10 +106,10 @@ pub(crate) fn parse(text: &str) -> Result<Uri, String> {
 /// Checks the number of configured headers.
 ///
 /// # Errors
-/// There are more than [`MAX_FIELDS`] headers.
+/// There are more than [`MAX_HEADERS`] headers.
 pub(crate) fn check_header_count(count: usize) -> Result<(), String> {
-    if count > MAX_FIELDS {
-        return Err(format!("more than {MAX_FIELDS} headers"));
+    if count > MAX_HEADERS {
+        return Err(format!("more than {MAX_HEADERS} headers"));
     }
     Ok(())
 }
@@ -121,18 +121,18 @@ pub(crate) fn check_header_count(count: usize) -> Result<(), String> {
 pub(crate) fn header_name(name: &str) -> Result<HeaderName, String> {
     let name = HeaderName::from_bytes(name.as_bytes())
         .map_err(|_| format!("{name:?} is not a valid header name"))?;
-    if RESERVED.contains(&name.as_str()) {
+    if RESERVED_HEADERS.contains(&name.as_str()) {
         return Err(format!("the header {name} cannot be configured"));
     }
     Ok(name)
 }
 
-fn fields(given: &[(String, String)]) -> Result<HeaderMap, String> {
+fn parse_headers(given: &[(String, String)]) -> Result<HeaderMap, String> {
     check_header_count(given.len())?;
     let mut headers = HeaderMap::with_capacity(given.len() + 2);
     for (name, value) in given {
-        if name.len() + value.len() > MAX_FIELD_BYTES {
-            return Err(format!("a header is longer than {MAX_FIELD_BYTES} bytes"));
+        if name.len() + value.len() > MAX_HEADER_BYTES {
+            return Err(format!("a header is longer than {MAX_HEADER_BYTES} bytes"));
         }
         let name = header_name(name)?;
         // Rejects line breaks, NUL and other characters that RFC 9110, section 5.5, forbids.
@@ -200,9 +200,9 @@ mod tests {
             let why = why("http://a", &[(name, value)]).expect(name);
             assert!(!why.contains("secret"), "{why}");
         }
-        let long = "v".repeat(MAX_FIELD_BYTES);
+        let long = "v".repeat(MAX_HEADER_BYTES);
         assert!(why("http://a", &[("x", &long)]).is_some());
-        assert!(why("http://a", &[("x", "v"); MAX_FIELDS + 1]).is_some());
+        assert!(why("http://a", &[("x", "v"); MAX_HEADERS + 1]).is_some());
     }
 
     #[test]

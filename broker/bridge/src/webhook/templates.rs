@@ -29,9 +29,11 @@ impl Templates {
         let path = path.map(|text| path_template(&settings.url, text));
         let body = body_template(settings.body_template.as_deref(), settings.body_format);
         Ok(Templates {
-            path: path.transpose().map_err(named("path_template"))?,
+            path: path
+                .transpose()
+                .map_err(with_setting_name("path_template"))?,
             headers: header_templates(settings)?,
-            body: body.map_err(named("body_template"))?,
+            body: body.map_err(with_setting_name("body_template"))?,
         })
     }
 
@@ -54,9 +56,9 @@ impl Templates {
         if let Some((start, template)) = &self.path {
             let mut url = start.clone().into_bytes();
             let rendered = template.render(input, Escape::Url, &mut url);
-            rendered.map_err(named("path_template"))?;
+            rendered.map_err(with_setting_name("path_template"))?;
             let url = target::parse(&String::from_utf8_lossy(&url));
-            target.url = url.map_err(named("path_template"))?;
+            target.url = url.map_err(with_setting_name("path_template"))?;
         }
         for (name, template) in &self.headers {
             let mut value = Vec::new();
@@ -78,7 +80,7 @@ impl Templates {
             return Ok(());
         };
         let rendered = template.render(input, *escape, body);
-        rendered.map_err(named("body_template"))
+        rendered.map_err(with_setting_name("body_template"))
     }
 }
 
@@ -119,7 +121,7 @@ impl template::Properties for UserProperties<'_> {
 }
 
 /// Returns a function that prefixes an error with the name of its setting.
-fn named<E: std::fmt::Display>(setting: &str) -> impl FnOnce(E) -> String {
+fn with_setting_name<E: std::fmt::Display>(setting: &str) -> impl FnOnce(E) -> String {
     move |error| format!("{setting}: {error}")
 }
 
@@ -130,7 +132,7 @@ fn parse(text: &str, escape: Escape) -> Result<Template, ParseError> {
 }
 
 /// Returns the text of a template with `0` in place of each placeholder, to check that its result can be valid.
-fn sample(text: &str) -> String {
+fn sample_output(text: &str) -> String {
     let segments = template::split(text).unwrap_or_default().into_iter();
     let texts = segments.map(|segment| match segment {
         Segment::Literal(text) => text,
@@ -152,7 +154,7 @@ fn path_template(url: &str, text: &str) -> Result<(String, Template), String> {
         }
         (_, true) => return Err("must begin with &, because the url has a query".into()),
     };
-    target::parse(&format!("{start}{}", sample(text)))?;
+    target::parse(&format!("{start}{}", sample_output(text)))?;
     Ok((start.to_owned(), template))
 }
 
@@ -160,7 +162,7 @@ fn header_templates(settings: &WebhookSettings) -> Result<Vec<(HeaderName, Templ
     let mut templates: Vec<(HeaderName, Template)> = Vec::new();
     target::check_header_count(settings.headers.len() + settings.header_templates.len())?;
     for (text_name, text) in &settings.header_templates {
-        let name = target::header_name(text_name).map_err(named("header_templates"))?;
+        let name = target::header_name(text_name).map_err(with_setting_name("header_templates"))?;
         let mut constants = settings.headers.iter();
         if constants.any(|(other, _)| name == other.as_str())
             || templates.iter().any(|(other, _)| name == other)
@@ -189,7 +191,7 @@ fn body_template(
         (None, _) => return Ok(None),
     };
     let template = parse(text, Escape::Json)?;
-    let sample = sample(text);
+    let sample = sample_output(text);
     let is_value = |json: &str| serde_json::from_str::<IgnoredAny>(json).is_ok();
     let (is_valid, expected) = match format {
         BodyFormat::Lines => (sample.lines().all(is_value), "one JSON value on each line"),

@@ -18,10 +18,10 @@ use super::stream_limit::StreamLimitLog;
 #[derive(Default)]
 pub(super) struct AddressWatch {
     // Driver and stream run on the same thread, so this lock is never contended.
-    watched: Mutex<Option<Watched>>,
+    watched: Mutex<Option<WatchedConnection>>,
 }
 
-struct Watched {
+struct WatchedConnection {
     connection: Connection,
     /// Client address that was last reported to the owner of the stream.
     reported: SocketAddr,
@@ -39,7 +39,7 @@ impl AddressWatch {
         initial: SocketAddr,
         stream_limit: Arc<StreamLimitLog>,
     ) {
-        *self.watched.lock() = Some(Watched {
+        *self.watched.lock() = Some(WatchedConnection {
             connection,
             reported: initial,
             waker: None,
@@ -90,7 +90,7 @@ impl AddressWatch {
     }
 }
 
-impl Watched {
+impl WatchedConnection {
     fn current(&self) -> SocketAddr {
         canonical(self.connection.remote_address())
     }

@@ -15,15 +15,15 @@ use quinn_proto::coding::Codec;
 use quinn_proto::transport_parameters::TransportParameters;
 
 /// ID of the transport parameter `max_idle_timeout` (RFC 9000, 18.2).
-const MAX_IDLE_TIMEOUT: u64 = 0x01;
+const MAX_IDLE_TIMEOUT_PARAMETER_ID: u64 = 0x01;
 
 /// Wrapper of quinn's TLS configuration that exposes each client's transport parameters, which [`client_idle_timeout`]
 /// reads.
-pub(super) struct RevealingConfig(pub Arc<QuicServerConfig>);
+pub(super) struct ParameterExposingConfig(pub Arc<QuicServerConfig>);
 
 /// Wrapper of quinn's TLS session whose `handshake_data` returns the client's transport parameters. All other methods
 /// are delegated unchanged.
-struct RevealingSession(Box<dyn Session>);
+struct ParameterExposingSession(Box<dyn Session>);
 
 /// Returns the idle timeout that the client has announced, or `None` if it has none.
 pub(super) fn client_idle_timeout(connection: &Connection) -> Option<Duration> {
@@ -37,14 +37,14 @@ pub(super) fn client_idle_timeout(connection: &Connection) -> Option<Duration> {
     loop {
         let (id, length) = (number(&mut rest)?, number(&mut rest)?);
         let mut value = rest.split_off(..usize::try_from(length).ok()?)?;
-        if id == MAX_IDLE_TIMEOUT {
+        if id == MAX_IDLE_TIMEOUT_PARAMETER_ID {
             let milliseconds = number(&mut value).filter(|it| *it > 0);
             return milliseconds.map(Duration::from_millis);
         }
     }
 }
 
-impl ServerConfig for RevealingConfig {
+impl ServerConfig for ParameterExposingConfig {
     fn initial_keys(&self, version: u32, id: &ConnectionId) -> Result<Keys, UnsupportedVersion> {
         self.0.initial_keys(version, id)
     }
@@ -54,11 +54,13 @@ impl ServerConfig for RevealingConfig {
     }
 
     fn start_session(self: Arc<Self>, version: u32, own: &TransportParameters) -> Box<dyn Session> {
-        Box::new(RevealingSession(self.0.clone().start_session(version, own)))
+        Box::new(ParameterExposingSession(
+            self.0.clone().start_session(version, own),
+        ))
     }
 }
 
-impl Session for RevealingSession {
+impl Session for ParameterExposingSession {
     fn handshake_data(&self) -> Option<Box<dyn Any>> {
         Some(Box::new(self.0.transport_parameters().ok()??))
     }

@@ -12,7 +12,7 @@ use super::error::QuicError;
 use super::keep_alive::{KeepAlive, PACKETS_PER_IDLE_TIMEOUT};
 use super::listener::QuicIncoming;
 use super::runtime::capture_tasks;
-use super::session::RevealingConfig;
+use super::session::ParameterExposingConfig;
 use super::stream::QuicStream;
 use super::stream_limit::StreamLimitLog;
 use crate::certificate::ClientCertificate;
@@ -81,7 +81,8 @@ impl QuicTransport {
             unvalidated: _held_during_handshake,
         } = *attempt;
         let crypto = QuicServerConfig::try_from(tls).map_err(|_| QuicError::MissingCipherSuite)?;
-        let mut config = ServerConfig::with_crypto(Arc::new(RevealingConfig(Arc::new(crypto))));
+        let mut config =
+            ServerConfig::with_crypto(Arc::new(ParameterExposingConfig(Arc::new(crypto))));
         config.transport_config(self.config.clone());
 
         let watch = Arc::new(AddressWatch::default());

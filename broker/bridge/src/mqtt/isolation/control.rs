@@ -8,7 +8,7 @@ use crate::mqtt::features::{Feature, Features};
 
 /// The status message of a bridge, used to check that the remote broker accepts messages at all before a suspected
 /// message is sent alone.
-pub(super) struct Control {
+pub(super) struct StatusProbe {
     topic: String,
     /// Whether the broker has ever accepted the status message.
     pub was_accepted: bool,
@@ -17,9 +17,9 @@ pub(super) struct Control {
     pub has_failed: bool,
 }
 
-impl Control {
+impl StatusProbe {
     pub fn new(topic: String) -> Self {
-        Control {
+        StatusProbe {
             topic,
             was_accepted: false,
             has_failed: false,

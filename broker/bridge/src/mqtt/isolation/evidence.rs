@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dunlin_time::Monotonic;
 
-use super::suspect::{FailedTrial, Suspect};
+use super::suspect::{FailedTrial, SuspectMessage};
 use super::{Admission, Confirmation, Isolation, Step, Trial};
 use crate::client::connection::Connection;
 use crate::client::error::ConnectionError;
@@ -133,7 +133,7 @@ impl Isolation {
         let is_forbidden = self.history.is_forbidden(now, &trial.message);
         let suspect = self
             .suspect
-            .get_or_insert_with(|| Suspect::new(failed.sequence));
+            .get_or_insert_with(|| SuspectMessage::new(failed.sequence));
         let is_last_trial = !failed.is_ignored && (is_forbidden || suspect.is_kept);
         if !is_last_trial && suspect.on_failed(failed) {
             return None;
@@ -149,7 +149,7 @@ impl Isolation {
                 .skip_limit
                 .on_rejected(now, topic, state, blocks_others)
             {
-                self.suspect = Some(Suspect::kept(trial.sequence, pause));
+                self.suspect = Some(SuspectMessage::awaiting_skip(trial.sequence, pause));
                 return Some(pause);
             }
         }

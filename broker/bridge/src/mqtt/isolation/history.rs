@@ -13,9 +13,9 @@ use super::skip_limit::TopicState;
 /// Maximum number of entries in each collection of a [`TopicHistory`]. A full collection is cleared.
 const MAX_TOPICS: usize = 16_384;
 /// Number of messages in a row that must be rejected before their topic counts as forbidden.
-const FORBIDDEN_AFTER: u32 = 3;
+const REJECTIONS_UNTIL_FORBIDDEN: u32 = 3;
 /// Time after the last rejected message for which a topic counts as forbidden.
-const FORBIDDEN_FOR: Duration = Duration::from_secs(60);
+const FORBIDDEN_DURATION: Duration = Duration::from_secs(60);
 
 /// Topics on which the remote broker has rejected or accepted messages that were sent alone.
 #[derive(Default)]
@@ -48,7 +48,9 @@ impl TopicHistory {
     /// Whether the broker has recently rejected several messages in a row on the topic of `message`.
     pub fn is_forbidden(&self, now: Monotonic, message: &Message) -> bool {
         let rejections = self.rejected.get(&self.topic_key(message));
-        rejections.is_some_and(|it| it.count >= FORBIDDEN_AFTER && now - it.last < FORBIDDEN_FOR)
+        rejections.is_some_and(|it| {
+            it.count >= REJECTIONS_UNTIL_FORBIDDEN && now - it.last < FORBIDDEN_DURATION
+        })
     }
 
     /// Whether the broker has accepted a message with the same topic, RETAIN flag and approximate size as `message`.

@@ -15,14 +15,14 @@ const MAX_RELEASE_FAILURES: u8 = 3;
 pub(super) struct Qos2Watch {
     /// Whether the broker has ever answered a packet of a QoS 2 exchange.
     is_supported: bool,
-    wait: Option<Wait>,
+    wait: Option<PendingAnswer>,
     release_failures: u8,
 }
 
 #[derive(Clone, Copy)]
-enum Wait {
+enum PendingAnswer {
     /// A packet of a QoS 2 exchange was sent, and its answer is due at this time.
-    Answer(Monotonic),
+    DueAt(Monotonic),
     /// The answer to a QoS 2 packet is overdue. If the broker answers the PINGREQ with this number, the connection
     /// works and the broker ignores QoS 2.
     Ping(u64),
@@ -32,7 +32,7 @@ impl Qos2Watch {
     /// Notes that a packet of a QoS 2 exchange was sent.
     pub fn on_sent(&mut self, now: Monotonic, timeout: Duration) {
         if !self.is_supported {
-            self.wait.get_or_insert(Wait::Answer(now + timeout));
+            self.wait.get_or_insert(PendingAnswer::DueAt(now + timeout));
         }
     }
 
@@ -49,8 +49,10 @@ impl Qos2Watch {
             self.wait = None;
         }
         match self.wait {
-            Some(Wait::Answer(due)) if due <= now => self.wait = Some(Wait::Ping(to.ping())),
-            Some(Wait::Ping(number)) => return to.has_answered_ping(number),
+            Some(PendingAnswer::DueAt(due)) if due <= now => {
+                self.wait = Some(PendingAnswer::Ping(to.ping()))
+            }
+            Some(PendingAnswer::Ping(number)) => return to.has_answered_ping(number),
             _ => {}
         }
         false
@@ -65,7 +67,7 @@ impl Qos2Watch {
 
     /// Whether the broker rejects PUBREL packets. It then doesn't support QoS 2, and holds no packet IDs that need to
     /// be released.
-    pub fn rejects_releases(&self) -> bool {
+    pub fn rejects_pubrel(&self) -> bool {
         !self.is_supported && self.release_failures >= MAX_RELEASE_FAILURES
     }
 
@@ -76,8 +78,8 @@ impl Qos2Watch {
     /// Returns when [`Qos2Watch::advance`] must be called.
     pub fn deadline(&self) -> Option<Monotonic> {
         match self.wait? {
-            Wait::Answer(due) => Some(due),
-            Wait::Ping(_) => None,
+            PendingAnswer::DueAt(due) => Some(due),
+            PendingAnswer::Ping(_) => None,
         }
     }
 }

@@ -6,9 +6,9 @@ use dunlin_time::Monotonic;
 
 /// If a connection ends within this time after its CONNACK, the bridge immediately starts to search for a message that
 /// the broker rejects.
-const YOUNG_CONNECTION: Duration = Duration::from_secs(10);
+const SHORT_CONNECTION_LIFETIME: Duration = Duration::from_secs(10);
 /// Time for which a connection must stay open to end the search for messages that the broker rejects.
-const STABLE_CONNECTION: Duration = Duration::from_secs(600);
+const STABLE_CONNECTION_LIFETIME: Duration = Duration::from_secs(600);
 /// Maximum number of reconnects without backoff in a row that find no rejected message or feature.
 const MAX_FAST_RECONNECTS: u32 = 32;
 /// Delay before a reconnect without backoff, which limits the rate of connections.
@@ -17,12 +17,12 @@ const MIN_PAUSE: Duration = Duration::from_millis(100);
 /// because some brokers limit the rate of connections.
 const MAX_PAUSE: Duration = Duration::from_millis(3200);
 /// Maximum number of unanswered messages that are sent alone after a lost connection.
-const MAX_ISOLATED: u64 = 1000;
+const MAX_ISOLATED_MESSAGES: u64 = 1000;
 /// Total time that the bridge may spend sending QoS 0 messages one at a time after a lost connection.
-const QOS_0_TIME: Duration = Duration::from_secs(10);
+const QOS_0_SEARCH_BUDGET: Duration = Duration::from_secs(10);
 /// Number of lost connections without a known cause, after which the bridge tests QoS 0 messages more strictly: it
 /// waits longer after each one, and also tests those that resemble accepted messages.
-const THOROUGH_AFTER: u32 = 3;
+const LOSSES_BEFORE_STRICT_SEARCH: u32 = 3;
 const MIN_SETTLE_TIME: Duration = Duration::from_millis(50);
 const MAX_SETTLE_TIME: Duration = Duration::from_millis(400);
 
@@ -48,7 +48,7 @@ pub(super) struct Search {
 impl Search {
     /// Ends the search if the current connection has lasted long enough.
     pub fn end_if_stable(&mut self, connected_at: Monotonic, now: Monotonic) {
-        if self.has_recent_loss && now - connected_at >= STABLE_CONNECTION {
+        if self.has_recent_loss && now - connected_at >= STABLE_CONNECTION_LIFETIME {
             *self = Search::default();
         }
     }
@@ -56,7 +56,7 @@ impl Search {
     /// Handles a connection that has ended after `lifetime`, maybe because of a message. Returns whether to search for
     /// the message. A single loss is usually a failure of the network or the broker.
     pub fn on_lost(&mut self, lifetime: Duration) -> bool {
-        std::mem::replace(&mut self.has_recent_loss, true) || lifetime < YOUNG_CONNECTION
+        std::mem::replace(&mut self.has_recent_loss, true) || lifetime < SHORT_CONNECTION_LIFETIME
     }
 
     /// Makes the bridge send the `unanswered` messages, given as sorted sequence numbers, one at a time. If `has_qos_0`
@@ -64,24 +64,26 @@ impl Search {
     /// sent again.
     pub fn isolate(&mut self, unanswered: &[u64], has_qos_0: bool) {
         if let (Some(first), Some(last)) = (unanswered.first(), unanswered.last()) {
-            self.alone_through = self.alone_through.max(*last.min(&(first + MAX_ISOLATED)));
+            self.alone_through = self
+                .alone_through
+                .max(*last.min(&(first + MAX_ISOLATED_MESSAGES)));
         }
         if has_qos_0 {
-            self.qos_0_time = QOS_0_TIME;
+            self.qos_0_time = QOS_0_SEARCH_BUDGET;
         }
     }
 
     /// Counts a lost connection that is not a repeated failure of an already suspected message.
     pub fn on_unexplained_loss(&mut self) {
         self.unexplained_losses = self.unexplained_losses.saturating_add(1);
-        if self.unexplained_losses >= THOROUGH_AFTER {
+        if self.unexplained_losses >= LOSSES_BEFORE_STRICT_SEARCH {
             self.settle_time = (self.settle_time * 2).clamp(MIN_SETTLE_TIME, MAX_SETTLE_TIME);
         }
     }
 
     /// Whether QoS 0 messages are sent alone even if the broker has accepted similar ones.
-    pub fn is_thorough(&self) -> bool {
-        self.unexplained_losses > THOROUGH_AFTER
+    pub fn tests_all_qos_0(&self) -> bool {
+        self.unexplained_losses > LOSSES_BEFORE_STRICT_SEARCH
     }
 
     /// Notes that a rejected message or feature was found.

@@ -13,7 +13,7 @@ use dunlin_time::Monotonic;
 const FIRST_PAUSE: Duration = Duration::from_secs(2);
 const MAX_PAUSE: Duration = Duration::from_secs(60);
 /// Maximum number of messages on one topic that are skipped without a pause to reach a message on another topic.
-const MAX_TO_REACH_OTHERS: u32 = 100;
+const MAX_SKIPS_TO_UNBLOCK_TOPICS: u32 = 100;
 
 /// How the remote broker has treated earlier messages on the topic of a rejected message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,11 +31,11 @@ pub(super) enum TopicState {
 pub(super) struct SkipLimit {
     /// Whether the broker has ever accepted a message with QoS 1 or 2.
     has_accepted: bool,
-    series: Option<Series>,
+    series: Option<SkipSeries>,
 }
 
 /// Messages that were skipped since the broker has last accepted one with QoS 1 or 2.
-struct Series {
+struct SkipSeries {
     /// Hash of the topic of the skipped messages, or `None` if they have different topics.
     topic: Option<u64>,
     /// Number of messages that were skipped to reach a message on another topic.
@@ -78,7 +78,7 @@ impl SkipLimit {
             return None;
         }
         let Some(series) = &mut self.series else {
-            self.series = Some(Series::new(now, topic));
+            self.series = Some(SkipSeries::new(now, topic));
             return None;
         };
         series.topic.take_if(|it| *it != topic);
@@ -87,7 +87,8 @@ impl SkipLimit {
             return None;
         }
         let is_only_suspect = is_untested && series.topic.is_some();
-        if is_only_suspect && blocks_others && series.to_reach_others < MAX_TO_REACH_OTHERS {
+        if is_only_suspect && blocks_others && series.to_reach_others < MAX_SKIPS_TO_UNBLOCK_TOPICS
+        {
             series.to_reach_others += 1;
             return None;
         }
@@ -108,9 +109,9 @@ impl SkipLimit {
     }
 }
 
-impl Series {
+impl SkipSeries {
     fn new(now: Monotonic, topic: u64) -> Self {
-        Series {
+        SkipSeries {
             topic: Some(topic),
             to_reach_others: 0,
             accepts_qos_0: false,

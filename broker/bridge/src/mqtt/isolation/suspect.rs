@@ -8,7 +8,7 @@ use crate::mqtt::features::{Feature, Features};
 const REQUIRED_FAILURES: u32 = 3;
 /// Margin that is added to the wait before a suspected message is sent again, because timers aren't exact.
 const QUIET_MARGIN: Duration = Duration::from_millis(20);
-const MAX_QUIET: Duration = Duration::from_secs(60);
+const MAX_QUIET_PERIOD: Duration = Duration::from_secs(60);
 
 /// An attempt to send a message alone, after which the connection has ended.
 pub(super) struct FailedTrial {
@@ -23,7 +23,7 @@ pub(super) struct FailedTrial {
 }
 
 /// A message that the remote broker may reject: the connection has ended at least once when it was sent alone.
-pub(super) struct Suspect {
+pub(super) struct SuspectMessage {
     pub sequence: u64,
     /// Features that all further attempts omit, because the broker didn't answer the message with them. Can only
     /// contain QoS 2.
@@ -39,9 +39,9 @@ pub(super) struct Suspect {
     pub is_kept: bool,
 }
 
-impl Suspect {
+impl SuspectMessage {
     pub fn new(sequence: u64) -> Self {
-        Suspect {
+        SuspectMessage {
             sequence,
             ignored: Features::NONE,
             weakened: Features::NONE,
@@ -53,11 +53,11 @@ impl Suspect {
 
     /// Creates the state of a message that has failed all attempts but may not be skipped yet. It is sent once more
     /// after `pause`, with all its features.
-    pub fn kept(sequence: u64, pause: Duration) -> Self {
-        Suspect {
+    pub fn awaiting_skip(sequence: u64, pause: Duration) -> Self {
+        SuspectMessage {
             quiet: pause + QUIET_MARGIN,
             is_kept: true,
-            ..Suspect::new(sequence)
+            ..SuspectMessage::new(sequence)
         }
     }
 
@@ -72,13 +72,13 @@ impl Suspect {
         self.quiet = Duration::ZERO;
         if trial.is_ignored {
             // A broker may just be slow, so a missing answer never counts against the message itself.
-            *self = Suspect::new(self.sequence);
+            *self = SuspectMessage::new(self.sequence);
             self.ignored = Feature::Qos2.into();
             return true;
         }
         self.failures += 1;
         let Some(weaker) = self.failures.checked_sub(REQUIRED_FAILURES) else {
-            self.quiet = (trial.lifetime * 2 + QUIET_MARGIN).min(MAX_QUIET);
+            self.quiet = (trial.lifetime * 2 + QUIET_MARGIN).min(MAX_QUIET_PERIOD);
             return true;
         };
         let forms = trial.features.without(self.ignored).subsets();

@@ -6,7 +6,7 @@ use dunlin_codec::Qos;
 use dunlin_session::{Outbound, SessionState};
 use dunlin_time::Now;
 
-use super::{Reaction, RemoteBroker};
+use super::{FailureReaction, RemoteBroker};
 use crate::client::capabilities::{Capabilities, Rejection};
 use crate::client::error::{ConnectionError, ConnectionFailure};
 use crate::mqtt::settings::StartMode;
@@ -20,7 +20,7 @@ impl RemoteBroker {
         now: Now,
         failure: ConnectionFailure,
         may_give_up: bool,
-    ) -> Reaction {
+    ) -> FailureReaction {
         let ConnectionFailure { error, mut state } = failure;
         // Doesn't report refusals of the attempts that omit parts of CONNECT as a test, because they would hide the
         // original error.
@@ -35,11 +35,11 @@ impl RemoteBroker {
                 state.outbound = Outbound::default();
             }
             self.link.reconnect_at(state, now.monotonic);
-            return Reaction::Downgrade { resend };
+            return FailureReaction::Downgrade { resend };
         }
         if let Some(pause) = self.negotiate(&error) {
             self.link.reconnect_at(state, now.monotonic + pause);
-            return Reaction::Downgrade { resend: false };
+            return FailureReaction::Downgrade { resend: false };
         }
         if !self.link.was_connected {
             // Disabling protocol features has not led to a connection, so enable all again.
@@ -47,10 +47,10 @@ impl RemoteBroker {
         }
         if self.settings.start == StartMode::Once && may_give_up {
             self.link.set_idle(state);
-            return Reaction::GiveUp(GaveUp(error.to_string()));
+            return FailureReaction::GiveUp(GaveUp(error.to_string()));
         }
         self.try_next_address(now, state);
-        Reaction::Reconnect
+        FailureReaction::Reconnect
     }
 
     /// Reconnects to the same address after `pause`, to find out whether a message has ended the connection.

@@ -7,7 +7,7 @@ use super::BridgeTask;
 use crate::client::error::{ConnectionError, ConnectionFailure};
 use crate::client::handshake::Established;
 use crate::client::link::LinkEvent;
-use crate::mqtt::remote::Reaction;
+use crate::mqtt::remote::FailureReaction;
 use crate::mqtt::settings::StartMode;
 use crate::system::life_cycle::GaveUp;
 use crate::topics::BrokerSide;
@@ -107,7 +107,7 @@ impl BridgeTask {
     fn on_remote_failed(&mut self, now: Now, failure: ConnectionFailure) -> Result<(), GaveUp> {
         self.is_reconnecting_fast = false;
         let reaction = self.remote.on_failed(now, failure, !self.is_stopping);
-        if let Reaction::Downgrade { resend } = reaction {
+        if let FailureReaction::Downgrade { resend } = reaction {
             if resend {
                 self.egress.resend_in_flight();
             }
@@ -118,7 +118,7 @@ impl BridgeTask {
             self.egress.discard_pending();
         }
         match reaction {
-            Reaction::GiveUp(gave_up) => Err(gave_up),
+            FailureReaction::GiveUp(gave_up) => Err(gave_up),
             _ => Ok(()),
         }
     }

@@ -6,14 +6,14 @@ use crate::system::mapper::TransitMessage;
 
 /// Timestamp and ID of the first message in a mapper plugin's input. Messages that the plugin adds at the start of its
 /// output derive their timestamp and ID from these.
-pub(super) struct Anchor {
+pub(super) struct AddedMessageBase {
     timestamp: u64,
     id: Option<Box<str>>,
 }
 
-impl Anchor {
+impl AddedMessageBase {
     pub fn new(message: &TransitMessage) -> Self {
-        Anchor {
+        AddedMessageBase {
             timestamp: message.timestamp,
             id: message.id.clone(),
         }
@@ -71,7 +71,7 @@ mod tests {
             message
         };
         let mut output: Vec<_> = output.chars().map(message).collect();
-        Anchor::new(&message(first_input)).complete_added(&mut output);
+        AddedMessageBase::new(&message(first_input)).complete_added(&mut output);
         output.into_iter().map(|it| it.id.unwrap()).collect()
     }
 

@@ -4,7 +4,7 @@ use dunlin_time::{Monotonic, Now};
 use dunlin_topic::{LEVELS_CEILING, TopicName};
 
 use super::Intake;
-use super::added::Anchor;
+use super::added::AddedMessageBase;
 use crate::system::blocking::{BlockingMessage, SkipOutcome};
 use crate::system::kind::LogEvent;
 use crate::system::mapper::{Mapper, MapperError, MessageOrigin, TransitMessage};
@@ -95,7 +95,7 @@ impl Intake {
         }
         let before = batch.iter().map(|message| message.origin).collect();
         let control = self.mapper_failures.next_control(now, batch);
-        let anchor = Anchor::new(&batch[0]);
+        let anchor = AddedMessageBase::new(&batch[0]);
         self.call_mapper(batch, map)?;
         anchor.complete_added(batch);
         self.mapper_failures.on_success(now, control);
