@@ -106,7 +106,7 @@ impl Router {
             biased;
             () = caught_up => return Ok(()),
             () = self.wait_for_shutdown() => "the server is shutting down",
-            () = tokio::time::sleep(STORE_TIMEOUT) => "the disk is too slow: the store has a backlog of uncommitted changes",
+            () = tokio::time::sleep(STORE_TIMEOUT) => "the disk is too slow: the store has a backlog of changes",
         };
         Err(AttachError::Store(StoreError {
             message: message.into(),
