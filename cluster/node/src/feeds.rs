@@ -44,7 +44,7 @@ impl Placement for ClusterPlacement {
                 .members()
                 .all(|it| it.node.versions.contains(version))
         }) {
-            // The caller asks again if this fails.
+            // Errors are ignored, because the caller repeats the request to raise the cluster version.
             let _ = self.0.propose(Command::Version { version }).await;
         }
     }

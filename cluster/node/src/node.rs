@@ -257,10 +257,10 @@ impl Node {
         self.transport.open(node).await
     }
 
-    /// Opens a byte stream for much data to another node.
+    /// Opens a byte stream to another node for bulk data, such as a replica.
     ///
     /// # Errors
-    /// There is no link to the node.
+    /// Returns an error if there is no link to the node.
     pub async fn open_bulk_stream(&self, node: NodeId) -> io::Result<LinkStream> {
         self.transport.open_bulk(node).await
     }

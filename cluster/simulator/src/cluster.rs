@@ -85,7 +85,7 @@ impl Cluster {
         self.history.values().next_back()
     }
 
-    /// Returns the nodes that are no failover instances. They have the indexes of their machines.
+    /// Returns the nodes that are not failover instances. Each has the same index as its machine.
     pub fn regular_nodes(&self) -> &[SimulatedNode] {
         &self.nodes[..self.machines.len()]
     }

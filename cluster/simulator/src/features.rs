@@ -43,7 +43,7 @@ impl Features {
                 ..Features::default()
             };
         }
-        // A feature can hide the bugs of another one, so most runs have only a few.
+        // Most runs enable only a few features, because one feature can hide the bugs of another.
         let mut rng = Rng::new(seed.rotate_left(24));
         let features = Features {
             has_feeds: rng.one_in(3),

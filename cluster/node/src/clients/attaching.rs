@@ -48,7 +48,8 @@ struct PendingAttach {
     /// Number of [`ClaimGuard`]s for the client ID: one for each connection that is about to
     /// attach, one while the session is being ended, and one for each unfinished will.
     guards: u32,
-    /// Number of these guards that only delay further evictions, and don't imply that this node owns the client ID.
+    /// Number of the client ID's [`ClaimGuard`]s that only delay further evictions, and don't imply that this node owns
+    /// the ID.
     evicting: u32,
     /// Requests to end the session, delayed until all [`ClaimGuard`]s for the client ID are
     /// dropped.

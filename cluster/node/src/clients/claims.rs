@@ -62,7 +62,8 @@ pub(crate) struct Claims {
     requests: Mutex<ClaimRequests>,
     pub attaching: Arc<AttachingClients>,
     pub queued: Arc<QueuedClients>,
-    /// Cluster version. Version 2 has added the frames `Contested` and `Kept`, version 4 `Follow`, and version 5 `Overruled`.
+    /// Cluster version, which determines the frames that other nodes understand. Version 2 added `Contested` and
+    /// `Kept`, version 4 `Follow`, and version 5 `Overruled`.
     version: AtomicU16,
 }
 
@@ -152,7 +153,7 @@ impl Claims {
         for (coordinator, report) in reports {
             self.report(coordinator, report);
         }
-        // Other nodes only obey this coordinator after they have received its report.
+        // Other nodes only accept requests of this coordinator after they have received its report of client IDs.
         let replies = self.coordinator.lock().set_members(members);
         self.send_replies(replies);
         self.changes.notify_waiters();
@@ -276,7 +277,8 @@ impl Claims {
     /// Reports to the coordinator that this node no longer needs a client ID. Does nothing if a new connection on this
     /// node claims or owns the ID, or if the client has an unfinished will or queued messages here.
     pub fn release(&self, client_id: &str, has_session: impl FnOnce() -> bool) {
-        // The checks follow the order in which a new connection passes these stages, so that one of them finds it.
+        // A new connection first claims its client ID, then attaches, and then has a session. The checks follow this
+        // order, so that a connection that advances meanwhile is still found.
         let last = self.requests.lock().last_request_unless_claimed(client_id);
         let Some(last) = last else { return };
         if self.attaching.has(client_id) || has_session() || self.queued.contains(client_id) {

@@ -27,7 +27,7 @@ pub(crate) struct ClaimCoordinator {
     /// Latest report of each node about its client IDs. It may refer to older or newer members than
     /// `members`.
     reports: BTreeMap<NodeId, ReportedClientIds>,
-    /// Number of accepted claims, which orders them.
+    /// Number of claims accepted so far. Serves as a logical clock that orders the claims.
     changes: u64,
 }
 
@@ -318,7 +318,7 @@ impl ClaimCoordinator {
                     node: from,
                 },
             )],
-            // The newest claim, if there is one, comes from the owner itself.
+            // No other node waits for the client ID: the newest claim, if there is one, comes from the owner itself.
             None => self.handle_yielded(from, client_id),
         }
     }

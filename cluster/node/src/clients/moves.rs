@@ -49,7 +49,7 @@ struct State {
     hurries_until: Option<Instant>,
 }
 
-/// Session stores of the cluster, as far as moves depend on them.
+/// Information about the cluster's session stores that is needed to move sessions between them.
 #[derive(Clone, Default)]
 pub(crate) struct Stores {
     /// Nodes that serve the stores. Empty unless all stores are served and all nodes can move sessions.
@@ -133,7 +133,8 @@ impl SessionMoves {
         .await;
     }
 
-    /// Lets sessions follow their clients to this node without the usual delay, for some time.
+    /// Suspends, for a limited time, the usual delay before a session moves to this node after its client has connected
+    /// here.
     pub(crate) fn hurry(&self) {
         self.state.lock().hurries_until = Some(Instant::now() + IMMEDIATE_MOVES_DURATION);
     }
@@ -223,7 +224,7 @@ impl SessionMoves {
         }
     }
 
-    /// Records that this node could run a bridge.
+    /// Records that a bridge is configured on this node, but that its session is on another node.
     pub(crate) fn want_bridge(&self, client_id: &str) {
         self.state.lock().wanted_bridges.insert(client_id.into());
     }

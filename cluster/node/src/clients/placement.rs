@@ -40,7 +40,9 @@ pub enum PlacementError {
     #[error("this node has not joined the cluster yet")]
     NotAMember,
     /// The client's session moved between nodes at each attempt to find it.
-    #[error("the client is connecting to several nodes at the same time")]
+    #[error(
+        "cannot locate the client's session, because it keeps moving: the client is connecting to several nodes at the same time"
+    )]
     Moving,
 }
 

@@ -66,7 +66,8 @@ impl QueuedClients {
         }
     }
 
-    /// Like [`QueuedClients::keep`], but only until one session store has the messages.
+    /// Keeps a client ID on this node until one session store has received the messages that the client's session has
+    /// queued for it.
     pub fn keep_for(&self, store: u16, client_id: &Arc<str>, publisher: SessionId) {
         if let Some(queue) = self.queues.lock().get_mut(&store) {
             queue.keep(client_id, publisher);
@@ -138,7 +139,7 @@ impl QueuedClients {
         };
         debug_assert!(
             position <= queue.added,
-            "only queued messages are delivered"
+            "the delivered position must not exceed the number of queued messages"
         );
         self.undelivered_count
             .fetch_sub(position - queue.delivered, Ordering::Relaxed);

@@ -211,7 +211,7 @@ pub(crate) fn drop_queues(router: &Router, claims: &Claims) {
     if messages > 0 {
         tracing::warn!(
             messages,
-            "messages queued for nodes of the previous cluster were deleted"
+            "deleted the messages that were queued for other nodes, because this node now creates a new cluster without them"
         );
     }
     let ended = queues.iter().map(|queue| &queue.client_id);

@@ -55,7 +55,7 @@ struct WillState {
     is_stopping: bool,
 }
 
-/// Events of this node's clients.
+/// Methods that are called when clients of this node connect and disconnect.
 impl Wills {
     pub fn new(
         me: NodeId,
@@ -141,7 +141,7 @@ impl Wills {
         self.state.lock().own.withdraw_presence(client_id);
     }
 
-    /// Starts the publication of a disconnect, like [`Wills::due`].
+    /// Starts the publication of a client's disconnect event, which is handled like a will in [`Wills::due`].
     pub fn disconnect_due(
         &self,
         client_id: &Arc<str>,
@@ -207,7 +207,7 @@ impl Wills {
     }
 }
 
-/// Events of the cluster.
+/// Methods that are called when members of the cluster or links change.
 impl Wills {
     /// Handles that the metadata log has marked this process as up.
     pub fn set_up(&self, epoch: Epoch) {

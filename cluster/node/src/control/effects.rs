@@ -16,7 +16,7 @@ use crate::messages::peers::Peers;
 use crate::messages::routing_table::RoutingTable;
 use crate::metadata::proposals::Proposals;
 
-/// Parts of this node that follow the cluster state.
+/// Components of this node that must be updated when the cluster state changes.
 pub(crate) struct Effects {
     pub me: NodeId,
     pub peers: Peers,

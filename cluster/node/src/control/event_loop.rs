@@ -90,7 +90,7 @@ impl Metadata {
     ) -> Self {
         let (me, clock) = (member.node_id(), member.effects.routing.clock);
         let mut peer_info = PeerInfo::new(me, transport.clone(), credentials, clock);
-        // The log may have lost the entries about these members.
+        // A metadata log that is being recovered may lack members, so their addresses are read from the roster file.
         if consensus.awaited_nodes().is_some()
             && let Some(roster) = roster.get()
         {
@@ -270,7 +270,7 @@ impl Metadata {
         match event {
             MetadataEvent::Frame(from, Channel::Control, frame) => {
                 if let Err(error) = self.receive_control(from, &frame, now) {
-                    tracing::warn!(node = %from, %error, "ignoring a cluster control message from another node that cannot be decoded: update the older of the two nodes");
+                    tracing::warn!(node = %from, %error, "cannot decode a cluster control message from another node, ignoring it: update the older of the two nodes");
                 }
             }
             MetadataEvent::Frame(from, _, frame) => self.receive_bulk(from, &frame, now),

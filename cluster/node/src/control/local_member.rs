@@ -196,7 +196,8 @@ impl LocalMember {
                     };
                     return self.lost_members.push(proposal, reply);
                 }
-                // Older clusters can replace a member once this node is up.
+                // The cluster version is too old to replace a lost member while this node is down, so the command is
+                // queued until this node is up.
                 Err(Refusal::RequiresNewerVersion { .. })
                     if matches!(command, Command::Replace { .. }) => {}
                 // A queued command would only be proposed when this node is up, which may depend on that very command.

@@ -7,7 +7,8 @@ use dunlin_time::{ClockSample, Monotonic};
 
 use crate::metadata::lease::{LeaseEnd, MIN_CLOCK_MARGIN};
 
-/// Time between two turns of the metadata thread above which the process counts as stalled, in percent of the lease.
+/// Time between two iterations of the metadata thread's loop above which the process counts as stalled, in percent of
+/// the lease.
 const STALL_THRESHOLD_PERCENT_OF_LEASE: u64 = 40;
 
 #[derive(Default)]

@@ -25,7 +25,9 @@ pub enum ReadyError {
     #[error("{}", Refusal::Removed)]
     Removed,
     /// The metadata log has stopped, because the node is stopping or has failed.
-    #[error("the metadata log has stopped")]
+    #[error(
+        "this node will not accept clients: its metadata log has stopped, because the node is stopping or has failed"
+    )]
     Stopped,
 }
 

@@ -47,7 +47,7 @@ pub(crate) enum ClaimFrame {
         client_id: String,
         ends_session: bool,
     },
-    /// Response to `Contested`: repeats the request, whose client still waits.
+    /// Response to `Contested`: confirms that the client is still waiting, and repeats the claim or the `End` request.
     Insist {
         request: u64,
         as_of: u64,
@@ -111,7 +111,8 @@ pub(crate) enum WillFrame {
         /// Nodes that get a backup after the receiver.
         later_backups: Vec<NodeEpoch>,
     },
-    /// Like `StoreForAdoption`, for the record from which a disconnect event is made.
+    /// Requests that the receiver keep a backup of a connection's presence record, from which it creates the disconnect
+    /// event if the sender fails.
     StorePresence {
         request: StoreRecord,
         sender: NodeEpoch,
@@ -121,7 +122,7 @@ pub(crate) enum WillFrame {
     Stored { id: WillId, epoch: Epoch },
     /// Requests that the receiver delete its backup of a will, if it has one.
     Remove { id: WillId },
-    /// Response to `Remove`.
+    /// Response to `Remove`: the sender no longer has a backup of the will.
     Forgotten { id: WillId },
 }
 

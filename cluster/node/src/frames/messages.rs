@@ -27,18 +27,18 @@ pub(crate) struct BatchHeader {
 const KIND_BATCH: u8 = 1;
 const KIND_CONFIRMED: u8 = 2;
 const KIND_BUSY: u8 = 3;
-/// Since cluster version 4.
+/// First byte of [`MessageFrame::Pause`]. Used since cluster version 4.
 const KIND_PAUSE: u8 = 4;
-/// Since cluster version 4.
+/// First byte of [`MessageFrame::Refuse`]. Used since cluster version 4.
 const KIND_REFUSE: u8 = 5;
-/// Since cluster version 4.
+/// First byte of [`MessageFrame::Members`]. Used since cluster version 4.
 const KIND_MEMBERS: u8 = 6;
-/// Since cluster version 4.
+/// First byte of [`MessageFrame::Usage`]. Used since cluster version 4.
 const KIND_USAGE: u8 = 7;
 const HAS_EXPIRY: u8 = 8;
 const RETAIN: u8 = 4;
 const HAS_SHARED_SUBSCRIPTION: u8 = 16;
-/// Since cluster version 4.
+/// Flag of a message whose encoding includes its provenance. Used since cluster version 4.
 const HAS_PROVENANCE: u8 = 32;
 const RETAINED_ONLY: u8 = 64;
 /// RETAIN flag of a message that the receiver must not retain. Since cluster version 4.
@@ -263,7 +263,8 @@ pub(crate) fn put_message_before_version_4(
     now: WallTime,
     out: &mut Vec<u8>,
 ) {
-    // These nodes retain every message with the RETAIN flag, except those for a shared subscription.
+    // Nodes before cluster version 4 retain every message with the RETAIN flag, except messages for a shared
+    // subscription.
     if message.retain && envelope.shared.is_some() {
         envelope.stamp = Some(0);
     }

@@ -99,7 +99,7 @@ impl NodeCredentials {
         self.secret = Some(secret);
         if authority.certificate() != self.trust.load().newest() {
             tracing::warn!(
-                "the cluster's certificate authority was not made from cluster.secret: once all nodes have the same secret, run \
+                "the cluster's certificate authority is not derived from this node's cluster.secret: once all nodes have the same secret, run \
                  `dunlin cluster rotate-ca`"
             );
             return Ok(None);
@@ -200,7 +200,8 @@ impl NodeCredentials {
     pub(crate) fn renewal_time(&self) -> SystemTime {
         let now = self.cluster_time();
         let identity = self.identity();
-        // With a certificate from 1970, the node would accept every certificate that has ever expired.
+        // A clock that was never set must not be used: with its own certificate dated 1970, the node would accept every
+        // expired certificate.
         if now < ClusterClock::earliest() && identity.valid_until() > ClusterClock::earliest() {
             identity.plausible_time(now)
         } else {
@@ -261,7 +262,9 @@ impl NodeCredentials {
         let trust = self.trust.load_full();
         let is_newest = authority.certificate() == trust.newest();
         if !is_newest && !trust.is_superseded_by(authority.trust()) {
-            return Err(io::Error::other("certificate authority is not trusted"));
+            return Err(io::Error::other(
+                "the certificate authority is not among those that this node trusts",
+            ));
         }
         let _guard = self.saving.lock();
         authority.save(&self.directory)?;

@@ -38,7 +38,8 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// temporary ID. Other nodes parse this text, so it must not change.
 const NEW_NODE_RESPONSE: &str = "in no cluster yet: ";
 
-/// Text after the ID in that response, followed by the number of the node's [`InitialData`]. Missing before 0.3.0.
+/// Text after the temporary ID in [`NEW_NODE_RESPONSE`], followed by the number of the node's [`InitialData`]. Releases
+/// before 0.3.0 don't send it.
 const INITIAL_DATA_PREFIX: &str = ", data ";
 
 /// Data that a node has before it is in a cluster. A node with data creates the cluster, because clients would otherwise
@@ -110,7 +111,7 @@ pub async fn join_or_bootstrap(
         if last_logged.is_none_or(|last_logged: Instant| last_logged.elapsed() > LOG_INTERVAL) {
             let waiting_for = describe_awaited_seeds(&responses);
             let message = "not in a cluster yet, refusing clients until the other nodes in cluster.join respond";
-            // Nodes never start at exactly the same time, so the first message is no warning.
+            // The first wait is not logged as a warning, because nodes never start at exactly the same time.
             if last_logged.replace(Instant::now()).is_none() {
                 tracing::info!(?waiting_for, "{message}");
             } else {

@@ -16,7 +16,7 @@ use crate::metadata::handle::MetadataHandle;
 pub(crate) const RENEWAL_MARGIN: Duration = Duration::from_secs(CERTIFICATE_LIFETIME.as_secs() / 3);
 /// Maximum time between checks whether the node's certificate must be renewed. The clock can change at any time.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// Time in which the other nodes connect and report their clocks.
+/// Time to wait before a renewal of the certificate, so that other nodes can connect and report their clocks.
 const CLOCK_COMPARISON_TIME: Duration = Duration::from_secs(12);
 /// Interval between attempts to renew the node's certificate after a failure.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
@@ -167,7 +167,7 @@ async fn obtain_renewed_identity(
         tracing::info!("renewed the cluster certificate of this node");
         Ok(next)
     } else {
-        Err("no reachable node has the key of the current authority yet".into())
+        Err("no reachable node has the key of the current certificate authority yet".into())
     }
 }
 

@@ -56,7 +56,8 @@ pub fn bootstrap(directory: &Path, nodes: u16) -> io::Result<JoinToken> {
     }
     create_private_directory(directory)?;
     let id = u128::from(random_u64()?) << 64 | u128::from(random_u64()?);
-    // Unlike the certificates of nodes, the authority is not replaced when the clock is set.
+    // If the clock has not been set yet, a plausible date is used. Node certificates are renewed once the clock is
+    // correct, but the certificate authority is not.
     let now = SystemTime::now().max(ClusterClock::earliest());
     let authority = Authority::generate(ClusterId(id), now)?;
     let token = JoinToken::new(authority.cluster(), authority.fingerprint())?;

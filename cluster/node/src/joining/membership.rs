@@ -30,7 +30,7 @@ impl Membership {
         secret: Option<&[u8]>,
     ) -> io::Result<Self> {
         let authority = Authority::load(directory).unwrap_or_else(|error| {
-            tracing::warn!(%error, "cannot read the key of the certificate authority, getting it from cluster.secret or another voter");
+            tracing::warn!(%error, "cannot read the private key of the certificate authority, deriving it from cluster.secret or requesting it from another voter");
             None
         });
         let identity = match Identity::load(directory) {

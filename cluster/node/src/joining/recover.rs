@@ -42,7 +42,8 @@ pub fn saved_state(directory: &Path) -> io::Result<(NodeId, ClusterState)> {
 pub(crate) fn discard_log(directory: &Path, term: u64, others: &Vec<NodeInfo>) -> io::Result<()> {
     // A node without a log and without members would create a new cluster.
     save_members(directory, others)?;
-    // An incarnation is an index of the old log, which the new one may never reach.
+    // The failover record's incarnation is reset, because it is an index of the old log, which the new log may never
+    // reach.
     if let Some(record) = FailoverRecord::load(directory)? {
         let since = Incarnation::default();
         FailoverRecord { since, ..record }.save(directory)?;

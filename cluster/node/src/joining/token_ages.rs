@@ -13,7 +13,8 @@ use crate::metadata::handle::MetadataHandle;
 
 /// Interval between searches for tokens that have outlived [`TOKEN_LIFETIME`].
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
-/// Number of tokens whose age their creator remembers. The metadata log has space for as many.
+/// Maximum number of join tokens whose creation time this process remembers. Equals the limit for tokens in the
+/// metadata log.
 const MAX_REMEMBERED_TOKENS: usize = 1_000;
 
 /// Join tokens that this process has created, each with the time of the cluster and of the boot clock at that moment.

@@ -54,7 +54,8 @@ pub(crate) async fn add_token(
     }
 }
 
-/// Adds the seats of a token, and deletes the tokens that have expired at `now`.
+/// Adds one hash (seat) to the metadata log for each node that a join token admits, and deletes the tokens that have
+/// expired at `now`.
 async fn add_token_seats(
     metadata: &MetadataHandle,
     token: TokenHash,
@@ -110,7 +111,7 @@ pub(crate) fn look_up(
     token: TokenHash,
     now: UnixTime,
 ) -> Result<TokenMatch, TokenError> {
-    // A later expiry shows that a clock is or was wrong, so the age of the token is unknown.
+    // An expiry after `latest` shows that a clock is or was wrong, so the age of such a token is unknown.
     let latest = UnixTime(now.0 + (TOKEN_LIFETIME + MAX_CLOCK_SKEW).as_secs());
     let is_valid = |hash: &TokenHash| {
         state

@@ -70,7 +70,8 @@ struct StoreState {
     /// Time until which other stores are preferred because this one had no connected member. In
     /// milliseconds of [`dunlin_time::Monotonic`], or 0.
     busy_until: AtomicU64,
-    /// The fields of [`MemberCounts`]. Both are 1 until the node announces them.
+    /// Number of connected members. This field and the next one mirror [`MemberCounts`], and are 1 until the node
+    /// announces its counts.
     connected: AtomicU32,
     ready: AtomicU32,
 }
@@ -137,12 +138,13 @@ impl RemoteGroup {
         self.stores.load().len()
     }
 
-    /// Returns the turn of the next message. Session stores with the same preference take turns.
+    /// Returns the round-robin position for the next message and advances it. The position selects among session stores
+    /// with the same preference.
     pub fn next_turn(&self) -> usize {
         self.next.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Returns the turn of the next message without advancing the counter.
+    /// Returns the round-robin position for the next message without advancing it.
     pub fn current_turn(&self) -> usize {
         self.next.load(Ordering::Relaxed)
     }
@@ -272,7 +274,8 @@ impl RemoteGroups {
         Some(position.unwrap_or(turn))
     }
 
-    /// Like [`RemoteGroups::pick_round_robin`], but all nodes pick the same node for a key. `me` is this node.
+    /// Picks the node for a message by its key, so that all nodes pick the same one. The result is like that of
+    /// [`RemoteGroups::pick_round_robin`]. `me` is this node.
     pub fn pick_by_key(
         &self,
         group: &RemoteGroup,

@@ -49,7 +49,7 @@ type Lanes = HashMap<(NodeId, u16), ReceivingLane>;
 
 #[derive(Default)]
 struct ReceivingLane {
-    /// Epoch and number of the last batch with a number.
+    /// Sender's epoch and sequence number of the last received batch that needs a confirmation.
     last: (Epoch, u64),
     publishers: SparsePublishers,
     /// Messages above QoS 0 with very many recipients, which are still being queued. The lane's next confirmation waits

@@ -65,7 +65,7 @@ pub(super) struct Lane {
     node_waiters: AckWaiters,
     /// Whether the next batch needs a confirmation even if no publisher waits for it.
     is_next_numbered: bool,
-    /// Whether a batch without a number was sent after the last batch with a number.
+    /// Whether a batch that needs no confirmation was sent after the last batch that needs one.
     has_unnumbered: bool,
     /// Number that must be [released](Lane::release) before the next batch is sent.
     held_until: u64,
@@ -348,15 +348,15 @@ impl Lane {
         Some((last.header.thread, frame.into()))
     }
 
-    /// Returns whether the node has not confirmed messages for too long. It gets `extra_ticks`
-    /// of [`Lane::missing_confirmation`] more than usual.
+    /// Returns whether the node has not confirmed messages for too long. `extra_ticks` extends the timeout by that many
+    /// calls of [`Lane::missing_confirmation`].
     pub fn is_unresponsive(&self, extra_ticks: usize) -> bool {
         self.ticks_without_confirmation as usize >= TICKS_BEFORE_UNRESPONSIVE as usize + extra_ticks
     }
 
     /// Makes the node count as unresponsive until it confirms a batch.
     pub fn set_unresponsive(&mut self) {
-        // Exceeds any extra time, and leaves room to count further calls.
+        // This count exceeds every timeout in `is_unresponsive`, and can still be incremented without overflow.
         self.ticks_without_confirmation = 1_000_000_000;
     }
 

@@ -150,7 +150,8 @@ fn plan_group(
         {
             return None;
         }
-        // Older nodes don't announce their members.
+        // Before cluster version 4, nodes don't announce how many members they have, so a connected local member gets
+        // the message.
         LocalMembers::Connected(_) if !routing.is_version_4() => return None,
         LocalMembers::Connected(counts) if strategy == ShareStrategy::Local && counts.ready > 0 => {
             return None;

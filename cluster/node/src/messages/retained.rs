@@ -32,7 +32,8 @@ const PAGE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time without a new page of retained messages after which this node accepts clients although
 /// messages may be missing.
 const NO_SOURCE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time after which this node starts to copy although some nodes haven't applied the start of its epoch.
+/// Time after which this node starts to copy retained messages although some nodes haven't applied the start of its
+/// epoch.
 const PRELIMINARY_COPY_DELAY: Duration = Duration::from_secs(1);
 /// Time for which tombstones (records of deleted retained messages) are kept after all nodes have
 /// them, because an older message may still be in transit.
@@ -193,7 +194,8 @@ impl RetainedSync {
         } else if now - *self.unknown_since.get_or_insert(now) < PRELIMINARY_COPY_DELAY {
             return false;
         } else {
-            // A failed node may count as up for longer than this node waits before it accepts clients.
+            // The copy starts without the nodes that lag behind, because marking a failed node as down can take longer
+            // than this node waits before it accepts clients.
             self.is_preliminary = true;
             others.retain(know);
         }

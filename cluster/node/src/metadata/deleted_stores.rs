@@ -14,7 +14,7 @@ const MAX_STORES: usize = 64;
 #[derive(Clone, Debug)]
 pub struct DeletedStore {
     pub store: StoreId,
-    /// Name of the node.
+    /// Name of the removed or replaced node that had the last copy.
     pub node: String,
     /// Number of lost persistent sessions, including declared queues and streams.
     pub sessions: usize,

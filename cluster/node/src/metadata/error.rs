@@ -4,8 +4,8 @@ use std::io;
 
 use dunlin_meta::{DecodeError, NodeInfo};
 
-/// Fix for a node that has lost its identity, or all knowledge of the other members.
-pub(crate) const REJOIN_ADVICE: &str = "put back the file, or let the other nodes take over this node's sessions, and \
+/// Advice in error messages for a node that has lost its identity, or all knowledge of the other members.
+pub(crate) const REJOIN_ADVICE: &str = "restore the file, or let the other nodes take over this node's sessions, and \
      start it with an empty data_dir. Without cluster.secret, first run `dunlin cluster remove` and get a new token. If \
      there are no other nodes, delete only the directory `cluster` in data_dir";
 

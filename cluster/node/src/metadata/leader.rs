@@ -105,7 +105,8 @@ impl LeaderTasks {
                     // The leader needs no revocation, because it is the first to apply its own removal.
                     .filter(|node| *node != me)
                     .collect();
-                // A new leader may not know yet that a member has come up.
+                // A new leader first applies an entry of its own term, because until then it may not know that a member
+                // has come up.
                 if consensus.has_applied_current_term()
                     && self.revocations.revoke(&members, state, now)
                 {
@@ -257,7 +258,7 @@ fn mark_down(
         tracing::warn!(%node, "the disk of a node is too slow, marking the node as down");
     } else {
         let timeout = down_timeout(lease);
-        tracing::warn!(%node, "no contact to node for {timeout:?}, marking it as down");
+        tracing::warn!(%node, "no contact with another node for {timeout:?}, marking it as down");
     }
 }
 

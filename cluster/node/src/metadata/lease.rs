@@ -95,7 +95,7 @@ pub(crate) struct Lease {
 impl Lease {
     pub fn new(configured: Duration) -> Self {
         Lease {
-            // The metadata log contains whole milliseconds.
+            // Rounded down to milliseconds, so that the value can equal the duration in the metadata log.
             configured: Duration::from_millis(configured.as_millis() as u64),
             duration: UNANNOUNCED_LEASE,
             ..Lease::default()
@@ -130,7 +130,7 @@ impl Lease {
             && self.announced_in.replace(epoch) != Some(epoch);
         debug_assert!(
             !is_due || self.duration <= self.configured,
-            "a node shortens its lease before the leader does"
+            "a node must shorten its own lease before it announces the shorter duration to the leader"
         );
         let lease_ms = self.configured.as_millis() as u64;
         is_due.then_some(Command::Lease { lease_ms })

@@ -17,7 +17,7 @@ pub(crate) struct Roster {
     pub me: NodeId,
     /// Index of a log entry that the node has applied.
     pub index: u64,
-    /// Members after that entry, without failover instances.
+    /// Members of the cluster after the log entry at `index`, without failover instances.
     pub members: Vec<NodeInfo>,
 }
 
@@ -46,7 +46,8 @@ impl RosterFile {
         }
     }
 
-    /// Returns `None` for a node that has never caught up with its cluster, or last ran release 0.3.0.
+    /// Returns the saved list of members, or `None` if the node has never caught up with its cluster, or last ran
+    /// release 0.3.0.
     pub fn get(&self) -> Option<&Roster> {
         self.roster.as_ref()
     }
@@ -57,7 +58,7 @@ impl RosterFile {
             .is_some_and(|roster| roster.members.iter().all(|node| node.id == roster.me))
     }
 
-    /// Saves the members of a current state if they have changed.
+    /// Saves the cluster's members if they have changed. `state` must be up to date with the leader's log.
     pub fn update(&mut self, me: NodeId, state: &ClusterState) {
         let index = state.last_applied();
         let Some(cluster) = state.cluster().filter(|_| index != self.compared_at) else {

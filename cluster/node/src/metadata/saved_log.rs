@@ -35,7 +35,7 @@ impl SavedLog {
     ) -> io::Result<Self> {
         let mark = OutdatedMark(&*disk);
         let end = LogEnd::examine(&*disk)?;
-        // Release 0.3.0 writes neither a roster nor an end mark.
+        // A missing end mark only indicates a loss if there is a roster, because release 0.3.0 writes neither of them.
         let lacks_end_mark = roster.get().is_some() && end.marked.is_none();
         let is_copied = end.is_copied && end.position > 0;
         let is_lost = end.state == EndState::Lost;
@@ -67,7 +67,7 @@ impl SavedLog {
         }
         let recovery_reason = if mark.exists()? {
             tracing::warn!(
-                "the metadata log is damaged, incomplete or a copy, recovering it; this node keeps its sessions"
+                "the metadata log is damaged, incomplete or a copy of the original files, recovering it; this node keeps its sessions"
             );
             Some(RecoveryReason::Loss)
         } else {

@@ -97,8 +97,8 @@ enum Rank {
     Lost,
 }
 
-/// Leaves out the voters that are down if the others would be no majority. A voter can fail after a removal was decided, and
-/// the cluster would then stop as soon as the leaving node has lost its vote.
+/// Removes the voters that are down from the candidates if the remaining candidates would not be a majority. A voter
+/// can fail after a removal was decided, and the cluster would then stop as soon as the leaving node has lost its vote.
 fn exclude_down_voters_if_no_majority(candidates: &mut Vec<Candidate<'_>>) {
     let is_down = |candidate: &Candidate<'_>| matches!(candidate.rank, Rank::Down | Rank::Lost);
     let down = candidates.iter().filter(|candidate| is_down(candidate));

@@ -300,7 +300,7 @@ pub(crate) mod tests {
             let parts = builder
                 .build(TransportInbox::new(), log)
                 .expect("a complete node");
-            // Requests for a view would wait for the metadata thread.
+            // The test runs no metadata thread, so requests for a view would wait forever unless its state is dropped.
             drop(parts.metadata);
             let follower = parts.node;
             assert_eq!(follower.store_id(), None);
@@ -328,7 +328,7 @@ pub(crate) mod tests {
         }
     }
 
-    /// The sender would acknowledge messages that no session has got.
+    /// If the node confirmed a batch, the sender would acknowledge messages that no session has received.
     #[tokio::test(start_paused = true)]
     async fn a_node_confirms_no_batch_while_it_checks_its_store() {
         for checks_store in [false, true] {

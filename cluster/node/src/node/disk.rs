@@ -37,7 +37,7 @@ impl Node {
         };
         if frame.introduced_in() <= self.routing.version() {
             for peer in self.peers() {
-                // The next report replaces a lost one.
+                // Errors are ignored, because the next report of the disk's state replaces a lost one.
                 let _ = self
                     .transport
                     .send(peer.node, Channel::Control, 0, encode(&frame));

@@ -85,7 +85,7 @@ impl MessageHandler {
     /// on a message path.
     fn receive(&self, from: NodeId, frame: &[u8], path: Option<OnPath<'_>>) {
         if let Err(error) = self.try_receive(from, frame, path) {
-            tracing::warn!(node = %from, %error, "dropping client messages from another node that cannot be decoded: update the older of the two nodes");
+            tracing::warn!(node = %from, %error, "cannot decode client messages from another node, dropping them: update the older of the two nodes");
         }
     }
 

@@ -62,7 +62,8 @@ impl ports::Cluster for Node {
     fn message_queued(&self, destination: ports::OfflineDestination, publisher: SessionId) {
         let store = destination.store_id;
         self.claims.queued.message_queued(store, publisher);
-        // Messages for shared subscriptions have no order, and some are queued for nodes that respond.
+        // The link need not hold back newer messages behind one for a shared subscription: such messages have no order,
+        // and are sometimes queued although their node responds.
         let is_shared = matches!(destination.recipients, Recipients::GroupMember(_));
         if destination.qos == Qos::AtLeastOnce && !is_shared {
             self.routing.links.message_queued(store);

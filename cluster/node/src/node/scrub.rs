@@ -49,7 +49,7 @@ impl MetadataScrubber<'_> {
         scrub.repaired.extend(result.recv().map_err(stopping)??);
         scrub.repaired.extend(repair_files(self.credentials)?);
         for entry in fs::read_dir(directory)? {
-            // A file can be replaced meanwhile.
+            // Errors are ignored, because a file can be replaced while the directory is listed.
             if let Ok(file) = entry?.metadata()
                 && file.is_file()
             {
@@ -95,7 +95,7 @@ impl MetadataScrubber<'_> {
 pub(super) fn repair_at_start(credentials: &NodeCredentials) {
     match repair_files(credentials) {
         Ok(mut files) => {
-            // Release 0.3.0 has no copies.
+            // Release 0.3.0 writes no `.copy` files, so creating one is not reported as a repair.
             files.retain(|name| !name.ends_with(".copy"));
             if !files.is_empty() {
                 tracing::warn!(?files, "repaired damaged files in the cluster directory");

@@ -188,7 +188,7 @@ fn disk_and_configuration_problems(health: ClusterHealth<'_>) -> Vec<ClusterProb
         }
         if !error.is_empty() {
             let text = format!(
-                "{name} has rejected its configuration and keeps the previous one, with which it only restarts if it has \
+                "{name} has rejected its configuration and keeps the previous one. It can only restart with \
                  --fallback-config. Correct this error: {error}"
             );
             problems.push(problem(ClusterProblemKind::Configuration, name, text));

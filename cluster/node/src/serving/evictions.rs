@@ -134,7 +134,7 @@ async fn end_session(
             sleep(QUEUED_MESSAGES_INTERVAL).await;
         }
     };
-    // If messages remain, the response to the other node says so.
+    // After a timeout, the response tells the other node that messages of the client are still queued here.
     let _ = timeout(QUEUED_MESSAGES_TIMEOUT, delivered).await;
     if is_persistent || eviction.is_forced {
         // The end of the session must be on disk. Otherwise, the session could reappear after a

@@ -41,7 +41,7 @@ impl SessionLocator for HoldingSessionLocator {
                 let located = self.0.locate(request).await;
                 let is_temporary = match located {
                     Ok(_) => false,
-                    // A node that is up either responds again or is marked as down.
+                    // An unreachable node is worth waiting for: it soon either responds again or is marked as down.
                     Err(LocateError::Unreachable(..)) => true,
                     // The session can move in either direction while the client waits for it.
                     Err(_) => {

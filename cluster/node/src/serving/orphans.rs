@@ -11,9 +11,10 @@ use tokio::time::{sleep, timeout};
 use crate::clients::requests::{ClaimOutcome, Contest};
 use crate::node::Node;
 
-/// Pause after each page of states. It keeps the cost independent of the number of clients.
+/// Pause after each page of presence states that is scanned. It makes the CPU load independent of the number of
+/// clients.
 const PAGE_INTERVAL: Duration = Duration::from_millis(250);
-/// Time for the claim of a client ID. Afterwards, the client is left to the next pass.
+/// Timeout for claiming a client ID. After a timeout, the client is checked again in the next scan.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Publishes disconnect events for clients that are reported as online although no node owns their ID. Never returns.

@@ -11,14 +11,14 @@ use crate::node::Node;
 /// Interval between checks how many queued messages other nodes have acknowledged.
 const TICK: Duration = Duration::from_millis(50);
 
-/// Follows the progress of the queues for other nodes. Never returns.
+/// Releases the client IDs of clients whose queued messages other nodes have acknowledged. Never returns.
 pub(super) async fn release_delivered_clients(node: Arc<Node>, router: Arc<Router>) {
     let queued = &node.claims().queued;
     loop {
         queued.wait_for_undelivered().await;
         sleep(TICK).await;
         for (store, added) in queued.undelivered() {
-            // Messages that are added in the meantime only make the position too low.
+            // Messages that are queued during the count only make the delivered position below too low, which is safe.
             let Ok(Some(waiting)) = timeout(TICK, count_waiting(&router, store)).await else {
                 continue;
             };

@@ -148,10 +148,12 @@ struct ClientDescription {
     /// Whether the sender waits for [`CONFIRMATION`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     confirm: bool,
-    /// See [`PreAuthenticated::relay_id`]. Releases before 0.3.0 ignore it.
+    /// Number that identifies the relay, if the relaying node can take over the connection
+    /// ([`PreAuthenticated::relay_id`]). Releases before 0.3.0 ignore it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     relay: Option<u64>,
-    /// See [`PreAuthenticated::tenant`]. Since cluster version 4.
+    /// Tenant that the relaying node has chosen for the client ([`PreAuthenticated::tenant`]). Sent since cluster
+    /// version 4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     tenant: Option<String>,
 }
@@ -209,7 +211,11 @@ impl ClientDescription {
                     Some((*permission, filter.as_str()))
                 })
                 .collect();
-            GrantedRules::new(rules.ok_or("unknown permission")?).map_err(|error| error.to_string())
+            GrantedRules::new(
+                rules
+                    .ok_or("the description of a relayed client contains an unknown permission")?,
+            )
+            .map_err(|error| error.to_string())
         });
         let grant = Grant {
             username: self.username,

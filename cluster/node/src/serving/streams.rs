@@ -83,6 +83,6 @@ fn read_descriptions(
 fn log_failure(error: &str) {
     tracing::warn!(
         error,
-        "cannot accept a stream from another node, which carries a relayed client, queued messages, a replica or an API request"
+        "cannot accept a stream from another node (for a relayed client, queued messages, a replica or an API request), closing the stream"
     );
 }

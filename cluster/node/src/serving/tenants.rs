@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use crate::frames::messages::encode_usage;
 use crate::node::Node;
 
-/// Interval at which changes are reported.
+/// Interval at which changes of the tenants' usage are reported to other nodes.
 const REPORT_INTERVAL: Duration = Duration::from_millis(100);
 /// Number of intervals after which all reports are repeated, because they expire and may be lost.
 const INTERVALS_PER_FULL_REPORT: u32 = 10;
@@ -19,7 +19,7 @@ const INTERVALS_PER_FULL_REPORT: u32 = 10;
 const INTERVALS_PER_REPORT_EXTENSION: u32 = 5;
 const MAX_TENANTS_PER_FRAME: usize = 256;
 
-/// Reports the usage on this node. Never returns.
+/// Periodically reports the tenants' usage on this node to the other nodes. Never returns.
 pub(super) async fn report_usage(node: Arc<Node>, router: Arc<Router>) {
     let mut reported = BTreeMap::<Box<str>, TenantUsage>::new();
     for round in (0..INTERVALS_PER_FULL_REPORT).cycle() {

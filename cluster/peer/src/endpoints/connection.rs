@@ -79,7 +79,7 @@ pub(crate) fn max_buffered_bytes(number: u8) -> usize {
     match number {
         BULK_CONNECTION => 16 << 20,
         CONTROL_CONNECTION => 4 << 20,
-        // Nodes that request a certificate may not be members yet, so they get little memory.
+        // Nodes that request a certificate may not be members yet, so their connections get only a small buffer.
         REGISTRATION_CONNECTION => 64 << 10,
         _ => 8 << 20,
     }

@@ -26,8 +26,8 @@ const SHORT_HEADER: u8 = 0x40;
 /// If all test packets together take longer than this, the timers of this process are late, so this node is overloaded.
 const MAX_DIAGNOSIS_TIME: Duration = Duration::from_secs(3);
 
-const OVERLOADED_PEER: &str = "packets from another port are answered: the node is overloaded, or the network drops \
-                               packets from the port of cluster.address";
+const OVERLOADED_PEER: &str = "the node answers test packets from another local port, so it is overloaded, or the \
+                               network drops packets from the port of cluster.address";
 const NO_RESPONSE: &str =
     "is the machine up and not overloaded, and does the network let UDP through to that port?";
 
@@ -51,14 +51,14 @@ async fn find_cause(address: SocketAddr) -> io::Result<&'static str> {
     }
     let small = connect(address).await?;
     let is_small_answered = is_answered(&small, SMALL_BYTES).await?;
-    // A peer that was only slow has also answered the earlier, large packets by now.
+    // The large packets are checked again, because a peer that was merely slow has answered them by now.
     if is_small_answered && is_answered(&large, LARGE_BYTES).await? {
         return Ok(OVERLOADED_PEER);
     }
     Ok(if start.elapsed() > MAX_DIAGNOSIS_TIME {
         "this node is overloaded: check its CPUs"
     } else if is_small_answered {
-        "small packets are answered: the network drops UDP packets of 1,200 bytes. It has to carry at least 1,280"
+        "only small test packets are answered, so the network drops UDP packets of 1,200 bytes: it needs an MTU of at least 1,280 bytes"
     } else {
         NO_RESPONSE
     })

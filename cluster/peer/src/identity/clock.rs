@@ -57,7 +57,7 @@ impl ClusterClock {
     }
 }
 
-/// Converts the time of a TLS handshake.
+/// Converts the time that rustls passes to a certificate verifier to a [`SystemTime`].
 pub(crate) fn system_time(time: UnixTime) -> SystemTime {
     SystemTime::UNIX_EPOCH + Duration::from_secs(time.as_secs())
 }

@@ -35,7 +35,7 @@ impl TrustBundle {
             1..=MAX_CERTIFICATES => Ok(TrustBundle(certificates)),
             0 => Err(io::Error::other("no CA certificate")),
             _ => Err(io::Error::other(
-                "too many CAs were replaced: wait until the oldest one is no longer trusted",
+                "too many replaced certificate authorities are still trusted: wait until the overlap period of the oldest one has ended",
             )),
         }
     }

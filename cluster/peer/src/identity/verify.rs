@@ -48,11 +48,13 @@ pub(crate) enum CertificateRefusal {
     )]
     OutdatedToken,
     /// The certificate has expired.
-    #[error("peer's certificate has expired; any voter renews it")]
+    #[error(
+        "peer's certificate has expired; the peer renews it automatically once it reaches a voter"
+    )]
     Expired,
     /// The member that this node has asked for a certificate has an expired certificate itself.
     #[error(
-        "peer's certificate has expired by the clock of this node: check the clock, and that cluster.join contains a voter"
+        "peer's certificate has expired by the clock of this node: check this node's clock, and make sure that cluster.join lists a voter"
     )]
     ExpiredIssuer,
     /// The node was removed from the cluster.
@@ -62,7 +64,7 @@ pub(crate) enum CertificateRefusal {
     #[error("peer is not a member of the cluster")]
     NotAMember,
     /// The certificate belongs to another node than expected at this address.
-    #[error("found node {found} instead of node {expected}")]
+    #[error("the address belongs to another node: found node {found} instead of node {expected}")]
     OtherNode {
         /// Node that has the certificate.
         found: NodeId,

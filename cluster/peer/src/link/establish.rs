@@ -144,7 +144,7 @@ async fn accept_link(
     };
     let collected = tokio::select! {
         collected = timeout(COMPLETION_TIMEOUT, collect) => {
-            collected.unwrap_or_else(|_| Err("peer did not complete the link".into()))
+            collected.unwrap_or_else(|_| Err("peer did not open all connections of the link in time".into()))
         }
         _ = control_connection.closed() => Err(LinkError::from_connection(&control_connection)),
     };

@@ -132,9 +132,9 @@ impl Peer {
         if !progress.addresses.is_empty() && !progress.logged_errors.contains(&entry) {
             let (node, addresses) = (self.node, &progress.addresses);
             if is_warning {
-                tracing::warn!(%node, ?addresses, error = %reason, "cannot establish a connection with node, retrying");
+                tracing::warn!(%node, ?addresses, error = %reason, "cannot connect to another cluster node, retrying");
             } else {
-                tracing::info!(%node, ?addresses, error = %reason, "no connection with node yet, retrying");
+                tracing::info!(%node, ?addresses, error = %reason, "not connected to another cluster node yet, retrying");
             }
             progress.logged_errors.truncate(MAX_LOGGED_ERRORS - 1);
             progress.logged_errors.push_front(entry);

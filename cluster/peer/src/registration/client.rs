@@ -51,13 +51,15 @@ pub enum RegistrationError {
         reason: String,
     },
     /// The member did not respond in time.
-    #[error("{member}: peer did not respond in time")]
+    #[error("{member}: peer did not respond to the certificate request in time")]
     TimedOut {
         /// Address of the member.
         member: String,
     },
     /// The member sent a response that this version of Dunlin cannot use.
-    #[error("{member}: peer sent a response that {reason}: compare the versions of the two nodes")]
+    #[error(
+        "{member}: invalid response to the certificate request ({reason}): check that both nodes run compatible versions"
+    )]
     InvalidResponse {
         /// Address of the member.
         member: String,
@@ -197,8 +199,8 @@ async fn request_certificate(
         reason,
     })?;
     let identity = Identity::new(key, issued.certificate, issued.trust);
-    let identity =
-        identity.map_err(|error| invalid(format!("has a wrong certificate ({error})")))?;
+    let identity = identity
+        .map_err(|error| invalid(format!("the issued certificate is unusable: {error}")))?;
     Ok((identity, issued.answer))
 }
 

@@ -25,29 +25,28 @@ pub(crate) const MAX_REQUEST_BYTES: usize = 64 << 10;
 /// Maximum size of an encoded response to a certificate request in bytes.
 pub(crate) const MAX_RESPONSE_BYTES: usize = 4 << 20;
 
-/// Reason why a received message is invalid. `Display` continues a sentence that starts with the name of
-/// the message.
+/// Reason why a received certificate request or its response is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum InvalidMessage {
     /// The message has another version of the format than this release supports.
-    #[error("has the unknown format {0}, only {VERSION} is supported")]
+    #[error("the message has the unknown format {0}, but only format {VERSION} is supported")]
     UnknownVersion(u8),
-    #[error("is too long")]
+    #[error("the message is too long")]
     TooLong,
     /// The message ends within a frame.
-    #[error("is incomplete")]
+    #[error("the message is incomplete")]
     Incomplete,
     /// The message has more or fewer frames than it should.
-    #[error("has a wrong number of parts")]
+    #[error("the message has the wrong number of frames")]
     WrongFrameCount,
     /// The sender has no certificate and sent no secret of a join token.
-    #[error("has no join token")]
+    #[error("the sender has neither a certificate nor a join token")]
     NoToken,
     /// The frame for the public key contains something else.
-    #[error("has no valid key")]
+    #[error("the message contains no valid public key")]
     InvalidKey,
     /// The response has no CA certificates, or too many.
-    #[error("has no valid list of CA certificates")]
+    #[error("the message contains no CA certificates, or too many")]
     InvalidTrust,
 }
 

@@ -15,11 +15,11 @@ use crate::registration::messages::{
 
 /// Time limits for the steps of a certificate request. The requesting node waits 15 seconds in total.
 pub(crate) struct TimeLimits {
-    /// For receiving the request. Disconnects callers that send nothing.
+    /// Time limit for receiving the request, which disconnects callers that send nothing.
     pub receive: Duration,
-    /// For the decision about the request, for which the member may have to contact other nodes.
+    /// Time limit for deciding about the request, for which the member may have to contact other nodes.
     pub issue: Duration,
-    /// For sending the response. Disconnects callers that read nothing.
+    /// Time limit for sending the response, which disconnects callers that read nothing.
     pub respond: Duration,
 }
 
@@ -39,10 +39,10 @@ pub(crate) enum ServeError {
     #[error("peer sent no certificate request in time")]
     RequestTimedOut,
     /// The connection ended before the request was complete.
-    #[error("incomplete certificate request: {0}")]
+    #[error("the connection ended before the certificate request was complete: {0}")]
     RequestAborted(String),
     /// The caller sent an invalid request, and was told so.
-    #[error("the certificate request {0}: compare the versions of the two nodes")]
+    #[error("invalid certificate request ({0}): check that both nodes run compatible versions")]
     InvalidRequest(InvalidMessage),
     /// The [`CertificateIssuer`] refused the request, and the caller was told this reason.
     #[error("{0}")]

@@ -30,7 +30,7 @@ pub struct Published {
     pub qos: Qos,
     pub publisher: SessionIndex,
     pub published_at: u64,
-    /// Simulated time of `published_at`.
+    /// Simulated time at which the message was first sent. `published_at` is the same moment as an event number.
     pub first_sent_at: SimTime,
     pub retain: Retain,
     /// When the broker acknowledged the message. `None` if it hasn't.
@@ -95,7 +95,8 @@ pub struct Subscription {
     pub requested_at: u64,
     /// When the broker acknowledged the subscription. `None` if it hasn't.
     pub acknowledged_at: Option<u64>,
-    /// Simulated time of `acknowledged_at`.
+    /// Simulated time at which the broker acknowledged the subscription. `acknowledged_at` is the same moment as an
+    /// event number.
     pub active_at: SimTime,
 }
 

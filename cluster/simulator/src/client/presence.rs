@@ -12,7 +12,7 @@ pub struct PresenceEvent {
 }
 
 impl PresenceEvent {
-    /// Returns `None` if the payload is that of another message.
+    /// Decodes a presence event or state. Returns `None` if the payload is another kind of message.
     pub fn decode(payload: &[u8]) -> Option<Self> {
         let record: PresenceRecord = serde_json::from_slice(payload).ok()?;
         Some(PresenceEvent {

@@ -125,7 +125,7 @@ fn duplicates_from_failed_relays(
     );
     let end = connection.end.map(|end| end.at);
     let connecting_until = connection.accepted_at.or(end).unwrap_or(SimTime::MAX);
-    // A relay only fails if a node or link does so after the attempt has begun.
+    // A relay can only have failed if a node or a link has failed since the connection attempt began.
     let mut faults = incidents.during(connection.opened_at, connecting_until);
     if !faults.any(|it| it.start > connection.opened_at) {
         return 0;

@@ -42,7 +42,7 @@ impl FeedLog {
                     "job {number} was acknowledged, but is neither finished nor a dead letter"
                 )));
             }
-            // Faults can make any job fail again and again.
+            // In a run with faults, any job may become a dead letter, because each of its deliveries can fail.
             let is_expected = if job.is_poison {
                 letters == 1 || letters > 1 && job.may_be_repeated
             } else {

@@ -94,7 +94,7 @@ impl Transport for SimulatedTransport {
     }
 
     fn send_on_path(&self, to: NodeId, path: MessagePath, frame: Bytes) -> Result<(), SendError> {
-        // Streams 0 and 1 are the shared connections.
+        // Message paths use the streams from 2 on, because streams 0 and 1 are the connections that all threads share.
         let stream = match path {
             MessagePath::Large => 2,
             MessagePath::Worker(number) => 3 + number as u8,

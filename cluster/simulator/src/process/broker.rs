@@ -47,7 +47,7 @@ const PRESENCE_LIFETIME: Duration = Duration::from_secs(7 * 24 * 3_600);
 /// Approximate memory use of a message without padding.
 const MESSAGE_BYTES: usize = 100;
 
-/// Sizes with which a page has messages of several keys and tenants.
+/// Pager sizes that are large enough for one page to contain messages of several keys and tenants.
 const MEDIUM_PAGES: PagerOptions = PagerOptions {
     memory_bytes: 8 << 10,
     queue_bytes: 1 << 10,

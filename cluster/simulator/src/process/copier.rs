@@ -37,7 +37,8 @@ pub async fn run(broker: Rc<Broker>, record: FailoverRecord) -> io::Result<Exit>
     };
     let (machine, node) = (broker.machine.clone(), broker.node.clone());
     let accept = move |stream, client: PreAuthenticated| {
-        // Other nodes repeat their other requests when this node is ready.
+        // Only replication streams are served. Other streams are dropped, and their senders try again when this node is
+        // ready.
         if *client.listener == *REPLICATION_LISTENER {
             spawn_local(receive_replica(
                 machine.clone(),

@@ -5,7 +5,8 @@ use std::time::Duration;
 use dunlin_log::{DiskSample, SLOW_OPERATION, StallDetector};
 use dunlin_node::Node;
 
-/// The shortest lease, so that stalls are frequent.
+/// Tolerance of the detector for stalled disks. It equals the shortest simulated lease, so that stalls are detected
+/// often.
 const STALL_THRESHOLD: Duration = Duration::from_secs(3);
 
 pub struct DiskWatch {

@@ -16,7 +16,7 @@ use super::broker::{Broker, Role};
 /// Pause between passes. It is long enough that other faults can occur before a pass has found the damage.
 const PAUSE: Duration = Duration::from_secs(8);
 
-/// Runs a pass now, and again after each pause.
+/// Checks the logs on this machine for damage, and repeats the check after each [`PAUSE`].
 pub async fn run(broker: Rc<Broker>) {
     loop {
         if broker.role == Role::Node {

@@ -156,7 +156,7 @@ async fn wait_for_failover(broker: &Broker) {
     pending().await
 }
 
-/// Starts the tasks that only matter with wrong clocks and damaged files.
+/// Starts the tasks that protect against wrong clocks and damaged files: saving the time, and scrubbing.
 fn spawn_hardware_fault_tasks(broker: &Rc<Broker>) {
     if let Some(store) = &broker.store {
         spawn_local(clock::save(broker.clocks.get(), store.clone()));

@@ -39,10 +39,10 @@ enum UsageMetric {
     StateBytes,
 }
 
-/// Value of each figure of each tenant on one node.
+/// Value of each usage metric of each tenant on one node.
 type UsageMetrics = BTreeMap<(String, UsageMetric), u64>;
 
-/// Amount by which a figure exceeds the real size.
+/// Amount by which a usage metric in a tenant's account exceeds the real size.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Difference {
     node: NodeIndex,

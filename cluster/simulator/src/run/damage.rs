@@ -183,7 +183,7 @@ fn has_other_copy(cluster: &Cluster, voters: usize, machine: MachineIndex, log: 
     let holders = holders(cluster, log);
     let others = holders.iter().filter(|holder| **holder != machine);
     match log {
-        // The other voters must be a majority.
+        // The voters without the damaged machine must still be a majority.
         LogId::Metadata => voters >= 3 && others.count() >= 2,
         // A machine that replaces a lost one may be the owner of a store before it has the data.
         LogId::Store(_) => {
@@ -309,7 +309,8 @@ impl FilePosition {
             },
             DamageKind::ZeroedBlock => FileDamage::Zeroed(block),
             DamageKind::MisplacedBlock => {
-                // Data of the same file is the hardest to recognize, because its batches have the right tag.
+                // The misplaced block comes from the same file, which is the hardest case to detect, because its
+                // batches have the tag that the reader expects.
                 let mut source = self.block(rng.below(self.content.len() as u64), size).start;
                 if source == block.start {
                     source += SECTOR_BYTES;

@@ -36,7 +36,7 @@ const SLOW_READERS: [(&str, Role, bool); 1] = [("reader-slow", Role::SlowReader,
 /// Padding of jobs in runs with little memory for feeds. The last two exceed the batch of a reader.
 const PADDING_BYTES: [usize; 6] = [0, 0, 500, 500, 3_000, LARGE_JOB_BYTES];
 
-/// Size that exceeds the smallest share of a queue.
+/// Size of a job that exceeds the smallest amount of memory that a queue can be assigned.
 const LARGE_JOB_BYTES: usize = 10_000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -73,7 +73,8 @@ pub fn is_repaired(cluster: &Cluster, log: LogId) -> bool {
         .iter()
         .filter(|state| state.damaged.contains(&log));
     let mut copies = damaged.filter_map(|state| copy_on(cluster, state.machine.index, log));
-    // Only a comparison shows that a copy was rolled back.
+    // At least two current copies are required, because a rolled-back copy can only be detected by comparing it with
+    // another one.
     holders(cluster, log).len() > 1
         && check(cluster, log).is_ok()
         && copies.all(|disk| verify(disk.snapshot()).is_ok())

@@ -159,7 +159,8 @@ impl World {
             MachineLossEffect::Fatal => return false,
             // `damage` still counts the vote and the copies of the node that is being removed, so it may be too optimistic.
             _ if self.leaving.is_some() => return false,
-            // Nothing is acknowledged without a current replica, so the outdated one lacks nothing.
+            // With `min_copies` above 1, a store acknowledges nothing without a current replica, so the outdated
+            // replica lacks no acknowledged data.
             MachineLossEffect::ChangesSince(_)
                 if self.cluster.environment.settings.replication.min_copies > 1 => {}
             MachineLossEffect::ChangesSince(degraded_at) => {

@@ -131,7 +131,8 @@ impl Claims {
         ends_session: bool,
     ) -> Replies {
         let mut requests = self.requests.lock();
-        // The request number may stem from an earlier process of this node.
+        // The client ID is compared as well as the request number, because an earlier process of this node may have
+        // used the same number.
         let claimed = (!ends_session).then_some(&*client_id);
         let pending = requests
             .get(request)

@@ -21,7 +21,8 @@ pub(super) struct BackupNodes {
     /// Epoch of this process, or `None` while it is not up.
     own_epoch: Option<Epoch>,
     peers: BTreeMap<NodeId, Candidate>,
-    /// Whether all nodes can confirm backups. Until then, no backup nodes are chosen here.
+    /// Whether the cluster version lets all nodes confirm backups of wills. While it doesn't, this type chooses no
+    /// backup nodes.
     pub are_confirming: bool,
     /// Whether all nodes can read [`WillFrame::StoreForAdoption`].
     pub are_version_4: bool,

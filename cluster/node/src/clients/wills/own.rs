@@ -196,7 +196,8 @@ impl OwnWills {
         entry.backups = backups;
         entry.update_backups(&self.nodes);
         self.wills.insert(id, entry);
-        // `retry` sends the requests in portions, because all wills of a failed node are adopted at once.
+        // All wills of a failed node are adopted at once, so the requests to their backup nodes are left to `retry`,
+        // which sends a limited number per tick.
         self.unconfirmed.insert(id, self.tick);
         self.hold_client_id(id);
         self.send_event(WillEvent::Due(DueWill {
@@ -279,7 +280,7 @@ impl OwnWills {
     pub fn update_backups(&mut self) {
         for (id, will) in &mut self.wills {
             if will.update_backups(&self.nodes) {
-                // `retry` sends the requests, in portions.
+                // The requests to the backup nodes are left to `retry`, which sends a limited number per tick.
                 self.unconfirmed.insert(*id, self.tick);
             }
         }

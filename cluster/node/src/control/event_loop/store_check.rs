@@ -7,7 +7,8 @@ use dunlin_meta::{Command, MemberStatus, Proposal};
 use super::Metadata;
 use crate::metadata::lease::CONFIGURABLE_SINCE_VERSION;
 
-/// Time after which the node ends the epoch of its previous process. A shorter check thus starts no failover.
+/// Time after which a node that is still checking its store ends the epoch of its previous process. A check that
+/// completes earlier therefore causes no failover.
 const EPOCH_END_DELAY: Duration = Duration::from_secs(1);
 
 impl Metadata {
@@ -30,7 +31,7 @@ impl Metadata {
         }
     }
 
-    /// Ends the check of the store.
+    /// Records that the check of the session store is complete, so that this node may be marked as up.
     pub(super) fn come_up(&mut self) {
         self.member.proposals.checks_store = false;
         self.member.effects.routing.links.set_lacks_store(false);

@@ -16,7 +16,8 @@ pub(super) fn conflicts_with_committed_entries(raft: &Raft<Entries>, message: &M
     let has_other_term = |index, term| {
         index <= log.committed && log.term(index).is_ok_and(|own| own != 0 && own != term)
     };
-    // Both histories can have had a leader in the same term.
+    // Two diverged logs can each have had a leader in the same term, so entries with equal terms are also compared by
+    // content.
     let has_other_content = |entry: &Entry| {
         raft.store().entry(entry.index).is_some_and(|own| {
             let is_proposal = own.get_entry_type() == EntryType::EntryNormal;

@@ -73,8 +73,8 @@ struct CampaignOrder {
 }
 
 impl CampaignOrder {
-    /// Returns `None` for a learner and for the leader. The order changes with each term, so that a voter with a bad link
-    /// doesn't always come first.
+    /// Returns this node's position in the order in which voters campaign, or `None` for a learner and for the leader.
+    /// The order changes with each term, so that a voter with a bad link doesn't always come first.
     fn of(raw: &RawNode<Entries>) -> Option<CampaignOrder> {
         let (raft, voters) = (&raw.raft, raw.store().conf().get_voters());
         let others = voters.iter().filter(|voter| **voter != raft.leader_id);

@@ -200,7 +200,7 @@ pub(super) fn read_hard_state(input: &mut Reader<'_>) -> Result<HardState, Decod
     })
 }
 
-/// Converts IDs of the `raft` crate.
+/// Converts the node IDs of the `raft` crate to [`NodeId`]s.
 pub(super) fn nodes(ids: &[u64]) -> Vec<NodeId> {
     let ids = ids.iter().copied();
     ids.filter_map(NonZeroU64::new).map(NodeId).collect()

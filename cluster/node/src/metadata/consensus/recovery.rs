@@ -21,7 +21,7 @@ use crate::frames::control::{ControlFrame, LogStatus};
 
 /// Ticks between requests for the status of the other logs.
 const STATUS_REQUEST_INTERVAL_TICKS: u64 = 5;
-/// Ticks after which [`RecoveryReason::TornWrite`] ends without the other nodes.
+/// Ticks after which a recovery because of [`RecoveryReason::TornWrite`] ends even if other nodes have not responded.
 const TORN_WRITE_TIMEOUT_TICKS: u64 = 50;
 
 /// Reason why a log may lack something that its node has confirmed.
@@ -33,7 +33,7 @@ pub(crate) enum RecoveryReason {
     Loss,
 }
 
-/// State of a node with a [`RecoveryReason`].
+/// State of a node that recovers its Raft log, because the log may lack entries or votes that the node has confirmed.
 pub(super) struct Recovery {
     pub reason: RecoveryReason,
     /// Random number that distinguishes the requests of this recovery from all others.
@@ -86,7 +86,8 @@ impl Recovery {
             }
         }
         if !self.may_campaign(raft) && raft.election_elapsed >= ELECTION_TICKS {
-            // Forgets a silent leader, and restarts the election timeout before it ends.
+            // This node may not campaign yet. Becoming a follower again forgets the unresponsive leader, and restarts
+            // the election timeout before it expires.
             let term = raft.term;
             raft.become_follower(term, INVALID_ID);
         }
@@ -112,7 +113,8 @@ impl Recovery {
         self.may_elect((raft.raft_log.last_term(), raft.raft_log.last_index()))
     }
 
-    /// Takes note of a message, and returns whether Raft may handle it.
+    /// Updates the recovery with what a Raft message shows about its sender, and returns whether Raft may handle the
+    /// message.
     pub fn should_handle_message(
         &mut self,
         raft: &mut Raft<Entries>,
@@ -121,7 +123,8 @@ impl Recovery {
     ) -> bool {
         match message.get_msg_type() {
             MessageType::MsgRequestPreVote => {
-                // Nodes of release 0.3.0 report their logs only in this way.
+                // Nodes of release 0.3.0 send no `LogStatus`, so the end of their log is taken from their pre-vote
+                // request.
                 self.logs.entry(from).or_insert(LogStatus {
                     term: message.term.saturating_sub(1),
                     last_term: message.log_term,

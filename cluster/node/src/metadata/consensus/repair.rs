@@ -18,9 +18,10 @@ impl Consensus {
         self.members = members;
     }
 
-    /// Restricts this node until it has caught up with a leader.
+    /// Starts the recovery of the Raft log, which restricts this node's votes and campaigns until it has caught up with
+    /// a leader.
     pub fn begin_recovery(&mut self, reason: RecoveryReason) {
-        // Responses to earlier requests must not count.
+        // A new request ID makes this node ignore responses to its earlier requests for the commit index.
         let id = mix(self.catch_up.id().wrapping_add(1));
         self.catch_up = CatchUp::new(id);
         self.recovery = Some(Recovery::new(reason, !id, self.members.clone()));
@@ -58,7 +59,8 @@ impl Consensus {
     pub fn campaign_as_learner(&mut self) {
         let raft = &self.raw.raft;
         let is_restricted = |recovery: &Recovery| !recovery.may_campaign(raft);
-        // A slow voter may still be saving its vote.
+        // A running campaign is not restarted before the election timeout, because a slow voter may still be saving its
+        // vote.
         let awaits_vote =
             raft.state == StateRole::Candidate && raft.election_elapsed < super::ELECTION_TICKS;
         if self.is_learner() && !awaits_vote && !self.recovery.as_ref().is_some_and(is_restricted) {

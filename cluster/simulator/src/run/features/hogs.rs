@@ -26,10 +26,11 @@ const TENANT_TOPICS: [&str; 4] = ["abandoned", "task", "log", "live"];
 /// Client IDs of the abandoned sessions outside the tenants.
 const ABANDONED_CLIENT_IDS: [&str; 3] = ["abandoned-0", "abandoned-1", "abandoned-2"];
 
-/// Number in all messages. No other client uses it.
+/// Message number in the payload of all messages that fill the budget. No other client uses it.
 const MESSAGE_NUMBER: u64 = u64::MAX;
 
-/// Use that a store may reach. It exceeds the budget by messages that other nodes have already acknowledged.
+/// Maximum disk use of a store in bytes. It is above the budget, because a store must still accept messages that other
+/// nodes have already acknowledged.
 const MAX_USED_BYTES: u64 = 2 * DISK_BUDGET_BYTES;
 
 pub struct BudgetFillingClients {

@@ -18,7 +18,8 @@ use crate::session_stores::{Loss, Rollback};
 use crate::time::SimTime;
 use crate::violation::{Violation, ViolationKind};
 
-/// Number and padding of the tasks. In the queue and the stream together, they take less than half of the quota.
+/// Maximum number of published tasks. With their padding, the copies in the queue and the stream together use less than
+/// half of the quota.
 const MAX_TASKS: usize = 60;
 const PADDING_BYTES: usize = 200;
 

@@ -39,7 +39,8 @@ impl Workload for Removals {
                 .cluster
                 .log(|| format!("operator removes node {machine}"));
             world.leaving = Some(machine);
-            // An earlier planned stop is no longer the only event.
+            // The checks of a planned stop only apply while it is the only event in the cluster, so the removal ends
+            // them.
             world.cluster.planned_stop = None;
         }
         self.reconnect(world, rng);

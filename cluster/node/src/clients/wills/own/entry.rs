@@ -28,7 +28,7 @@ pub(super) enum Stage {
 pub(in crate::clients::wills) enum Milestone {
     /// No node has a will of an ended connection.
     Removed,
-    /// In addition to `Removed`, the will of the current connection is on its backup nodes.
+    /// No node has a will of an ended connection, and the backup nodes have stored the will of the current connection.
     Accepted,
 }
 
@@ -100,7 +100,8 @@ impl OwnWill {
             self.backups.reserve_exact(1);
             self.backups.push(node);
             has_changed = true;
-            // The earlier backup nodes learn of the new one before it gets the will, if they are reachable.
+            // Resetting `confirmed` sends the will to the reachable existing backup nodes again, so that they learn of
+            // the new backup node before it gets the will.
             if nodes.are_version_4 {
                 self.confirmed = 0;
             }
@@ -166,7 +167,7 @@ impl OwnWill {
         self.holders += usize::from(is_new_holder);
         debug_assert!(
             self.confirmed <= self.holders,
-            "a node that has confirmed a will has it"
+            "every backup node that has confirmed a will must count as a holder of the will"
         );
         is_next || is_new_holder
     }
