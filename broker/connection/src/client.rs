@@ -104,7 +104,7 @@ impl Client {
 
     /// Keeps the state of the rate limits for the client's next connection.
     pub fn remember_rates(&self, recent: &RecentRates, now: Monotonic) {
-        if let Some((buckets, has_assigned_id)) = self.rates.to_remember() {
+        if let Some((buckets, has_assigned_id)) = self.rates.buckets_for_next_connection() {
             let key = rate_key(&self.session, &self.permissions, has_assigned_id);
             recent.remember(key, buckets, now);
         }

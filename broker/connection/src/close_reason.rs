@@ -23,7 +23,7 @@ pub(crate) enum CloseReason {
 
 impl From<Failure> for CloseReason {
     fn from(failure: Failure) -> Self {
-        CloseReason::Failed(name_setting(failure))
+        CloseReason::Failed(add_setting_name(failure))
     }
 }
 
@@ -109,7 +109,7 @@ pub(crate) fn limit_counter(reason: ReasonCode) -> Option<Counter> {
 
 /// Adds the name of the responsible setting to a failure of the MQTT state machine, which only knows the limit's value.
 #[cold]
-pub(crate) fn name_setting(failure: Failure) -> Failure {
+pub(crate) fn add_setting_name(failure: Failure) -> Failure {
     let setting = match failure.reason {
         ReasonCode::QosNotSupported => "the listener's max_qos",
         ReasonCode::RetainNotSupported => "the listener's retain_available",

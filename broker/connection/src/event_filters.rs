@@ -81,7 +81,7 @@ impl EventRules for EventFilters {
             .map(MountPoint::of_tenant)
             .unwrap_or_default();
         let mut messages = Vec::new();
-        for derived in entry.call(&client, event) {
+        for derived in entry.call_filters(&client, event) {
             let topic = mount_point.add_prefix(&derived.topic);
             let mut checked = entry.check_limits(&derived, &topic);
             if derived.retain && !derived.payload.is_empty() && self.exceeds_quota(&topic) {
@@ -119,7 +119,7 @@ impl ListenerFilters {
     }
 
     /// Returns the messages that the plugins derive. The plugin host counts and logs their failures.
-    fn call(&self, client: &Principal, event: &Message) -> Vec<DerivedMessage> {
+    fn call_filters(&self, client: &Principal, event: &Message) -> Vec<DerivedMessage> {
         let event = event.parts();
         let Ok(topic) = TopicName::new(tenant::local(event.topic)) else {
             return Vec::new();

@@ -34,7 +34,7 @@ use derived::DerivedMessages;
 use derived_publish::DerivedPublish;
 use diagnostics::{sample, trace_stored, trace_undelivered};
 use large_fan_out::UnfinishedPublish;
-use refusal::{Received, close_without_ack, refuse};
+use refusal::{UnansweredPublish, close_without_ack, refuse};
 
 /// Reason String for a message that no subscriber can take.
 const QUEUES_FULL: &str = "the queues of all subscribers are full (limits.queued_messages, \
@@ -50,7 +50,7 @@ pub(crate) struct Publisher {
 
 /// Data that only a few messages have: provenance and derived messages.
 #[derive(Default)]
-struct Extras<'a> {
+struct ProvenanceAndDerived<'a> {
     /// Encoded provenance, if another node has accepted the message.
     provenance: &'a [u8],
     derived: Option<DerivedMessages>,
@@ -82,7 +82,7 @@ impl Publisher {
             is_repeated,
         } = incoming;
         if is_repeated && let Some(pubrec) = acknowledgement {
-            return repeated::answer(
+            return repeated::derive_and_acknowledge(
                 &mut self.back_pressure,
                 client,
                 turn,
@@ -129,7 +129,7 @@ impl Publisher {
         turn.messages.received_bytes += publish.payload.len() as u64;
         client.rates.charge_messages(1, turn.now.monotonic);
         // A closure, so that only the rare paths build the value.
-        let received = || Received {
+        let received = || UnansweredPublish {
             topic,
             publish,
             acknowledgement,
@@ -153,7 +153,7 @@ impl Publisher {
             turn,
             topic,
             publish,
-            Extras::default(),
+            ProvenanceAndDerived::default(),
             acknowledgement,
         );
         if let Err(refusal) = dispatched {
@@ -168,9 +168,9 @@ impl Publisher {
         &mut self,
         client: &mut Client,
         turn: &mut Turn<'_, '_>,
-        received: Received<'_>,
+        received: UnansweredPublish<'_>,
     ) -> Result<bool, CloseReason> {
-        let Received {
+        let UnansweredPublish {
             topic,
             publish,
             acknowledgement,
@@ -179,7 +179,7 @@ impl Publisher {
             .apply_filters(turn, topic, publish)
             .and_then(|changed| {
                 let changed = changed.unwrap_or_default();
-                let extras = Extras {
+                let extras = ProvenanceAndDerived {
                     derived: DerivedMessages::new(
                         changed.derived,
                         publish.properties,
@@ -211,7 +211,7 @@ impl Publisher {
         &mut self,
         client: &mut Client,
         turn: &mut Turn<'_, '_>,
-        received: Received<'_>,
+        received: UnansweredPublish<'_>,
     ) -> Result<(), CloseReason> {
         let Some((own, others)) = ProvenanceProperties::split(received.publish.properties) else {
             let failure = Failure::new(
@@ -227,7 +227,7 @@ impl Publisher {
             properties,
             ..*received.publish
         };
-        let extras = Extras {
+        let extras = ProvenanceAndDerived {
             provenance: &provenance,
             derived: None,
         };
@@ -244,7 +244,7 @@ impl Publisher {
                 client,
                 turn,
                 refusal,
-                Received {
+                UnansweredPublish {
                     publish,
                     ..received
                 },
@@ -261,10 +261,10 @@ impl Publisher {
         turn: &mut Turn<'_, '_>,
         topic: TopicName<'_>,
         publish: &Publish<'_>,
-        Extras {
+        ProvenanceAndDerived {
             provenance,
             derived,
-        }: Extras<'_>,
+        }: ProvenanceAndDerived<'_>,
         acknowledgement: Option<Acknowledgement>,
     ) -> Result<(), PublishRefusal> {
         let worker = turn.worker;

@@ -92,12 +92,12 @@ impl TokenBucket {
 
     /// Returns the time at which the debt is repaid or, without one, at which the last refused request can succeed.
     pub fn blocked_until(&self) -> Option<Monotonic> {
-        self.time_of(if self.is_in_debt() { 0 } else { self.wanted })
+        self.time_when_tokens_reach(if self.is_in_debt() { 0 } else { self.wanted })
     }
 
     /// Returns the time at which the bucket is full, or `None` if it was full at the last refill.
     pub fn full_at(&self) -> Option<Monotonic> {
-        self.time_of(capacity(self.limit))
+        self.time_when_tokens_reach(capacity(self.limit))
     }
 
     /// Returns the bucket without a waiting request and the tokens that were saved up for it.
@@ -109,7 +109,7 @@ impl TokenBucket {
         }
     }
 
-    fn time_of(&self, tokens: i64) -> Option<Monotonic> {
+    fn time_when_tokens_reach(&self, tokens: i64) -> Option<Monotonic> {
         (self.tokens < tokens).then(|| {
             let missing = tokens.abs_diff(self.tokens);
             let wait = missing.div_ceil(u64::from(self.limit.per_second.get()));

@@ -111,11 +111,11 @@ impl Subscriber {
             client.install_read_permissions(CheckScope::All);
             let until = whole_seconds(turn.now.monotonic).saturating_add(RECHECK_SECONDS);
             self.recheck_until = NonZeroU32::new(until);
-            feeds::review(client, worker, Start::Earliest);
+            feeds::reconcile_consumers(client, worker, Start::Earliest);
         }
         let check_all = self.recheck_until.is_some();
         if self.wait.take_if(|_| self.wait_until <= turn.now.monotonic) == Some(Wait::Release) {
-            releases::give_up(client, worker);
+            releases::stop_waiting_for_pubcomp(client, worker);
         }
         let waits_for_node =
             output.accepts_messages() && self.refusals.must_wait(client, output, turn);
@@ -146,7 +146,7 @@ impl Subscriber {
             self.send_batch(client, output, turn, &mut batch, check_all);
             if !batch.is_empty() {
                 client.session.put_back(batch.drain(..));
-                if self.wait.is_none() && releases::is_answer_uncertain(client) {
+                if self.wait.is_none() && releases::may_never_get_pubcomp(client) {
                     self.wait_until = turn.now.monotonic + releases::TIMEOUT;
                     self.wait = Some(Wait::Release);
                 }

@@ -45,8 +45,8 @@ impl WillAccess for WillRules {
         let Some(owner) = self.resolve(owner) else {
             return true;
         };
-        let ban = self.ban(&owner.principal, now);
-        let Some(cause) = ban.or_else(|| owner.denial(will, plugin_time)) else {
+        let ban = self.ban_reason(&owner.principal, now);
+        let Some(cause) = ban.or_else(|| owner.denial_reason(will, plugin_time)) else {
             return true;
         };
         counters.add(Counter::PublishesDenied, 1);
@@ -109,7 +109,7 @@ impl WillRules {
     }
 
     /// Returns why an operator has banned a client or its user.
-    fn ban(&self, client: &Principal, now: WallTime) -> Option<String> {
+    fn ban_reason(&self, client: &Principal, now: WallTime) -> Option<String> {
         let bans = self.admissions.bans();
         let of_user = |user: &str| bans.reason(|| BanTarget::User(user.into()), now);
         let of_client = bans.reason(|| BanTarget::Client(client.client_id().into()), now);
@@ -124,7 +124,7 @@ impl WillRules {
 
 impl Owner {
     /// Returns why the client's listener no longer permits a will.
-    fn denial(&self, will: &Will, plugin_time: &mut PluginTime) -> Option<String> {
+    fn denial_reason(&self, will: &Will, plugin_time: &mut PluginTime) -> Option<String> {
         let (policy, client) = (self.listener.as_ref()?.access.load(), &self.principal);
         if policy.login_status(self.login, client.username(), self.is_local) != LoginStatus::Valid
             || !policy

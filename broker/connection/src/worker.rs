@@ -146,9 +146,9 @@ impl Worker {
         let worker = self.clone();
         tokio::task::spawn_local(async move { worker.close_budget.run().await });
         let worker = self.clone();
-        tokio::task::spawn_local(async move { worker.plugins.run_regular().await });
+        tokio::task::spawn_local(async move { worker.plugins.serve_clients_within_limit().await });
         let worker = self.clone();
-        tokio::task::spawn_local(async move { worker.plugins.run_spare().await });
+        tokio::task::spawn_local(async move { worker.plugins.serve_clients_over_limit().await });
         let worker = self.clone();
         tokio::task::spawn_local(async move { worker.write_batch.run().await });
         let worker = self.clone();

@@ -72,12 +72,12 @@ impl Address {
     }
 
     /// Returns whether two addresses read the same topics of the same stream, from any start.
-    pub fn reads_same(&self, other: &Address) -> bool {
+    pub fn reads_same_topics(&self, other: &Address) -> bool {
         self.id.kind() == FeedKind::Stream && self.id == other.id && self.filter == other.filter
     }
 
     /// Returns whether a subscription can be an address behind some mount point.
-    pub fn may_be(subscription: &SubscriptionBuf) -> bool {
+    pub fn may_be_address(subscription: &SubscriptionBuf) -> bool {
         let text = subscription.as_str();
         text.starts_with("$share/") || text.contains("$queue/") || text.contains("$stream/")
     }

@@ -70,7 +70,7 @@ impl Annotator {
     fn copy(&mut self, message: &Message, added: &[(&str, u64)]) -> Message {
         self.properties.clear();
         if !message.forwarded().is_empty() {
-            let kept = without(message, |name| {
+            let kept = properties_without(message, |name| {
                 added.iter().any(|(added_name, _)| *added_name == name)
             });
             self.properties
@@ -97,7 +97,10 @@ impl Annotator {
 }
 
 /// Returns the properties of a message without some User Properties.
-pub(crate) fn without(message: &Message, is_removed: impl Fn(&str) -> bool) -> PropertiesBuf {
+pub(crate) fn properties_without(
+    message: &Message,
+    is_removed: impl Fn(&str) -> bool,
+) -> PropertiesBuf {
     let mut kept = PropertiesBuf::new();
     for property in message.properties().iter() {
         if !matches!(property, Property::UserProperty(name, _) if is_removed(name)) {

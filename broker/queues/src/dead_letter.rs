@@ -3,7 +3,7 @@
 use dunlin_codec::{Properties, PropertiesBuf, Property, Qos};
 use dunlin_session::{Message, MessageParts, Provenance};
 
-use crate::annotation::without;
+use crate::annotation::properties_without;
 use crate::link::Item;
 use crate::management::DeadLetter;
 
@@ -83,7 +83,7 @@ pub(crate) fn describe(item: &Item) -> DeadLetter {
 }
 
 fn original_properties(message: &Message) -> PropertiesBuf {
-    without(message, |name| name.starts_with(PREFIX))
+    properties_without(message, |name| name.starts_with(PREFIX))
 }
 
 fn copy(message: &Message, properties: Properties<'_>, provenance: &[u8]) -> Message {

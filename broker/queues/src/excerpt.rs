@@ -38,17 +38,17 @@ impl Reader {
     /// # Errors
     /// The disk has failed, or the session has ended. Its messages may then continue on another node.
     pub async fn part(&self, range: Range<u64>, max_bytes: usize) -> io::Result<Part> {
-        self.part_in_turn(range, max_bytes, &self.memory.reads)
+        self.read_part_with_permit(range, max_bytes, &self.memory.reads)
             .await
     }
 
     /// Like [`Reader::part`], for an index of last values.
     pub async fn part_for_index(&self, range: Range<u64>) -> io::Result<Part> {
-        self.part_in_turn(range, usize::MAX, &self.memory.index_reads)
+        self.read_part_with_permit(range, usize::MAX, &self.memory.index_reads)
             .await
     }
 
-    async fn part_in_turn(
+    async fn read_part_with_permit(
         &self,
         range: Range<u64>,
         max_bytes: usize,

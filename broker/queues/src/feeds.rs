@@ -112,7 +112,7 @@ impl Feeds {
     }
 
     /// Returns the feeds that are known to take a topic.
-    pub fn taking(&self, topic: TopicName<'_>) -> Vec<FeedId> {
+    pub fn feeds_subscribed_to(&self, topic: TopicName<'_>) -> Vec<FeedId> {
         let confirmed = self.0.confirmed.borrow();
         let takes = |filter: &SubscriptionBuf| filter.as_subscription().filter.matches(topic);
         let taking = confirmed
@@ -139,7 +139,7 @@ impl Feeds {
         let is_hosted = self.0.send_to_host(&id, peer);
         if is_hosted {
             let (mut offers, answers) = link.into_parts();
-            remote::carry(router, stream, &mut offers, &answers).await;
+            remote::forward_frames(router, stream, &mut offers, &answers).await;
         }
     }
 
@@ -165,7 +165,7 @@ impl Feeds {
 
     /// Drops the messages of a queue that no consumer has, and returns their number.
     pub async fn purge(&self, id: &FeedId) -> Result<u64, ManageError> {
-        self.count(id, Command::Purge).await
+        self.execute_and_count(id, Command::Purge).await
     }
 
     /// Deletes a feed that is no longer declared, and returns the number of its messages and dead letters.
@@ -173,7 +173,7 @@ impl Feeds {
         // The host's node may not have applied the removal of the definition yet.
         let deadline = Instant::now() + STATUS_TIMEOUT;
         loop {
-            match self.count(id, Command::Delete).await {
+            match self.execute_and_count(id, Command::Delete).await {
                 Err(ManageError::Declared | ManageError::Unavailable)
                     if Instant::now() < deadline =>
                 {
@@ -203,7 +203,8 @@ impl Feeds {
         id: &FeedId,
         selection: Selection,
     ) -> Result<u64, ManageError> {
-        self.count(id, Command::RetryDeadLetters(selection)).await
+        self.execute_and_count(id, Command::RetryDeadLetters(selection))
+            .await
     }
 
     /// Drops dead letters, and returns their number.
@@ -212,12 +213,14 @@ impl Feeds {
         id: &FeedId,
         selection: Selection,
     ) -> Result<u64, ManageError> {
-        self.count(id, Command::DeleteDeadLetters(selection)).await
+        self.execute_and_count(id, Command::DeleteDeadLetters(selection))
+            .await
     }
 
     /// Deletes the messages and dead letters of a tenant, and returns their number. All nodes must have cluster version 5.
     pub async fn delete_tenant(&self, id: &FeedId, tenant: &str) -> Result<u64, ManageError> {
-        self.count(id, Command::DeleteTenant(tenant.into())).await
+        self.execute_and_count(id, Command::DeleteTenant(tenant.into()))
+            .await
     }
 
     /// Starts to read the messages that a stream has now. No access rules apply.
@@ -239,7 +242,7 @@ impl Feeds {
         }
     }
 
-    async fn count(&self, id: &FeedId, command: Command) -> Result<u64, ManageError> {
+    async fn execute_and_count(&self, id: &FeedId, command: Command) -> Result<u64, ManageError> {
         // Without this, the command would wait a long time for a node that is down.
         self.status(id).await?;
         match self.execute(id, command, COMMAND_TIMEOUT).await? {

@@ -63,7 +63,7 @@ enum Engine {
 }
 
 /// Reason why a host stops.
-enum Ending {
+enum StopReason {
     /// A new host is needed.
     Outdated,
     /// Another node asks for the session.
@@ -127,17 +127,17 @@ pub(crate) async fn run<P: Placement>(context: Rc<HostContext<P>>, id: FeedId) {
         let host = Host::open(&context, &id).await;
         let ending = host.serve(links, MOVE_BACKOFF * lost).await;
         // The next host takes over the inbox, so that the feed doesn't vanish for operators while its definition changes.
-        if !matches!(ending, Ending::Outdated) {
+        if !matches!(ending, StopReason::Outdated) {
             inbox = None;
         }
         placement.unclaim(&client_id);
         match ending {
-            Ending::Outdated => {}
-            Ending::Wanted => {
+            StopReason::Outdated => {}
+            StopReason::Wanted => {
                 stopped_at = Some(Instant::now());
                 placement.wait_until_moved(&client_id).await;
             }
-            Ending::Deleted(requester) => {
+            StopReason::Deleted(requester) => {
                 let mut is_deleted = true;
                 for client_id in dead_letters.iter().chain([&client_id]) {
                     is_deleted = end_session(&context, client_id).await;
@@ -218,7 +218,11 @@ impl<P: Placement> Host<P> {
     }
 
     /// Serves links until the host must stop. A request to move the feed is not honored before the time `stay` has passed.
-    async fn serve(self: Rc<Self>, links: &mut UnboundedReceiver<Peer>, stay: Duration) -> Ending {
+    async fn serve(
+        self: Rc<Self>,
+        links: &mut UnboundedReceiver<Peer>,
+        stay: Duration,
+    ) -> StopReason {
         let mut tasks = JoinSet::new();
         let client_id = self.id.client_id();
         // The engine has its own task, because it is woken much more often than the rest.
@@ -234,7 +238,7 @@ impl<P: Placement> Host<P> {
                 match peer.request {
                     Request::Manage(Command::Delete) if self.definition().is_none() => {
                         let status = self.status();
-                        return Ending::Deleted(Some((
+                        return StopReason::Deleted(Some((
                             peer,
                             status.messages + status.dead_letters,
                         )));
@@ -245,7 +249,7 @@ impl<P: Placement> Host<P> {
                     _ => drop(tasks.spawn_local(self.clone().serve_link(peer))),
                 }
             }
-            Ending::Outdated
+            StopReason::Outdated
         };
         let wanted = async {
             sleep(stay).await;
@@ -254,7 +258,7 @@ impl<P: Placement> Host<P> {
         let ending = tokio::select! {
             biased;
             ending = self.follow_definition() => ending,
-            () = wanted => Ending::Wanted,
+            () = wanted => StopReason::Wanted,
             ending = accept => ending,
         };
         // The engine must have returned its messages to the session before another one starts.
@@ -287,7 +291,7 @@ impl<P: Placement> Host<P> {
     }
 
     /// Applies the definition and its changes, until a new host is needed or the feed is deleted.
-    async fn follow_definition(&self) -> Ending {
+    async fn follow_definition(&self) -> StopReason {
         let mut declared = self.context.feeds.0.declared.subscribe();
         let mut applied = None;
         let Some(key) = self.definition().map(|definition| key_of(&definition)) else {
@@ -310,11 +314,11 @@ impl<P: Placement> Host<P> {
             }
             let _ = timeout(4 * CHECK_INTERVAL, declared.changed()).await;
         }
-        Ending::Outdated
+        StopReason::Outdated
     }
 
     /// Keeps the messages of a feed without a definition, because the definition may have been removed by mistake.
-    async fn keep_undeclared(&self) -> Ending {
+    async fn keep_undeclared(&self) -> StopReason {
         let mut declared = self.context.feeds.0.declared.subscribe();
         let mut is_logged = false;
         while self.definition().is_none() && !self.session.has_ended() {
@@ -326,7 +330,7 @@ impl<P: Placement> Host<P> {
                     ..
                 } = self.status();
                 if messages + dead_letters == 0 {
-                    return Ending::Deleted(None);
+                    return StopReason::Deleted(None);
                 }
                 if !is_logged {
                     is_logged = true;
@@ -342,7 +346,7 @@ impl<P: Placement> Host<P> {
             }
             let _ = timeout(4 * CHECK_INTERVAL, declared.changed()).await;
         }
-        Ending::Outdated
+        StopReason::Outdated
     }
 
     async fn set_topics(&self, topics: &[SubscriptionBuf]) {

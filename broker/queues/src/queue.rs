@@ -118,7 +118,7 @@ impl Queue {
             _ => None,
         };
         self.dead_letters.session().set_limits(dead_letter_limits);
-        self.change(|state| {
+        self.update_state(|state| {
             state.schedule.settings = settings.clone();
             state.is_declared = true;
             state.limited_for = None;
@@ -147,7 +147,7 @@ impl Queue {
     /// Serves a consumer until it leaves.
     pub async fn serve(&self, mut peer: Peer, consumer: Consumer, window: u16) {
         let router = self.session.router();
-        let id = self.change(|state| {
+        let id = self.update_state(|state| {
             let id = state.schedule.join(consumer.clone(), window);
             state.window.join(id, &consumer);
             state.links.insert(id, peer.offers.clone());
@@ -158,34 +158,40 @@ impl Queue {
             || router.is_shutting_down() || !router.may_serve(router.now().monotonic);
         let departure = loop {
             match peer.answer().await {
-                Some(Answer::Settled(outcomes)) => self.change(|State { schedule, .. }| {
-                    let now = router.now().monotonic;
-                    for (number, outcome) in outcomes {
-                        if outcome != Outcome::Lost || !is_node_closing() {
-                            schedule.settle(id, number, outcome, now);
+                Some(Answer::Settled(outcomes)) => {
+                    self.update_state(|State { schedule, .. }| {
+                        let now = router.now().monotonic;
+                        for (number, outcome) in outcomes {
+                            if outcome != Outcome::Lost || !is_node_closing() {
+                                schedule.settle(id, number, outcome, now);
+                            }
                         }
-                    }
-                }),
-                Some(Answer::Permitted) => self.change(|state| state.schedule.permit(id)),
-                Some(Answer::Stop) => self.change(|state| state.schedule.stop(id)),
+                    })
+                }
+                Some(Answer::Permitted) => {
+                    self.update_state(|state| state.schedule.forget_unreadable(id))
+                }
+                Some(Answer::Stop) => self.update_state(|state| state.schedule.stop(id)),
                 Some(Answer::Next | Answer::Rewind(_)) => {}
                 Some(Answer::Renew(from)) => {
-                    self.change(|state| state.schedule.renew(id, from, router.now().monotonic));
+                    self.update_state(|state| {
+                        state.schedule.renew(id, from, router.now().monotonic)
+                    });
                 }
                 Some(Answer::Leave) | None if is_node_closing() => break Departure::EndedByNode,
                 Some(Answer::Leave) => break Departure::Left,
                 None => break Departure::LinkLost,
             }
         };
-        self.change(|state| state.schedule.leave(id, departure, router.now().monotonic));
-        self.change(|state| state.links.remove(&id));
-        self.change(|state| state.window.leave(id));
+        self.update_state(|state| state.schedule.leave(id, departure, router.now().monotonic));
+        self.update_state(|state| state.links.remove(&id));
+        self.update_state(|state| state.window.leave(id));
     }
 
     /// Drops the messages that have left the session and that no consumer has, and returns their number.
     pub fn purge_schedule(&self) -> u64 {
-        let purged = self.change(|state| state.schedule.drop_waiting(|_| true));
-        self.change(|state| self.record_effects(state));
+        let purged = self.update_state(|state| state.schedule.drop_waiting(|_| true));
+        self.update_state(|state| self.record_effects(state));
         self.session.counters().add(Counter::DroppedPurged, purged);
         purged
     }
@@ -193,7 +199,7 @@ impl Queue {
     /// Drops the messages of a tenant that are in memory, and its dead letters. Returns their number.
     pub async fn delete_tenant(&self, name: &str) -> Result<u64, ManageError> {
         let is_own = |message: &Message| tenant::of(message.topic()) == Some(name);
-        let dropped = self.change(|state| {
+        let dropped = self.update_state(|state| {
             self.schedule_all(state, self.session.router().now(), Waker::noop());
             let dropped = state.schedule.drop_all(is_own);
             self.record_effects(state);
@@ -222,7 +228,7 @@ impl Queue {
             .min();
         status.is_full = router.queue_limits(own).are_reached(own.usage());
         status.is_blocked = state.window.is_blocked();
-        status.retrying = schedule.jobs.paused() as u64;
+        status.retrying = schedule.jobs.paused_count() as u64;
         status.dead_letters = dead.queue_len() as u64;
         status.consumers = schedule.describe_consumers();
         status.totals = schedule.totals;
@@ -230,7 +236,7 @@ impl Queue {
     }
 
     /// Changes the state, and makes [`Queue::run`] react.
-    fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
+    fn update_state<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         let state = &mut *self.state.borrow_mut();
         if let Some(waker) = state.waker.take() {
             waker.wake();
@@ -331,11 +337,11 @@ impl Queue {
     /// Returns messages to the backlog if the queue has far more in memory than its share. Returns whether any messages were
     /// moved.
     fn free_memory(&self, state: &mut State, now: Now, waker: &Waker) -> bool {
-        let Some(surplus) = state.window.surplus(&state.schedule, now.monotonic) else {
+        let Some(surplus) = state.window.surplus_bytes(&state.schedule, now.monotonic) else {
             return false;
         };
         self.schedule_all(state, now, waker);
-        let messages = state.schedule.give_back(surplus);
+        let messages = state.schedule.remove_newest_undelivered(surplus);
         if messages.is_empty() {
             return false;
         }

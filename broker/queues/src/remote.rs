@@ -26,7 +26,7 @@ const FRAMING: Framing = Framing {
 };
 
 /// Sends the frames of `outgoing`, and passes received ones to `incoming`, until the stream or the link ends.
-pub(crate) async fn carry<Out: Frame, In: Frame>(
+pub(crate) async fn forward_frames<Out: Frame, In: Frame>(
     router: &Router,
     stream: impl AsyncRead + AsyncWrite + Unpin,
     outgoing: &mut Receiver<Out>,

@@ -12,7 +12,7 @@ use time::format_description::well_known::Rfc3339;
 pub const START_PROPERTY: &str = "stream-offset";
 
 /// Numbers that count as microseconds since 1970: from 1973 on. Others are offsets, or times in another unit.
-const TIMES_US: Range<u64> = 10_u64.pow(14)..10_u64.pow(17);
+const TIMESTAMP_RANGE_US: Range<u64> = 10_u64.pow(14)..10_u64.pow(17);
 
 /// Start that a client asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,7 +84,7 @@ impl FromStr for Start {
 /// Returns microseconds since 1970. A date stands for its beginning in UTC.
 fn parse_time(text: &str) -> Option<u64> {
     if let Ok(number) = text.parse() {
-        return (number == 0 || TIMES_US.contains(&number)).then_some(number);
+        return (number == 0 || TIMESTAMP_RANGE_US.contains(&number)).then_some(number);
     }
     let parse = |text: &str| OffsetDateTime::parse(text, &Rfc3339).ok();
     let time = parse(text).or_else(|| parse(&format!("{text}T00:00:00Z")))?;

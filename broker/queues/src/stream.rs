@@ -35,7 +35,7 @@ use crate::link::{Consumer, Item, Offer, Opened, Peer, TopicMatcher};
 use crate::management::{ConsumerStatus, FeedStatus, Totals};
 
 /// Number of non-matching messages after which a reader with a filter is sent its new position.
-const MAX_UNREPORTED: u64 = 4096;
+const MAX_UNREPORTED_MESSAGES: u64 = 4096;
 
 /// Time for which the index of last values is kept without readers that need it.
 const INDEX_LIFETIME: Duration = Duration::from_secs(10);
@@ -281,7 +281,10 @@ impl Stream {
                 .needed
                 .filter(|bytes| *bytes > memory.next_batch_bytes());
             let has_caught_up = reported < opened.end && next >= opened.end;
-            if !batch.items.is_empty() || has_caught_up || next - reported >= MAX_UNREPORTED {
+            if !batch.items.is_empty()
+                || has_caught_up
+                || next - reported >= MAX_UNREPORTED_MESSAGES
+            {
                 let charged = if reservation.is_some() {
                     0
                 } else {

@@ -169,7 +169,7 @@ async fn notify_consumers(router: &Router) {
             && router
                 .subscriptions_of(&session)
                 .iter()
-                .any(Address::may_be)
+                .any(Address::may_be_address)
         {
             consumers.push(session);
         }
@@ -217,7 +217,7 @@ async fn route_to_host<P: Placement>(context: Rc<HostContext<P>>, id: FeedId, mu
                 std::io::Result::Ok(stream)
             };
             if let Ok(Ok(stream)) = timeout(CONNECT_TIMEOUT, connect).await {
-                remote::carry(router, stream, &mut peer.answers, &peer.offers).await;
+                remote::forward_frames(router, stream, &mut peer.answers, &peer.offers).await;
                 // Pause, because consumers open a new link as soon as this one ends.
                 return sleep(RETRY_INTERVAL).await;
             }

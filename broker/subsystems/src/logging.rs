@@ -44,7 +44,7 @@ pub struct LogHandle {
 impl LogHandle {
     /// Sets the minimum level of the log lines that are written.
     pub fn set_level(&self, level: LogLevel) {
-        *self.log.level.lock() = filter(level);
+        *self.log.level.lock() = level_filter(level);
         tracing_core::callsite::rebuild_interest_cache();
     }
 
@@ -107,21 +107,24 @@ impl Subscriber for LogSubscriber {
 /// The log file cannot be opened, or the thread that writes the log cannot be started.
 pub fn start(logging: &LoggingConfig, instance: Option<&str>) -> Result<LogHandle, LogError> {
     let reopen = Arc::new(AtomicBool::new(false));
-    let lines = lines(&logging.destination, &reopen)?;
+    let lines = open_log_destination(&logging.destination, &reopen)?;
     let format = LineFormat {
         format: logging.format,
         timestamps: logging.timestamps,
     };
     let (writer, instance) = (lines.clone(), instance.map(str::to_owned));
-    let log = Arc::new(LogSubscriber::new(filter(logging.level), move |event| {
-        if let Some(lines) = &writer {
-            let mut line = format.line(event, SystemTime::now());
-            if let Some(name) = &instance {
-                format.append_field(&mut line, "failover_instance", name);
+    let log = Arc::new(LogSubscriber::new(
+        level_filter(logging.level),
+        move |event| {
+            if let Some(lines) = &writer {
+                let mut line = format.line(event, SystemTime::now());
+                if let Some(name) = &instance {
+                    format.append_field(&mut line, "failover_instance", name);
+                }
+                lines.push(&line, *event.metadata().level() == Level::ERROR);
             }
-            lines.push(&line, *event.metadata().level() == Level::ERROR);
-        }
-    }));
+        },
+    ));
     // Setting the subscriber fails if another broker in the same process, as in tests, has already set one.
     let _ = tracing::subscriber::set_global_default(log.clone());
     Ok(LogHandle { log, lines, reopen })
@@ -139,7 +142,7 @@ pub fn log_warnings_to_stderr() {
     let _ = tracing::subscriber::set_global_default(log);
 }
 
-fn filter(level: LogLevel) -> LevelFilter {
+fn level_filter(level: LogLevel) -> LevelFilter {
     match level {
         LogLevel::Off => LevelFilter::OFF,
         LogLevel::Error => LevelFilter::ERROR,
@@ -150,7 +153,7 @@ fn filter(level: LogLevel) -> LevelFilter {
     }
 }
 
-fn lines(
+fn open_log_destination(
     destination: &LogDestination,
     reopen: &Arc<AtomicBool>,
 ) -> Result<Option<LogWriter>, LogError> {

@@ -105,7 +105,7 @@ impl ProtectedFile {
         if !verified.has_current_copy {
             write_copy(&self.path, content)?;
         } else if verified.damaged.is_some() {
-            unless_missing(fs::rename(
+            ignore_not_found(fs::rename(
                 &self.path,
                 self.path.with_extension("json.damaged"),
             ))?;
@@ -164,12 +164,12 @@ pub fn write(path: &Path, content: &[u8]) -> io::Result<()> {
 fn update_copy(path: &Path, content: &[u8]) -> io::Result<()> {
     write_copy(path, content).or_else(|error| {
         tracing::warn!(path = %path.display(), %error, "cannot store both copies of a file, the next scrub tries again");
-        unless_missing(fs::remove_file(copy_path(path)))
+        ignore_not_found(fs::remove_file(copy_path(path)))
     })
 }
 
 /// Treats the removal of a missing file as a success.
-pub(crate) fn unless_missing(result: io::Result<()>) -> io::Result<()> {
+pub(crate) fn ignore_not_found(result: io::Result<()>) -> io::Result<()> {
     match result {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         result => result,

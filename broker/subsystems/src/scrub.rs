@@ -23,7 +23,7 @@ use tokio::runtime;
 use tokio::sync::{Notify, watch};
 use tokio::task::LocalSet;
 
-use self::pass::{Orders, Passes};
+use self::pass::{Passes, ScrubControl};
 use self::progress::Progress;
 pub use self::progress::ScrubTotals;
 use self::repair::Repairer;
@@ -33,7 +33,7 @@ use crate::storage::Storage;
 /// Controls the thread that scrubs. Dropping it stops the thread.
 pub struct Scrubber {
     storage: Storage,
-    orders: watch::Sender<Orders>,
+    orders: watch::Sender<ScrubControl>,
     progress: Arc<Mutex<Progress>>,
     stop: Arc<Notify>,
     thread: JoinHandle<()>,
@@ -49,7 +49,7 @@ impl Scrubber {
         storage: &Storage,
         cluster: Box<dyn ClusterFiles>,
     ) -> io::Result<Self> {
-        let (orders, received_orders) = watch::channel(Orders {
+        let (orders, received_orders) = watch::channel(ScrubControl {
             settings: config.scrub.clone(),
             requests: 0,
         });

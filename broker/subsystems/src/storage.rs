@@ -270,12 +270,12 @@ impl StoreThreads {
         if router.cluster().is_none() {
             let store = disk.clone();
             let data_dir = loaded.config.data_dir.clone();
-            let keep_running = self.until_closed();
+            let keep_running = self.stop_receiver();
             let copy = move || session_file::keep_updated(&store, &data_dir, &keep_running);
             self.threads
                 .push(Builder::new().name("session-copy".into()).spawn(copy)?);
         }
-        let keep_running = self.until_closed();
+        let keep_running = self.stop_receiver();
         let memory = wiring::effective_limits(&loaded.config).memory_bytes;
         let mut reserve = Reserve::new(loaded);
         reserve.fill();
@@ -292,7 +292,7 @@ impl StoreThreads {
     }
 
     /// Returns a channel that [`StoreThreads::close`] disconnects.
-    fn until_closed(&mut self) -> Receiver<()> {
+    fn stop_receiver(&mut self) -> Receiver<()> {
         let (running, keep_running) = channel();
         self.running.push(running);
         keep_running

@@ -33,7 +33,7 @@ const CLIENT_SLOTS: usize = 4096;
 /// Period in which the failed logins of a network are added up for automatic bans.
 const LOGIN_WINDOW: Duration = Duration::from_secs(600);
 /// Period in which a client's abnormally closed connections are added up for automatic bans.
-const BREAK_WINDOW: Duration = Duration::from_secs(60);
+const BROKEN_CONNECTIONS_WINDOW: Duration = Duration::from_secs(60);
 /// Time for which expired and lifted manual bans are kept, so that nodes that were down can synchronize them.
 const RETENTION: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
@@ -93,8 +93,10 @@ impl fmt::Display for BanTarget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             BanTarget::Client(name) | BanTarget::User(name) => f.write_str(name),
-            BanTarget::Address(address) => write!(f, "{address}{}", suffix(*address)),
-            BanTarget::Device(id, address) => write!(f, "{id}@{address}{}", suffix(*address)),
+            BanTarget::Address(address) => write!(f, "{address}{}", network_suffix(*address)),
+            BanTarget::Device(id, address) => {
+                write!(f, "{id}@{address}{}", network_suffix(*address))
+            }
         }
     }
 }
@@ -102,7 +104,7 @@ impl fmt::Display for BanTarget {
 /// Suffix that marks an IPv6 address as a whole network.
 const NETWORK_SUFFIX: &str = "/64";
 
-fn suffix(address: IpAddr) -> &'static str {
+fn network_suffix(address: IpAddr) -> &'static str {
     let host_bits = match address {
         IpAddr::V6(v6) => v6.to_bits() as u64,
         IpAddr::V4(_) => 1,
@@ -374,7 +376,7 @@ impl BanList {
             all.resize(CLIENT_SLOTS, BrokenConnections::default());
         }
         let broken_connections = &mut all[hash as usize % CLIENT_SLOTS];
-        let is_expired = now.monotonic - broken_connections.since > BREAK_WINDOW;
+        let is_expired = now.monotonic - broken_connections.since > BROKEN_CONNECTIONS_WINDOW;
         // Several clients may share a slot of the table. A client with only one abnormally closed connection is
         // replaced by the current client.
         if is_expired || broken_connections.hash != hash && broken_connections.count <= 1 {

@@ -128,7 +128,7 @@ impl RateLimits {
     }
 
     /// Returns the buckets for the client's next connection, and whether the broker has assigned its client ID.
-    pub fn to_remember(&self) -> Option<(InputBuckets, bool)> {
+    pub fn buckets_for_next_connection(&self) -> Option<(InputBuckets, bool)> {
         let buckets = self.0.as_ref()?;
         Some(([buckets.messages, buckets.bytes], buckets.has_assigned_id))
     }

@@ -86,7 +86,7 @@ impl Client {
             // PUBREL.
             return turn.record(Change::PubrecReceived { session, packet_id }, Urgency::Now);
         }
-        if self.has_inflight_twin(&finished.delivery) {
+        if self.has_inflight_duplicate(&finished.delivery) {
             // `Change::Dequeued` would remove the first of the two entries. Only the packet ID tells them apart.
             return self.record_pubcomp(turn, packet_id);
         }
@@ -94,7 +94,7 @@ impl Client {
     }
 
     /// Returns whether the message of a shared subscription is also in flight for another shared subscription.
-    fn has_inflight_twin(&self, delivery: &Delivery) -> bool {
+    fn has_inflight_duplicate(&self, delivery: &Delivery) -> bool {
         let key = EntryKey::from_delivery(delivery);
         let mut inflight = self.mqtt.inflight_deliveries();
         key.shared && inflight.any(|other| other.stored && EntryKey::from_delivery(other) == key)

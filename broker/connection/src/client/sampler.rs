@@ -25,7 +25,7 @@ pub(crate) struct Sampler {
 }
 
 /// Message that a [`Sampler`] has selected.
-pub(crate) struct Selected {
+pub(crate) struct SelectedSample {
     /// Number of messages that the sample represents.
     pub weight: u32,
     /// Position among the client's messages in this window, starting at 0.
@@ -54,7 +54,7 @@ impl Sampler {
     }
 
     /// Samples the current message, and uses `random` to choose the next one.
-    pub fn select(&mut self, now: Monotonic, random: u32) -> Selected {
+    pub fn select(&mut self, now: Monotonic, random: u32) -> SelectedSample {
         if self.window != window_of(now) {
             (self.window, self.position) = (window_of(now), 0);
         }
@@ -63,7 +63,7 @@ impl Sampler {
         let next_block = (position | (weight - 1)).saturating_add(1);
         self.position = next_block | (random & (block_length(next_block) - 1));
         self.skip = (self.position - position).saturating_sub(1);
-        Selected { weight, position }
+        SelectedSample { weight, position }
     }
 
     /// Skips all messages until the next window begins.

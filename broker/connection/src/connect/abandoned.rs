@@ -36,7 +36,7 @@ impl ConnectingClient {
     /// Runs `authentication`, unless it takes long and the client has closed its connection. A client that has sent
     /// further packets is authenticated in any case, so that its messages aren't lost. Quick authentications cost no
     /// read from the socket.
-    pub async fn unless_abandoned_in_queue<T>(
+    pub async fn authenticate_unless_abandoned<T>(
         &mut self,
         connect_at: Instant,
         authentication: impl Future<Output = T>,

@@ -35,7 +35,7 @@ use crate::worker::turn::Turn;
 impl ConnectingClient {
     /// Creates the connection of a client that has its session. CONNACK and retransmitted messages are sent when the
     /// connection is polled. Without `may_acknowledge`, the connection is about to close, and sends nothing.
-    pub(super) fn connection(
+    pub(super) fn into_connection(
         self,
         authenticated: Authenticated,
         attached: Attached,
@@ -115,7 +115,7 @@ impl ConnectingClient {
             let _ = continuation.attached.send(());
         } else if resumes {
             client.install_read_permissions(CheckScope::All);
-            resume(&mut client, turn);
+            retransmit_inflight(&mut client, turn);
         } else {
             client.install_read_permissions(CheckScope::Marked);
         }
@@ -126,7 +126,7 @@ impl ConnectingClient {
             } else {
                 Start::Latest
             };
-            feeds::review(&mut client, &worker, start);
+            feeds::reconcile_consumers(&mut client, &worker, start);
         }
         let publisher = Publisher::new(will);
         publisher.save_will(&mut client, turn);
@@ -156,8 +156,8 @@ impl ConnectingClient {
 }
 
 /// Retransmits the session's unacknowledged messages, except those that the client may no longer receive.
-fn resume(client: &mut Client, turn: &mut Turn<'_, '_>) {
-    releases::check_connections(client, turn.worker);
+fn retransmit_inflight(client: &mut Client, turn: &mut Turn<'_, '_>) {
+    releases::stop_waiting_after_reconnects(client, turn.worker);
     let now = turn.now;
     let has_read_checks = session_listener(&client.session).is_some();
     let Client {

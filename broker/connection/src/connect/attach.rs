@@ -89,7 +89,8 @@ impl ConnectingClient {
                 continuation.is_some(),
             )
             .await;
-        let connection = self.connection(authenticated, attached, limits, slot, may_acknowledge);
+        let connection =
+            self.into_connection(authenticated, attached, limits, slot, may_acknowledge);
         if !may_acknowledge {
             // Packets that the client has sent without waiting for CONNACK must not precede its connect event.
             Box::pin(finish_unstarted(connection)).await;
@@ -131,7 +132,7 @@ impl ConnectingClient {
         if let Some(session) = &previous
             && (has_tenant || !limits.mount_points.has_others() || is_same_listener(session))
         {
-            end_session_of_predecessor(&worker.router, session, principal, login);
+            end_session_of_deleted_user(&worker.router, session, principal, login);
         }
         let previous = previous.map(|session| session.client_info());
         let attached = worker.router.attach(request, &worker.dispatch).await;
@@ -289,7 +290,7 @@ impl ConnectingClient {
 
 /// Ends a session that was left by a deleted user with the same user name as the client. The check of all sessions that
 /// follows a deletion may not have reached this session yet, or may have found no listener for it.
-fn end_session_of_predecessor(
+fn end_session_of_deleted_user(
     router: &Router,
     session: &Arc<Session>,
     client: &Principal,

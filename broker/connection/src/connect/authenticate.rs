@@ -18,7 +18,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::ConnectionLimits;
 use crate::client::permissions::wants_details;
-use crate::close_reason::name_setting;
+use crate::close_reason::add_setting_name;
 use crate::connect::connecting::{ConnectingClient, Login, Refusal};
 use crate::connect::deadline::Deadline;
 use crate::connect::relay::{Continuation, ReachedSession, Relay};
@@ -69,7 +69,7 @@ impl ConnectingClient {
         self.check_address(&negotiated)?;
         // Refuse the tenant prefix before authentication, so that plugins don't mistake the client for a client of a tenant.
         if negotiated.client_id.starts_with(tenant::PREFIX) {
-            return Err(Refusal::new(&negotiated, reserved_client_id()));
+            return Err(Refusal::new(&negotiated, reserved_client_id_failure()));
         }
         // The node that relays a client has checked its own bans.
         if !limits.is_bridge && self.pre_authenticated.is_none() {
@@ -195,7 +195,7 @@ impl ConnectingClient {
                 let maximum_packet_size = connect.properties.maximum_packet_size();
                 let negotiated = negotiated.map_err(|failure| Refusal {
                     version: Some(connect.version),
-                    failure: name_setting(failure),
+                    failure: add_setting_name(failure),
                     maximum_packet_size: maximum_packet_size.map_or(u32::MAX, |n| n.get()),
                     client_id: connect.client_id.into(),
                     details: None,
@@ -292,7 +292,7 @@ impl ConnectingClient {
         grant: &Grant,
     ) -> Result<(), Refusal> {
         if is_reserved_client_id(&negotiated.client_id) && !limits.is_bridge {
-            return Err(Refusal::new(negotiated, reserved_client_id()));
+            return Err(Refusal::new(negotiated, reserved_client_id_failure()));
         }
         self.check_bans(negotiated, grant.username.as_deref())?;
         negotiated
@@ -411,7 +411,7 @@ fn use_username_as_client_id(
     Ok(())
 }
 
-fn reserved_client_id() -> Failure {
+fn reserved_client_id_failure() -> Failure {
     Failure::new(
         ReasonCode::ClientIdentifierNotValid,
         format!(

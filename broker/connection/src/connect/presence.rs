@@ -29,7 +29,7 @@ pub(super) async fn report_connect(
     let dispatch = &connecting.worker.dispatch;
     let mut record = presence_record(connecting, source, client, principal);
     let saved = Presence(router).prepare(session, &mut record);
-    if !wait_for(connecting, session, saved, Commit::default()).await {
+    if !wait_for_commit_and_acks(connecting, session, saved, Commit::default()).await {
         Presence(router).withdraw(session);
         return false;
     }
@@ -43,7 +43,7 @@ pub(super) async fn report_connect(
         return false;
     }
     let saved = Presence(router).save(session, &record);
-    wait_for(connecting, session, saved, Commit::default()).await;
+    wait_for_commit_and_acks(connecting, session, saved, Commit::default()).await;
     true
 }
 
@@ -56,11 +56,11 @@ async fn wait_until_durable(
     let dispatch = &connecting.worker.dispatch;
     dispatch.borrow_mut().flush();
     let confirmations = dispatch.borrow_mut().take_pending_acks();
-    wait_for(connecting, session, confirmations, commit).await
+    wait_for_commit_and_acks(connecting, session, confirmations, commit).await
 }
 
 /// Waits for other nodes and the store. Returns `false` if the connection must close first.
-async fn wait_for(
+async fn wait_for_commit_and_acks(
     connecting: &ConnectingClient,
     session: &Session,
     confirmations: Option<Arc<PendingAcks>>,

@@ -27,7 +27,7 @@ use crate::session_locator::{
 };
 use crate::worker::Worker;
 pub use forwarding::Continuation;
-use forwarding::{Follower, Forwarding};
+use forwarding::{Forwarding, MoveRegistration};
 use migration::{CheckedStream, RelayedClient};
 
 /// Stream to the node that has the client's session, and the first bytes of that node's response.
@@ -100,11 +100,14 @@ impl ConnectingClient {
             Ok(&connect_packet[..])
         };
         let margin = REFUSAL_MARGIN.min(deadline.saturating_duration_since(connect_at) / 4);
-        let reached = timeout_at(deadline - margin, reach(&*sessions, request, to_relay));
+        let reached = timeout_at(
+            deadline - margin,
+            locate_and_forward_connect(&*sessions, request, to_relay),
+        );
         let reached = Box::pin(self.unless_abandoned(connect_at, reached)).await?;
         let mut reached = reached.unwrap_or_else(|_| Err(sessions.timeout_error()));
         if let Ok(ReachedSession::Remote(relay)) = &mut reached {
-            relay.forwarding.follower = relay_id.map(|id| Follower {
+            relay.forwarding.registration = relay_id.map(|id| MoveRegistration {
                 relays: sessions.relays().clone(),
                 id,
                 client_id: (*negotiated.client_id).into(),
@@ -177,7 +180,7 @@ async fn until_shutdown<T>(
 
 /// Finds a client's session. If another node has it, forwards `connect_packet` and waits for the first response, which
 /// shows that the other node works. `connect_packet` is an error if the client can't be relayed.
-async fn reach(
+async fn locate_and_forward_connect(
     sessions: &dyn SessionLocator,
     request: SessionRequest<'_>,
     connect_packet: Result<&[u8], LocateError>,
@@ -207,7 +210,7 @@ async fn reach(
                         remote,
                         unsent: response,
                         forwarded_bytes: connect_packet.len() as u64,
-                        follower: None,
+                        registration: None,
                     },
                     movable: None,
                 }));

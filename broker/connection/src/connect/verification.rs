@@ -18,9 +18,10 @@ const BAN_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// another node.
 const MISSING_BANS_TIMEOUT: Duration = Duration::from_secs(1);
 
-const TIMED_OUT: &str =
+const TIMEOUT_MESSAGE: &str =
     "timed out waiting for password verification; see limits.authentication_timeout";
-const GAVE_UP: &str = "the client closed the connection while it waited for password verification";
+const CLOSED_BY_CLIENT_MESSAGE: &str =
+    "the client closed the connection while it waited for password verification";
 
 /// Returns the verdict of `access` about a CONNECT that arrived at `connect_at`.
 ///
@@ -44,12 +45,12 @@ pub(crate) async fn verify(
     };
     let mut left = limit;
     while !left.is_zero() {
-        let step = client.unless_abandoned_in_queue(connect_at, verdict.as_mut());
+        let step = client.authenticate_unless_abandoned(connect_at, verdict.as_mut());
         match timeout(left.min(BAN_CHECK_INTERVAL), step).await {
             Ok(Err(closed)) if closed.failure.reason == ReasonCode::UnspecifiedError => {
                 return Err(Refusal {
                     version: None,
-                    ..unavailable(GAVE_UP)
+                    ..unavailable(CLOSED_BY_CLIENT_MESSAGE)
                 });
             }
             Ok(outcome) => return outcome,
@@ -57,7 +58,7 @@ pub(crate) async fn verify(
         }
         left = limit.saturating_sub(connect_at.elapsed());
     }
-    Err(unavailable(TIMED_OUT))
+    Err(unavailable(TIMEOUT_MESSAGE))
 }
 
 /// Waits until this node knows the bans.

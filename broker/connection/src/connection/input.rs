@@ -246,7 +246,7 @@ impl Connection {
             }
             if let Some(topic) = known_topic
                 && used >= bursts_from
-                && self.publisher.back_pressure.passes_messages()
+                && self.publisher.back_pressure.handles_messages_at_once()
                 && let Some(burst) = burst::find(&self.client, turn, &bytes[used..], topic)
             {
                 bursts_from = used + burst.packets.len();
@@ -268,7 +268,7 @@ impl Connection {
             let known_text = known_topic.map_or("", TopicName::as_str);
             match decode_publish(&bytes[used..], version, maximum, known_text) {
                 Ok(Some((publish, length)))
-                    if self.publisher.back_pressure.passes_messages()
+                    if self.publisher.back_pressure.handles_messages_at_once()
                         && self.client.rates.allow(1, length, now) =>
                 {
                     self.client.rates.charge_bytes(length, now);

@@ -11,11 +11,11 @@ use dunlin_time::Monotonic;
 
 use crate::worker::Worker;
 
-/// Time in which a client must send one of the `PARTS` of its packet while other packets wait for memory.
+/// Time in which a client must send one of the `PROGRESS_PARTS` of its packet while other packets wait for memory.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 /// Number of parts into which a packet is divided for the progress check. With one part per `PROGRESS_INTERVAL`, a client
 /// delays others for five minutes at most.
-const PARTS: usize = 30;
+const PROGRESS_PARTS: usize = 30;
 
 /// If a progress check is later than this, the broker is assumed to have been paused, and the client doesn't count as
 /// stalled.
@@ -88,7 +88,7 @@ impl PacketMemory {
         let was_paused = std::mem::replace(&mut self.was_paused, is_paused);
         let is_late = now > self.deadline() + MAX_TIMER_DELAY;
         let could_send = !is_paused && !was_paused && !is_late;
-        let expected_bytes = self.checked_bytes + self.packet_bytes / PARTS;
+        let expected_bytes = self.checked_bytes + self.packet_bytes / PROGRESS_PARTS;
         let is_stalled = could_send && received_bytes < expected_bytes;
         if is_stalled && now < self.deadline() {
             return Ok(());

@@ -69,7 +69,7 @@ impl Connection {
         let turn = &mut Turn::new(&worker, context, &mut out);
         let timers = &worker.timers;
         timers.clear_expired(&mut self.timer, turn.now.monotonic);
-        let (unsent, unacknowledged) = self.outstanding();
+        let (unsent, unacknowledged) = self.unsent_and_unacknowledged();
         let outcome = match worker.router.service_state(turn.now.monotonic) {
             ServiceState::Serving if self.draining.is_active() => self.drain(turn),
             ServiceState::Serving => self
@@ -105,7 +105,7 @@ impl Connection {
             return Poll::Ready(reason);
         }
         if self.client.session.is_congested() {
-            let after = self.outstanding();
+            let after = self.unsent_and_unacknowledged();
             if turn.messages.sent > 0 || after.0 < unsent || after.1 < unacknowledged {
                 self.client.session.note_progress();
             }
@@ -116,7 +116,7 @@ impl Connection {
     }
 
     /// Returns the bytes that the client's socket hasn't accepted, and the messages that the client hasn't acknowledged.
-    fn outstanding(&self) -> (usize, usize) {
+    fn unsent_and_unacknowledged(&self) -> (usize, usize) {
         (
             self.output.unsent_bytes(),
             self.client.mqtt.unacknowledged(),
@@ -242,7 +242,7 @@ impl Connection {
         while let Some(control) = self.client.session.next_control() {
             match control {
                 Control::FeedsChanged => {
-                    feeds::review(&mut self.client, &self.worker, Start::Earliest)
+                    feeds::reconcile_consumers(&mut self.client, &self.worker, Start::Earliest)
                 }
                 Control::TakeOver(receiver) if receiver.is_closed() => {}
                 Control::TakeOver(receiver) => {

@@ -13,7 +13,7 @@ use dunlin_time::Monotonic;
 use crate::client::Client;
 use crate::client::filter_changes::FilterChanges;
 use crate::publisher::blocked_input::{BlockedInput, READY, WaitReason};
-use crate::publisher::delayed::{DelayedPublish, Remainder};
+use crate::publisher::delayed::{DelayedPublish, RemainingWork};
 use crate::publisher::derived_publish::DerivedPublish;
 use crate::publisher::large_fan_out::UnfinishedPublish;
 use crate::publisher::plugin_time;
@@ -53,7 +53,7 @@ impl BackPressure {
 
     /// Returns whether every message is handled at once, without waiting or being dropped.
     #[inline]
-    pub fn passes_messages(&self) -> bool {
+    pub fn handles_messages_at_once(&self) -> bool {
         !self.is_blocked() && !self.has_dropped_message
     }
 
@@ -145,7 +145,7 @@ impl BackPressure {
     /// Delays the client's next packets until a message that must wait is published.
     pub fn wait_to_publish(&mut self, counters: &WorkerCounters, delayed: DelayedPublish) {
         if delayed.waits_for_store() && self.is_disabled {
-            self.has_dropped_message |= delayed.is_dropped_at(None);
+            self.has_dropped_message |= delayed.would_drop_message(None);
             return counters.add(Counter::PublishesStorageFull, 1);
         }
         counters.add(delayed.wait.counter(), 1);
@@ -187,7 +187,7 @@ impl BackPressure {
     ) {
         if !messages.advance(client, turn, self.wait_level(client)) {
             self.block(WaitReason::Derived(Box::new(messages)), false);
-        } else if let Some(reason) = self.after_derived(client, turn, &mut messages) {
+        } else if let Some(reason) = self.wait_reason_after_derived(client, turn, &mut messages) {
             self.block(reason, false);
         }
     }
@@ -328,7 +328,7 @@ impl BackPressure {
         let level = self.wait_level(client);
         let mut blocked = self.blocked.take()?;
         self.has_dropped_message |=
-            matches!(&blocked.reason, WaitReason::Delayed(it) if it.is_dropped_at(level));
+            matches!(&blocked.reason, WaitReason::Delayed(it) if it.would_drop_message(level));
         while let Some(next) = self.poll_message(&mut blocked.reason, client, turn, level) {
             blocked.reason = next;
         }
@@ -382,8 +382,10 @@ impl BackPressure {
                 Poll::Ready(rest) => {
                     self.has_dropped_message |= delayed.is_unanswered;
                     match rest {
-                        Some(Remainder::FanOut(message)) => Some(WaitReason::FanOut(message)),
-                        Some(Remainder::Derived(messages)) => Some(WaitReason::Derived(messages)),
+                        Some(RemainingWork::FanOut(message)) => Some(WaitReason::FanOut(message)),
+                        Some(RemainingWork::Derived(messages)) => {
+                            Some(WaitReason::Derived(messages))
+                        }
                         None => Some(READY),
                     }
                 }
@@ -391,14 +393,17 @@ impl BackPressure {
             },
             WaitReason::Derived(messages) => {
                 let is_done = messages.poll(client, turn, level).is_ready();
-                is_done.then(|| self.after_derived(client, turn, messages).unwrap_or(READY))
+                is_done.then(|| {
+                    self.wait_reason_after_derived(client, turn, messages)
+                        .unwrap_or(READY)
+                })
             }
             WaitReason::FanOut(message) => {
                 let is_acknowledged = message.is_acknowledged();
                 let Poll::Ready(published) = message.poll_acknowledge(client, turn) else {
                     return None;
                 };
-                let next = self.after_fan_out(client, turn, published, is_acknowledged);
+                let next = self.wait_reason_after_fan_out(client, turn, published, is_acknowledged);
                 Some(next.unwrap_or(READY))
             }
             _ => None,
@@ -406,7 +411,7 @@ impl BackPressure {
     }
 
     /// Returns what a client waits for after the last derived message.
-    fn after_derived(
+    fn wait_reason_after_derived(
         &mut self,
         client: &Client,
         turn: &Turn<'_, '_>,
@@ -421,7 +426,7 @@ impl BackPressure {
 
     /// Returns what a client waits for after a message with very many recipients. Their queues are not checked before
     /// such a message is published, so its publisher waits for a full one afterwards.
-    fn after_fan_out(
+    fn wait_reason_after_fan_out(
         &self,
         client: &Client,
         turn: &Turn<'_, '_>,

@@ -24,7 +24,7 @@ pub(crate) struct DelayedPublish {
 }
 
 /// Work that remains after the router has taken a delayed message.
-pub(crate) enum Remainder {
+pub(crate) enum RemainingWork {
     FanOut(Box<UnfinishedPublish>),
     Derived(Box<DerivedPublish>),
 }
@@ -71,7 +71,7 @@ impl DelayedPublish {
     }
 
     /// Returns whether [`DelayedPublish::poll`] drops a message that the client will send again.
-    pub fn is_dropped_at(&self, level: Option<WaitLevel>) -> bool {
+    pub fn would_drop_message(&self, level: Option<WaitLevel>) -> bool {
         level.is_none() && self.waits_for_store() && self.message.is_some() && !self.has_qos_0()
     }
 
@@ -91,7 +91,7 @@ impl DelayedPublish {
         client: &mut Client,
         turn: &mut Turn<'_, '_>,
         level: Option<WaitLevel>,
-    ) -> Poll<Option<Remainder>> {
+    ) -> Poll<Option<RemainingWork>> {
         let (router, counters) = (&turn.worker.router, &turn.worker.counters);
         loop {
             if level.is_none() && self.waits_for_store() {
@@ -115,8 +115,8 @@ impl DelayedPublish {
                 Ok(published) => return Poll::Ready(pending.finish(client, turn, published)),
                 Err(obstacle) => self.wait.obstacle = obstacle,
             }
-            // Return first, so that the caller notices through `is_dropped_at` that the next poll drops the message.
-            if self.is_dropped_at(level) {
+            // Return first, so that the caller notices through `would_drop_message` that the next poll drops the message.
+            if self.would_drop_message(level) {
                 turn.schedule_next();
                 return Poll::Pending;
             }
@@ -146,15 +146,15 @@ impl PendingMessage {
         client: &mut Client,
         turn: &mut Turn<'_, '_>,
         published: Published,
-    ) -> Option<Remainder> {
+    ) -> Option<RemainingWork> {
         if let Some(derived) = self.derived.take() {
             let rest =
                 DerivedPublish::new(published, self.message.qos(), self.deferred_ack, derived);
-            return Some(Remainder::Derived(Box::new(rest)));
+            return Some(RemainingWork::Derived(Box::new(rest)));
         }
         if !published.is_complete() {
             let rest = UnfinishedPublish::with_deferred_ack(turn, published, self.deferred_ack);
-            return Some(Remainder::FanOut(Box::new(rest)));
+            return Some(RemainingWork::FanOut(Box::new(rest)));
         }
         let deferred_ack = self.deferred_ack?;
         turn.conditions.hold_for_commit(published.commit);

@@ -99,7 +99,8 @@ impl DerivedMessages {
     /// Publishes the messages of a connection that has ended, and can't wait any longer.
     pub fn publish_now(&mut self, client: &mut Client, worker: &Worker) {
         while let Some(result) = self.publish_next(client, worker, None) {
-            let mut published = result.unwrap_or_else(|it| force(worker, &it.message));
+            let mut published =
+                result.unwrap_or_else(|it| publish_even_if_store_busy(worker, &it.message));
             worker.dispatch.borrow_mut().complete_now(&mut published);
         }
     }
@@ -107,7 +108,7 @@ impl DerivedMessages {
 
 /// Publishes a derived message even if the store is busy, because the client's message from which it was derived is already
 /// accepted.
-pub(super) fn force(worker: &Worker, message: &Message) -> Published {
+pub(super) fn publish_even_if_store_busy(worker: &Worker, message: &Message) -> Published {
     let mut dispatch = worker.dispatch.borrow_mut();
     dispatch.publish_message(message, Origin::Untracked)
 }

@@ -11,7 +11,7 @@ use dunlin_session::{DeferredAck, Message};
 
 use crate::client::Client;
 use crate::client::publish_refusal::QUEUE_REFUSAL;
-use crate::publisher::derived::{DerivedMessages, force, report_if_refused};
+use crate::publisher::derived::{DerivedMessages, publish_even_if_store_busy, report_if_refused};
 use crate::publisher::obstacle_wait::ObstacleWait;
 use crate::worker::Worker;
 use crate::worker::turn::Turn;
@@ -134,7 +134,7 @@ impl DerivedPublish {
     pub fn finish_closed(&mut self, client: &mut Client, worker: &Worker) {
         let mut published = match &mut self.current {
             Step::Routed(published) => mem::take(published),
-            Step::Delayed(message, _) => force(worker, message),
+            Step::Delayed(message, _) => publish_even_if_store_busy(worker, message),
         };
         worker.dispatch.borrow_mut().complete_now(&mut published);
         let reason = self.add_result(client, published);
@@ -163,7 +163,7 @@ impl DerivedPublish {
                 Step::Delayed(message, wait) => (&*message, wait),
             };
             let retried = if level.is_none() && wait.is_for_store() {
-                Ok(force(worker, message))
+                Ok(publish_even_if_store_busy(worker, message))
             } else if wait.remains(&worker.router, level, turn.context.waker()) {
                 return Poll::Pending;
             } else {

@@ -10,7 +10,7 @@ use crate::worker::turn::Turn;
 /// Tells active traces which queues and streams take a message.
 #[cold]
 pub(super) fn trace_stored(turn: &mut Turn<'_, '_>, topic: TopicName<'_>, published: &Published) {
-    let feeds = turn.worker.feeds.taking(topic);
+    let feeds = turn.worker.feeds.feeds_subscribed_to(topic);
     if !feeds.is_empty() && !published.is_refused {
         // The router only reports how many queues have dropped the message, and not which ones.
         let verb = if published.full == 0 {

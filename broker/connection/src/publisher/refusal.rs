@@ -12,7 +12,7 @@ use crate::worker::turn::Turn;
 
 /// Message of a client that isn't answered yet.
 #[derive(Clone, Copy)]
-pub(super) struct Received<'a> {
+pub(super) struct UnansweredPublish<'a> {
     /// Topic with the client's mount point.
     pub topic: TopicName<'a>,
     pub publish: &'a Publish<'a>,
@@ -26,11 +26,11 @@ pub(super) fn refuse(
     client: &mut Client,
     turn: &mut Turn<'_, '_>,
     refused: impl Into<RefusedMessage>,
-    Received {
+    UnansweredPublish {
         topic,
         publish,
         acknowledgement,
-    }: Received<'_>,
+    }: UnansweredPublish<'_>,
 ) -> Result<bool, CloseReason> {
     let refused = refused.into();
     let refusal = refused.refusal;

@@ -17,7 +17,7 @@ use crate::worker::turn::Turn;
 
 /// Publishes the derived messages, and then sends PUBREC.
 #[cold]
-pub(super) fn answer(
+pub(super) fn derive_and_acknowledge(
     back_pressure: &mut BackPressure,
     client: &mut Client,
     turn: &mut Turn<'_, '_>,

@@ -27,7 +27,8 @@ impl Publisher {
             return;
         }
         let will = self.will.as_deref().cloned();
-        let will = will.and_then(|will| permitted(client, turn.worker, turn.now.monotonic, will));
+        let will =
+            will.and_then(|will| permitted_will(client, turn.worker, turn.now.monotonic, will));
         // Derived messages are discarded, because the will isn't due.
         let mut will = will.map(|(will, _)| will);
         if let Some(cluster) = cluster {
@@ -75,7 +76,7 @@ impl Publisher {
             return None;
         }
         let now = worker.now();
-        let (will, derived) = permitted(client, worker, now.monotonic, *will)?;
+        let (will, derived) = permitted_will(client, worker, now.monotonic, *will)?;
         if let Some(mut derived) =
             DerivedMessages::new(derived, will.properties(), worker, now.wall)
             && will.delay.is_zero()
@@ -89,7 +90,7 @@ impl Publisher {
 
 /// Returns the will with the changes made by filter plugins and the messages derived from it, or `None` if the client may
 /// not publish it or a plugin has dropped it.
-fn permitted(
+fn permitted_will(
     client: &mut Client,
     worker: &Worker,
     now: Monotonic,

@@ -11,14 +11,14 @@ use dunlin_session::{Delivery, Failure, SendOutcome};
 use crate::client::Client;
 use crate::client::consumers::{Consumers, Sent};
 use crate::output::Output;
-use crate::subscriber::feeds::{ACCESS_RETRY_INTERVAL, review};
+use crate::subscriber::feeds::{ACCESS_RETRY_INTERVAL, reconcile_consumers};
 use crate::subscriber::writing::write;
 use crate::worker::trace_notes::DeliveryNote;
 use crate::worker::turn::Turn;
 
 /// Number of unacknowledged messages at which the reader of a stream gets no more while memory is short. Each such message
 /// needs memory for bookkeeping.
-const MAX_INFLIGHT_WHEN_SHORT: usize = 128;
+const MAX_INFLIGHT_ON_LOW_MEMORY: usize = 128;
 
 /// Sends messages as far as the client's Receive Maximum and the socket permit. With `only`, serves one kind of feed.
 ///
@@ -33,7 +33,7 @@ pub(crate) fn deliver(
 ) -> Result<(), Failure> {
     let retry_at = client.consumers.as_mut().map(|it| &mut it.retry_at);
     if retry_at.is_some_and(|at| at.take_if(|at| *at <= turn.now.monotonic).is_some()) {
-        review(client, turn.worker, Start::Earliest);
+        reconcile_consumers(client, turn.worker, Start::Earliest);
     }
     let Some(mut consumers) = client.consumers.take() else {
         return Ok(());
@@ -84,7 +84,7 @@ fn send_pending(
     let is_short =
         kind == FeedKind::Stream && turn.worker.router.memory_pressure() > MemoryPressure::Normal;
     let max_inflight = if is_short {
-        MAX_INFLIGHT_WHEN_SHORT
+        MAX_INFLIGHT_ON_LOW_MEMORY
     } else {
         usize::MAX
     };

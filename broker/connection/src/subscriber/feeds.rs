@@ -64,7 +64,7 @@ pub(super) fn check(
         }
     }
     let others = client.consumers.iter().flat_map(|it| &it.list);
-    let others = others.filter(|other| !other.address.reads_same(&address));
+    let others = others.filter(|other| !other.address.reads_same_topics(&address));
     if others.filter(|it| it.subscription != *subscription).count() >= MAX_CONSUMERS {
         return Err((
             ReasonCode::QuotaExceeded,
@@ -144,7 +144,10 @@ pub(super) fn start(
 
 /// Returns whether SUBACK may be sent, because the hosts of all streams have reported their start offsets or timed out.
 /// Otherwise the connection is polled again.
-pub(super) fn are_open(client: &mut Client, turn: &mut Turn<'_, '_>) -> Result<bool, Failure> {
+pub(super) fn are_streams_open(
+    client: &mut Client,
+    turn: &mut Turn<'_, '_>,
+) -> Result<bool, Failure> {
     let (Some(consumers), Worker { feeds, router, .. }) = (&mut client.consumers, turn.worker)
     else {
         return Ok(true);
@@ -171,7 +174,7 @@ pub(super) fn are_open(client: &mut Client, turn: &mut Turn<'_, '_>) -> Result<b
 /// Makes the consumers agree with the session's subscriptions, the declared feeds and the access rules. Readers without a stored
 /// position begin at `default_start`.
 #[cold]
-pub(crate) fn review(client: &mut Client, worker: &Worker, default_start: Start) {
+pub(crate) fn reconcile_consumers(client: &mut Client, worker: &Worker, default_start: Start) {
     if !worker.feeds.has_definitions() && client.consumers.is_none() {
         return;
     }
@@ -230,8 +233,9 @@ fn replace_readers(
     subscription: &SubscriptionBuf,
     address: &Address,
 ) -> Option<StreamPosition> {
-    let is_replaced =
-        |old: &Consumer| old.subscription != *subscription && old.address.reads_same(address);
+    let is_replaced = |old: &Consumer| {
+        old.subscription != *subscription && old.address.reads_same_topics(address)
+    };
     let consumers = client.consumers.as_mut()?;
     let mut position = None;
     for old in consumers.list.iter().filter(|old| is_replaced(old)) {

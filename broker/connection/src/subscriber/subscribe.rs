@@ -152,7 +152,7 @@ fn apply(
             changes.reasons.push(reason);
         }
     }
-    Ok(changes.is_complete() && feeds::are_open(client, turn)?)
+    Ok(changes.is_complete() && feeds::are_streams_open(client, turn)?)
 }
 
 /// Returns the units of work for the topic filters of a packet, without retained messages.

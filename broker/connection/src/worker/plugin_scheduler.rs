@@ -11,7 +11,7 @@ use std::time::Duration;
 use crate::worker::budget::WorkBudget;
 
 /// Plugin time per turn for which a client within its limit doesn't queue behind others.
-const FREE_TIME: Duration = Duration::from_micros(250);
+const UNQUEUED_PLUGIN_TIME: Duration = Duration::from_micros(250);
 
 /// Number of busy polls in a row from which the worker counts as having no spare time.
 const MIN_BUSY_POLLS: u32 = 32;
@@ -40,7 +40,7 @@ impl PluginScheduler {
         if is_over_limit {
             return self.spare.admit(waker);
         }
-        let is_free = used < FREE_TIME && !self.regular.is_waiting(waker);
+        let is_free = used < UNQUEUED_PLUGIN_TIME && !self.regular.is_waiting(waker);
         is_free || self.regular.admit(waker)
     }
 
@@ -64,12 +64,12 @@ impl PluginScheduler {
     }
 
     /// Gives slices to the clients within their limit. Never returns.
-    pub async fn run_regular(&self) {
+    pub async fn serve_clients_within_limit(&self) {
         self.regular.run().await;
     }
 
     /// Gives slices to the clients above their limit. Never returns.
-    pub async fn run_spare(&self) {
+    pub async fn serve_clients_over_limit(&self) {
         let is_busy = || {
             let is_busy = self.is_busy.take() || self.regular.waiting_tasks() > 0;
             let polls = self.busy_polls.take();
@@ -98,7 +98,7 @@ mod tests {
         let run = async {
             let scheduler = Rc::new(PluginScheduler::default());
             let shared = scheduler.clone();
-            spawn_local(async move { shared.run_spare().await });
+            spawn_local(async move { shared.serve_clients_over_limit().await });
             scheduler.spend(Duration::from_millis(1), true);
             let shared = scheduler.clone();
             let gateway = spawn_local(poll_fn(move |context| {

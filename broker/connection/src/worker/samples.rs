@@ -18,7 +18,7 @@ const MAX_BATCH_BYTES: usize = 4 * 1024 * 1024;
 /// Number of samples per window that each [`Budget`] accepts before it thins them out further.
 const SAMPLES_PER_WINDOW: u32 = 1024;
 /// Number of messages at the start of each client's window that use the budget for quiet clients.
-const QUIET_MESSAGES: u32 = 4;
+const QUIET_CLIENT_MESSAGES: u32 = 4;
 
 /// Sample of a published message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -108,7 +108,7 @@ impl TopicSamples {
     /// Adds a sample if its budget allows it. `position` is the number of earlier messages of its client in this window.
     pub fn add(&mut self, now: Monotonic, position: u32, sample: TopicSample<'_>) {
         let random = self.random();
-        let budget = if position < QUIET_MESSAGES {
+        let budget = if position < QUIET_CLIENT_MESSAGES {
             &mut self.quiet
         } else {
             &mut self.busy
@@ -220,7 +220,7 @@ mod tests {
         for window in 0..5 {
             let now = Monotonic(window << 10);
             for _ in 0..100_000 {
-                samples.add(now, QUIET_MESSAGES, sample("busy"));
+                samples.add(now, QUIET_CLIENT_MESSAGES, sample("busy"));
             }
             samples.add(now, 0, sample("quiet"));
             let batch = samples.take();
@@ -229,7 +229,7 @@ mod tests {
             let total: u32 = batch.samples().map(|sample| sample.weight).sum();
             assert!(total.abs_diff(100_000) < 20_000, "{total}");
         }
-        samples.add(Monotonic(60_000), QUIET_MESSAGES, sample("later"));
+        samples.add(Monotonic(60_000), QUIET_CLIENT_MESSAGES, sample("later"));
         assert_eq!(samples.take().samples().next(), Some(sample("later")));
     }
 }

@@ -163,7 +163,7 @@ impl Traces {
             bytes = &bytes[length..];
             let topic = topic_of(mqtt, &packet, is_incoming);
             let matching = watchers.iter().filter(|one| {
-                one.may_match(client_id) && one.matches(publish(&packet).and(topic.as_deref()))
+                one.may_match(client_id) && one.matches(as_publish(&packet).and(topic.as_deref()))
             });
             let note = if is_incoming {
                 notes.for_input(packet_id(&packet))
@@ -177,13 +177,13 @@ impl Traces {
                 packet: packet_name(&packet),
                 packet_id: packet_id(&packet),
                 topic: topic.clone(),
-                qos: publish(&packet).map(|publish| publish.qos as u8),
+                qos: as_publish(&packet).map(|publish| publish.qos as u8),
                 bytes: length,
                 payload: None,
                 note: note.clone(),
             };
             let is_secret = topic.as_deref().is_none_or(is_control_topic);
-            let shown = publish(&packet).filter(|_| !is_secret);
+            let shown = as_publish(&packet).filter(|_| !is_secret);
             for watcher in matching {
                 watcher.send(traced_packet(), shown.map(|publish| publish.payload));
             }
@@ -261,7 +261,7 @@ fn topic_of(mqtt: &Server, packet: &Packet<'_>, is_incoming: bool) -> Option<Str
     }
 }
 
-fn publish<'p, 'b>(packet: &'p Packet<'b>) -> Option<&'p Publish<'b>> {
+fn as_publish<'p, 'b>(packet: &'p Packet<'b>) -> Option<&'p Publish<'b>> {
     match packet {
         Packet::Publish(publish) => Some(publish),
         _ => None,

@@ -21,10 +21,10 @@ use crate::worker::trace_notes::TraceNotes;
 pub(crate) const MAX_TURN_BYTES: usize = 256 * 1024;
 /// Units of work that a turn may do without the worker's [budget](super::budget). They are enough for an ordinary
 /// SUBSCRIBE, which therefore doesn't wait behind clients with thousands of topic filters.
-const FREE_WORK: usize = 48;
+const UNBUDGETED_WORK_UNITS: usize = 48;
 
 /// Maximum number of changes in one record, which limits how long other threads wait for the store.
-const MAX_COLLECTED: usize = 64;
+const MAX_COLLECTED_CHANGES: usize = 64;
 
 /// Context of one poll of a connection, and the output that the poll creates. The output is sent at the end of the
 /// turn, once its conditions are met.
@@ -101,13 +101,14 @@ impl<'t, 'c> Turn<'t, 'c> {
     /// the worker's [budget](super::budget). Report the work with [`Turn::spend`].
     pub fn may_work(&self, units: usize) -> bool {
         let (budget, waker) = (&self.worker.budget, self.context.waker());
-        self.work + units <= FREE_WORK && !budget.is_waiting(waker) || budget.admit(waker)
+        self.work + units <= UNBUDGETED_WORK_UNITS && !budget.is_waiting(waker)
+            || budget.admit(waker)
     }
 
     /// Counts expensive work. One unit takes about a microsecond.
     pub fn spend(&mut self, units: usize) {
         self.work += units;
-        if self.work > FREE_WORK {
+        if self.work > UNBUDGETED_WORK_UNITS {
             self.worker.budget.spend(units);
         }
     }
@@ -124,7 +125,7 @@ impl<'t, 'c> Turn<'t, 'c> {
     /// Buffers a change that no output waits for, so that the changes of several deliveries lock the store only once.
     pub fn collect(&mut self, change: Change<'static>) {
         self.collected.push(change);
-        if self.collected.len() == MAX_COLLECTED {
+        if self.collected.len() == MAX_COLLECTED_CHANGES {
             self.record_collected();
         }
     }

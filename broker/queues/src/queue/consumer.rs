@@ -123,13 +123,13 @@ impl QueueConsumer {
 
     /// Returns whether the consumer may get a retry. An unresponsive one gets one at a time, because it may only be slow, and
     /// would then process all its prefetched messages twice.
-    pub fn takes_retries(&self) -> bool {
-        self.is_responsive() || !self.running().any(|lease| lease.is_retry)
+    pub fn accepts_retries(&self) -> bool {
+        self.is_responsive() || !self.running_leases().any(|lease| lease.is_retry)
     }
 
     /// Returns whether the consumer may get a message that a responsive consumer could take. After a backoff, an unresponsive one
     /// gets a single message, which shows whether it has recovered.
-    pub fn competes(&self, now: Monotonic, timeout: Duration) -> bool {
+    pub fn may_compete_for_messages(&self, now: Monotonic, timeout: Duration) -> bool {
         if self.is_responsive() {
             return true;
         }
@@ -178,7 +178,7 @@ impl QueueConsumer {
     }
 
     /// Returns the leases that aren't overdue, oldest first.
-    pub fn running(&self) -> impl Iterator<Item = &Lease> {
+    pub fn running_leases(&self) -> impl Iterator<Item = &Lease> {
         self.leases().filter(|lease| !lease.is_overdue)
     }
 

@@ -38,7 +38,7 @@ pub(crate) struct DeadLetters {
 
 /// Progress of a command that retries or deletes dead letters.
 #[derive(Default)]
-struct Removal {
+struct RemovalProgress {
     /// IDs that were not found yet. `None` selects all.
     wanted: Option<BTreeSet<String>>,
     /// Tenant to which the selection is restricted.
@@ -50,7 +50,7 @@ struct Removal {
     error: Option<ManageError>,
 }
 
-impl Removal {
+impl RemovalProgress {
     /// Returns whether the command applies to a dead letter. Each wanted ID matches only once.
     fn select(&mut self, letter: &Message) -> bool {
         if self.error.is_some() {
@@ -120,9 +120,9 @@ impl DeadLetters {
         let _turn = self.turn.lock().await;
         let own = self.session();
         let router = self.session().router();
-        let mut removal = Removal {
+        let mut removal = RemovalProgress {
             remaining: own.session().queue_len(),
-            ..Removal::default()
+            ..RemovalProgress::default()
         };
         match selection {
             Selection::All => {}
@@ -154,7 +154,7 @@ impl DeadLetters {
     fn remove_or_rotate(
         &self,
         letter: &Message,
-        removal: &mut Removal,
+        removal: &mut RemovalProgress,
         queue: Option<&FeedSession>,
     ) -> bool {
         if removal.select(letter) {

@@ -105,11 +105,11 @@ impl Jobs {
         self.bytes + self.len() * JOB_BYTES
     }
 
-    pub fn leased(&self) -> usize {
+    pub fn leased_count(&self) -> usize {
         self.leased
     }
 
-    pub fn paused(&self) -> usize {
+    pub fn paused_count(&self) -> usize {
         self.paused.len()
     }
 
@@ -137,7 +137,7 @@ impl Jobs {
     }
 
     /// Returns the messages that no consumer has and that `is_wanted` selects, oldest first.
-    pub fn waiting(&self, is_wanted: impl Fn(&Message) -> bool) -> Vec<JobId> {
+    pub fn unleased_ids(&self, is_wanted: impl Fn(&Message) -> bool) -> Vec<JobId> {
         let waiting = self
             .all
             .iter()
@@ -148,7 +148,7 @@ impl Jobs {
     }
 
     /// Returns all messages, oldest first.
-    pub fn sorted(&self) -> Vec<(JobId, &Job)> {
+    pub fn sorted_by_age(&self) -> Vec<(JobId, &Job)> {
         let mut all = Vec::from_iter(self.all.iter().map(|(_, job)| (job.id, job)));
         all.sort_unstable_by_key(|(id, _)| *id);
         all

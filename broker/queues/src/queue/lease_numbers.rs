@@ -10,10 +10,10 @@ use dunlin_codec::PacketId;
 use crate::link::packet_id_of_lease;
 
 /// Maximum number of reserved packet IDs, which is a quarter of all. The oldest are used again.
-const MAX_RESERVED: usize = 1 << 14;
+const MAX_RESERVED_PACKET_IDS: usize = 1 << 14;
 
 /// Size of a [gap](LeaseNumbers::leave_gap), which is the default of `limits.inflight_messages`.
-const GAP: u64 = 1024;
+const GAP_SIZE: u64 = 1024;
 
 /// Source of increasing numbers above 0.
 pub(super) struct LeaseNumbers {
@@ -44,7 +44,7 @@ impl LeaseNumbers {
     /// Skips some numbers. If the packet ID of a recent lease was in use, its connection may have used a following ID
     /// instead.
     pub fn leave_gap(&mut self) {
-        self.last += GAP;
+        self.last += GAP_SIZE;
     }
 
     /// Reserves the packet ID of a lease that was unanswered at the end of its connection.
@@ -53,7 +53,7 @@ impl LeaseNumbers {
         if self.reserved.insert(packet_id) {
             self.reservations.push_back(packet_id);
         }
-        if self.reservations.len() > MAX_RESERVED
+        if self.reservations.len() > MAX_RESERVED_PACKET_IDS
             && let Some(oldest) = self.reservations.pop_front()
         {
             self.reserved.remove(&oldest);
@@ -85,6 +85,6 @@ mod tests {
             let number = numbers.assign();
             numbers.reserve(number);
         }
-        assert_eq!(numbers.reserved.len(), MAX_RESERVED);
+        assert_eq!(numbers.reserved.len(), MAX_RESERVED_PACKET_IDS);
     }
 }

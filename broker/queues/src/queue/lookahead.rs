@@ -37,11 +37,11 @@ const READ_AHEAD_BYTES: usize = 1 << 20;
 /// Number of free keys that a filter finds in advance, while its consumers are busy.
 const MAX_FOUND_KEYS: usize = 256;
 
-/// Maximum number of filters without consumers whose cursors are kept, besides [`ALL`].
+/// Maximum number of filters without consumers whose cursors are kept, besides [`MATCH_ALL_FILTER`].
 const MAX_ABSENT_FILTERS: usize = 16;
 
 /// The filter that matches all messages. It always exists.
-const ALL: FilterId = 0;
+const MATCH_ALL_FILTER: FilterId = 0;
 
 /// The [`Lookahead`] of a queue, which its host and the store's pager share.
 pub(super) struct SharedLookahead(pub Mutex<Lookahead>);
@@ -111,8 +111,8 @@ impl Lookahead {
     pub fn new(is_current: bool) -> Self {
         Lookahead {
             key: None,
-            filters: BTreeMap::from([(ALL, Filter::new(&Consumer::default(), 0))]),
-            last_filter: ALL,
+            filters: BTreeMap::from([(MATCH_ALL_FILTER, Filter::new(&Consumer::default(), 0))]),
+            last_filter: MATCH_ALL_FILTER,
             lanes: Lanes::default(),
             demand: Demand::default(),
             in_transit: 0,
@@ -122,7 +122,7 @@ impl Lookahead {
             view: BacklogView::default(),
             has_stale_lanes: false,
             kept_for_starved: 0,
-            last_served: ALL,
+            last_served: MATCH_ALL_FILTER,
         }
     }
 
@@ -135,13 +135,13 @@ impl Lookahead {
 
     /// Adds a consumer, and returns the number of its filter.
     pub fn join(&mut self, consumer: &Consumer) -> FilterId {
-        let new = Filter::new(consumer, self.filters[&ALL].cursor);
+        let new = Filter::new(consumer, self.filters[&MATCH_ALL_FILTER].cursor);
         let mut known = self.filters.iter();
         let known = known.find(|(_, filter)| filter.description == new.description);
         let id = known.map_or(self.last_filter + 1, |(id, _)| *id);
         if id > self.last_filter {
             self.last_filter = id;
-            self.lanes.copy_taker(ALL, id);
+            self.lanes.copy_taker(MATCH_ALL_FILTER, id);
         }
         let filter = self.filters.entry(id).or_insert(new);
         filter.consumers += 1;
@@ -152,7 +152,10 @@ impl Lookahead {
         if let Some(filter) = self.filters.get_mut(&id) {
             filter.consumers -= 1;
         }
-        let others = self.filters.iter().filter(|(other, _)| **other != ALL);
+        let others = self
+            .filters
+            .iter()
+            .filter(|(other, _)| **other != MATCH_ALL_FILTER);
         let mut absent = others.filter(|(_, filter)| filter.consumers == 0);
         if absent.clone().count() > MAX_ABSENT_FILTERS
             && let Some((&oldest, _)) = absent.next()
@@ -229,7 +232,7 @@ impl Lookahead {
     }
 
     /// Returns the size of the largest message for which an idle consumer waits, or 0.
-    pub fn needed(&self) -> usize {
+    pub fn needed_bytes(&self) -> usize {
         let requesting = self.filters.values().filter(|filter| filter.is_requesting);
         requesting.map(|filter| filter.needed).max().unwrap_or(0)
     }
@@ -307,10 +310,10 @@ impl Lookahead {
                 SelectionStep::LoadFirst
             }
         } else if has_consumers && fits && !self.demand.is_crowded {
-            load_if(view.in_memory.bytes < READ_AHEAD_BYTES)
+            load_step_if(view.in_memory.bytes < READ_AHEAD_BYTES)
         } else if !view.can_select {
             let is_requesting = self.filters.values().any(|filter| filter.is_requesting);
-            load_if(is_requesting && held < share && self.may_take())
+            load_step_if(is_requesting && held < share && self.may_take())
         } else if self.has_stale_lanes && self.has_too_many_lanes() {
             SelectionStep::Search(0)
         } else {
@@ -356,7 +359,7 @@ impl Lookahead {
 
     /// Returns whether the cursor of a filter moves.
     fn is_searching(&self, id: FilterId, filter: &Filter, has_consumers: bool) -> bool {
-        filter.consumers > 0 || id == ALL && self.is_current && !has_consumers
+        filter.consumers > 0 || id == MATCH_ALL_FILTER && self.is_current && !has_consumers
     }
 
     fn may_take(&self) -> bool {
@@ -461,7 +464,7 @@ fn cost_of(message: &Message) -> usize {
     cost(Amount::one(message.memory_bytes()))
 }
 
-fn load_if(is_needed: bool) -> SelectionStep {
+fn load_step_if(is_needed: bool) -> SelectionStep {
     if is_needed {
         SelectionStep::LoadFirst
     } else {

@@ -145,11 +145,11 @@ impl Schedule {
         if let Some(consumer) = self.consumers.get_mut(&id) {
             consumer.is_stopped = true;
         }
-        self.search_again();
+        self.reset_consumer_cursors();
     }
 
     /// Forgets which messages a consumer could not read.
-    pub fn permit(&mut self, id: ConsumerId) {
+    pub fn forget_unreadable(&mut self, id: ConsumerId) {
         let access = self.next_number();
         if let Some(consumer) = self.consumers.get_mut(&id) {
             consumer.access = access;
@@ -165,7 +165,7 @@ impl Schedule {
     }
 
     /// Makes all consumers consider the messages that they have left to others.
-    fn search_again(&mut self) {
+    fn reset_consumer_cursors(&mut self) {
         for consumer in self.consumers.values_mut() {
             consumer.cursor = 0;
         }
@@ -220,7 +220,7 @@ impl Schedule {
 
     /// Drops the selected messages unless a consumer has them, and returns their number.
     pub fn drop_waiting(&mut self, is_dropped: impl Fn(&Message) -> bool) -> u64 {
-        let ids = self.jobs.waiting(is_dropped);
+        let ids = self.jobs.unleased_ids(is_dropped);
         for &id in &ids {
             if let Some(job) = self.jobs.remove(id) {
                 self.effects.finished.push(job);
@@ -233,7 +233,7 @@ impl Schedule {
     pub fn drop_all(&mut self, is_dropped: impl Fn(&Message) -> bool) -> u64 {
         let selected = self
             .jobs
-            .sorted()
+            .sorted_by_age()
             .into_iter()
             .filter(|(_, job)| is_dropped(&job.message));
         let ids = Vec::from_iter(selected.map(|(id, _)| id));
@@ -250,7 +250,7 @@ impl Schedule {
         if bytes == 0 {
             return 0;
         }
-        let mut ids = self.jobs.waiting(|_| true);
+        let mut ids = self.jobs.unleased_ids(|_| true);
         if keeps_newest {
             ids.pop();
         }
@@ -272,11 +272,11 @@ impl Schedule {
     /// Removes the newest messages that were never delivered, and returns them oldest first. A message is kept if a newer
     /// one with its key is kept. Frees up to about `wanted.end()` bytes, and removes nothing if less than `wanted.start()`
     /// bytes would be freed.
-    pub fn give_back(&mut self, wanted: RangeInclusive<usize>) -> Vec<Message> {
+    pub fn remove_newest_undelivered(&mut self, wanted: RangeInclusive<usize>) -> Vec<Message> {
         let mut bytes = *wanted.end();
         let mut kept_keys = BTreeSet::new();
         let mut ids = Vec::new();
-        for (id, job) in self.jobs.sorted().into_iter().rev() {
+        for (id, job) in self.jobs.sorted_by_age().into_iter().rev() {
             let precedes_kept = job.key.is_some_and(|key| kept_keys.contains(&key));
             if bytes == 0 || precedes_kept || job.attempts() > 0 || self.jobs.is_leased(id) {
                 kept_keys.extend(job.key);
@@ -307,8 +307,8 @@ impl Schedule {
         let Some(consumer) = self.consumers.get(&id) else {
             return LeaseAttempt::NothingSuits;
         };
-        let competes = consumer.competes(now, self.settings.ack_timeout);
-        let takes_retries = consumer.takes_retries();
+        let competes = consumer.may_compete_for_messages(now, self.settings.ack_timeout);
+        let takes_retries = consumer.accepts_retries();
         let suits = |(_, _, job): &(u64, JobId, &Job)| {
             let is_for_other = || {
                 self.consumers
@@ -361,7 +361,8 @@ impl Schedule {
             let is_alike = *filter == consumer.client.filter && *tenant == consumer.client.tenant;
             other.is_responsive() && (filter.is_none() || is_alike)
         };
-        consumer.competes(now, self.settings.ack_timeout) || !self.consumers.values().any(covers)
+        consumer.may_compete_for_messages(now, self.settings.ack_timeout)
+            || !self.consumers.values().any(covers)
     }
 
     /// Returns whether a message has failed repeatedly, or could become a dead letter with its next failure.

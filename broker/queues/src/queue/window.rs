@@ -113,7 +113,11 @@ impl Window {
 
     /// Returns how many bytes may return to the backlog, at least and at most. This is needed if the share has shrunk or an
     /// earlier host has loaded more, and is checked only from time to time.
-    pub fn surplus(&self, schedule: &Schedule, now: Monotonic) -> Option<RangeInclusive<usize>> {
+    pub fn surplus_bytes(
+        &self,
+        schedule: &Schedule,
+        now: Monotonic,
+    ) -> Option<RangeInclusive<usize>> {
         if now < self.next_check {
             return None;
         }
@@ -127,7 +131,7 @@ impl Window {
         let reserved = if self.filters.is_empty() {
             0
         } else {
-            self.reserved().min(allowed)
+            self.reserved_bytes().min(allowed)
         };
         let is_needed =
             used > 2 * share + reserved || used > share / 2 + reserved && self.is_blocked();
@@ -161,7 +165,7 @@ impl Window {
         if is_check {
             self.next_check = now + CHECK_INTERVAL;
         }
-        let is_crowded = schedule.jobs.len() - schedule.jobs.leased() >= MAX_WAITING_JOBS;
+        let is_crowded = schedule.jobs.len() - schedule.jobs.leased_count() >= MAX_WAITING_JOBS;
 
         let shared = self.lookahead.clone();
         let mut lookahead = shared.0.lock();
@@ -185,17 +189,18 @@ impl Window {
         let used = held + cost(in_memory) + lookahead.in_transit;
         let allowance = share / 2 / lookahead.present_filters().max(1);
         // The search visits the whole schedule for each filter.
-        if now >= self.next_search && lookahead.needed() > allowance {
+        if now >= self.next_search && lookahead.needed_bytes() > allowance {
             self.next_search = now + RESERVE_INTERVAL;
             lookahead.find_starved(allowance, schedule.jobs.messages());
         }
         let has_starved = lookahead.keep_room_for_starved(allowance);
         // A reservation that was made for a starved filter must not pass to another one.
-        let has_extra = self.reservations.len() > 1 && self.reserved() > self.max_reserved(false);
-        let large = Some(lookahead.needed())
+        let has_extra =
+            self.reservations.len() > 1 && self.reserved_bytes() > self.max_reserved(false);
+        let large = Some(lookahead.needed_bytes())
             .filter(|needed| *needed > allowance && (has_starved || !has_extra));
         self.adjust_reservations(used, share, large, self.max_reserved(has_starved), waker);
-        let room = (share + self.reserved()).saturating_sub(used);
+        let room = (share + self.reserved_bytes()).saturating_sub(used);
         lookahead.demand = Demand {
             share,
             held,
@@ -243,11 +248,11 @@ impl Window {
     ) {
         let wanted = used + large.unwrap_or(0);
         while let Some(last) = self.reservations.last()
-            && wanted + last.bytes <= share + self.reserved()
+            && wanted + last.bytes <= share + self.reserved_bytes()
         {
             self.reservations.pop();
         }
-        let Some(bytes) = large.filter(|_| wanted > share + self.reserved()) else {
+        let Some(bytes) = large.filter(|_| wanted > share + self.reserved_bytes()) else {
             self.reserving = None;
             return;
         };
@@ -255,7 +260,7 @@ impl Window {
         if used <= share {
             self.reservations.clear();
         }
-        if !self.reservations.is_empty() && self.reserved() + bytes > max_reserved {
+        if !self.reservations.is_empty() && self.reserved_bytes() + bytes > max_reserved {
             self.reserving = None;
             return;
         }
@@ -275,7 +280,7 @@ impl Window {
         if has_starved { share / 2 * 3 } else { share }
     }
 
-    fn reserved(&self) -> usize {
+    fn reserved_bytes(&self) -> usize {
         self.reservations
             .iter()
             .map(|reservation| reservation.bytes)

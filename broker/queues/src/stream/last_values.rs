@@ -20,7 +20,7 @@ const MAX_TOPICS: usize = 500_000;
 const ENTRY_BYTES: usize = 56;
 
 /// Value in `LastValues::messages` for a message that has no replacement, because it is still the last one of its topic.
-const NONE: u64 = u64::MAX;
+const NOT_REPLACED: u64 = u64::MAX;
 
 pub(super) struct LastValues {
     /// Number up to which the stream is indexed.
@@ -87,7 +87,8 @@ impl LastValues {
                 .topics
                 .values()
                 .filter(|number| **number >= self.sealed);
-            self.messages.extend(new.map(|number| (*number, NONE)));
+            self.messages
+                .extend(new.map(|number| (*number, NOT_REPLACED)));
             self.sealed = self.end;
         }
     }
@@ -95,7 +96,8 @@ impl LastValues {
     /// Forgets the replaced messages, because no reader needs them.
     pub fn forget_replaced(&mut self) {
         if self.replaced > 0 {
-            self.messages.retain(|_, replacement| *replacement == NONE);
+            self.messages
+                .retain(|_, replacement| *replacement == NOT_REPLACED);
             self.replaced = 0;
             self.update_charge();
         }

@@ -153,7 +153,7 @@ impl Backup {
             store.request(SEND).await?;
             for (_, length) in store.segments.iter().flat_map(|it| chunks(it.1)) {
                 let read = store.stream.read_exact(&mut buffer[..length]);
-                in_time(&store.saved.node, read).await?;
+                with_store_timeout(&store.saved.node, read).await?;
                 emit(output, encoder.data(&buffer[..length])).await?;
             }
         }
@@ -170,7 +170,7 @@ impl StoreStream {
         let stream: Box<dyn ByteStream> = if let Some(id) = &store.other_node {
             let member = cluster.find_member(id).await;
             let member = member.ok_or(BackupError::StoresChanged)?;
-            in_time(&store.node, cluster.connect(&member, &protocol::request())).await?
+            with_store_timeout(&store.node, cluster.connect(&member, &protocol::request())).await?
         } else {
             let (near, far) = duplex(CHUNK_BYTES);
             spawn_local(local.clone().serve(Box::new(far)));
@@ -189,7 +189,7 @@ impl StoreStream {
     }
 
     async fn wait_until_pinned(&mut self) -> Result<(), BackupError> {
-        match in_time(&self.saved.node, Reply::read(&mut *self.stream)).await? {
+        match with_store_timeout(&self.saved.node, Reply::read(&mut *self.stream)).await? {
             Reply::Pinned(begin) => self.saved.begin = Some(begin),
             other => return Err(self.unexpected(other)),
         }
@@ -197,7 +197,7 @@ impl StoreStream {
     }
 
     async fn wait_until_cut(&mut self) -> Result<(), BackupError> {
-        match in_time(&self.saved.node, Reply::read(&mut *self.stream)).await? {
+        match with_store_timeout(&self.saved.node, Reply::read(&mut *self.stream)).await? {
             Reply::Cut(segments) => self.segments = segments,
             other => return Err(self.unexpected(other)),
         }
@@ -209,7 +209,7 @@ impl StoreStream {
             self.stream.write_all(&[request]).await?;
             self.stream.flush().await
         };
-        in_time(&self.saved.node, sent).await
+        with_store_timeout(&self.saved.node, sent).await
     }
 
     fn unexpected(&self, reply: Reply) -> BackupError {
@@ -224,7 +224,7 @@ impl StoreStream {
 }
 
 /// Limits the time of an operation on the stream to a node.
-async fn in_time<T>(
+async fn with_store_timeout<T>(
     node: &str,
     operation: impl Future<Output = io::Result<T>>,
 ) -> Result<T, BackupError> {

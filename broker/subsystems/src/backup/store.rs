@@ -63,7 +63,7 @@ impl LocalStore {
         Reply::Pinned((end.segment, end.offset))
             .write(stream)
             .await?;
-        expect(stream, CUT).await?;
+        expect_request(stream, CUT).await?;
         // Write the latest changes first. Otherwise, the backup would contain messages that were delivered a moment ago.
         let written = self.router.commit_now(self.router.last_recorded());
         let _ = timeout(WRITE_TIMEOUT, written).await;
@@ -86,14 +86,18 @@ async fn send(
     pin: &SegmentPin,
     segments: Vec<(u64, u64)>,
 ) -> Result<(), StoreError> {
-    expect(stream, SEND).await?;
+    expect_request(stream, SEND).await?;
     let newest = segments.last().map(|(segment, _)| *segment);
     for (segment, bytes) in segments {
         let full_bytes = (Some(segment) != newest).then_some(bytes);
         let has_lost_data = repair(disk, segment, full_bytes).await?;
         for (offset, length) in chunks(bytes) {
             let log = disk.log().clone();
-            let read = if has_lost_data { read_remains } else { read };
+            let read = if has_lost_data {
+                read_damaged_part
+            } else {
+                read
+            };
             let chunk = spawn_blocking(move || read(&log, segment, offset, length)).await;
             stream.write_all(&chunk.map_err(io::Error::other)??).await?;
         }
@@ -135,7 +139,7 @@ async fn repair(
 }
 
 /// Reads a part of a damaged file. Missing or unreadable bytes are returned as zeros.
-fn read_remains(
+fn read_damaged_part(
     log: &Log,
     segment: u64,
     offset: u64,
@@ -166,7 +170,7 @@ fn read(log: &Log, segment: u64, offset: u64, length: usize) -> Result<Vec<u8>, 
     Ok(chunk)
 }
 
-async fn expect(stream: &mut dyn ByteStream, request: u8) -> io::Result<()> {
+async fn expect_request(stream: &mut dyn ByteStream, request: u8) -> io::Result<()> {
     if stream.read_u8().await? == request {
         Ok(())
     } else {

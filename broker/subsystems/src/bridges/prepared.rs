@@ -134,11 +134,15 @@ impl PreparedSystem {
                 name: system.name().to_owned(),
                 address: system.address(),
                 dead_letter_topic: system.dead_letter_topic().cloned(),
-                files: system.referenced_files().iter().map(modified).collect(),
+                files: system
+                    .referenced_files()
+                    .iter()
+                    .map(modification_time)
+                    .collect(),
                 settings,
             },
         };
-        let access = access(config, files, system.local_username(), generation)?;
+        let access = access_policy(config, files, system.local_username(), generation)?;
         Ok(PreparedSystem {
             instance,
             access,
@@ -147,7 +151,7 @@ impl PreparedSystem {
     }
 }
 
-fn modified(file: &PathBuf) -> Option<SystemTime> {
+fn modification_time(file: &PathBuf) -> Option<SystemTime> {
     let data = std::fs::metadata(file);
     data.and_then(|data| data.modified()).ok()
 }
@@ -157,7 +161,7 @@ fn modified(file: &PathBuf) -> Option<SystemTime> {
 ///
 /// # Errors
 /// The ACL file cannot be read or is invalid.
-fn access(
+fn access_policy(
     config: &Config,
     files: &AccessFiles,
     user: Option<&String>,

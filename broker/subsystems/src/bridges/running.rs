@@ -48,8 +48,8 @@ pub struct RunningSystem {
     status: Arc<SystemStatus>,
     /// Whether this node of the cluster runs the remote system, and not another node.
     runs_here: Arc<AtomicBool>,
-    /// Whether the thread has ended with [`Ending::Stranded`], or is about to.
-    is_stranded: Arc<AtomicBool>,
+    /// Whether the thread has ended with [`Ending::MoveFailed`], or is about to.
+    has_move_failed: Arc<AtomicBool>,
     thread: JoinHandle<()>,
     /// Whether the next reload of the configuration restarts the remote system, even if its settings are unchanged.
     pub needs_restart: bool,
@@ -81,10 +81,10 @@ impl RunningSystem {
         let subscribed = session.subscribed_signal();
         let (stop, stopped) = oneshot::channel::<()>();
         let runs_here = Arc::new(AtomicBool::new(false));
-        let is_stranded = Arc::new(AtomicBool::new(false));
+        let has_move_failed = Arc::new(AtomicBool::new(false));
         let (status, name) = (system.status(), spec.name.clone());
         let thread = std::thread::Builder::new().name("bridge".into()).spawn({
-            let (runs_here, is_stranded) = (runs_here.clone(), is_stranded.clone());
+            let (runs_here, has_move_failed) = (runs_here.clone(), has_move_failed.clone());
             move || {
                 // Wait for the previous instance of the remote system to end, because both use the same session.
                 let _ = earlier.map(JoinHandle::join);
@@ -95,8 +95,8 @@ impl RunningSystem {
                     Err(error) => Err(error.to_string()),
                 };
                 placement.end_bridge(session.client_id());
-                if ended == Ok(Ending::Stranded) {
-                    is_stranded.store(true, Ordering::Relaxed);
+                if ended == Ok(Ending::MoveFailed) {
+                    has_move_failed.store(true, Ordering::Relaxed);
                     restart.notify_one();
                 }
                 if let Err(error) = ended {
@@ -114,7 +114,7 @@ impl RunningSystem {
             mapper,
             status,
             runs_here,
-            is_stranded,
+            has_move_failed,
             thread,
             needs_restart: false,
             _stop: stop,
@@ -124,7 +124,7 @@ impl RunningSystem {
 
     /// Whether the remote system can continue after a reload of the configuration, instead of being replaced by `next`.
     pub fn can_continue_as(&self, next: &SystemInstance) -> bool {
-        let has_ended = self.thread.is_finished() || self.is_stranded.load(Ordering::Relaxed);
+        let has_ended = self.thread.is_finished() || self.has_move_failed.load(Ordering::Relaxed);
         !self.needs_restart && !has_ended && self.spec == next.spec
     }
 
@@ -174,7 +174,7 @@ impl RunningSystem {
 enum Ending {
     Stopped,
     /// The system has stopped in order to move to another node, but its session is still here.
-    Stranded,
+    MoveFailed,
 }
 
 /// Waits until this node may run a remote system. Then runs the system until `stopped` completes or the system moves to
@@ -210,7 +210,7 @@ async fn run(
     runs_here.store(false, Ordering::Relaxed);
     placement.end_bridge(client_id);
     tokio::select! {
-        false = placement.wait_until_bridge_has_moved(client_id) => Ok(Ending::Stranded),
+        false = placement.wait_until_bridge_has_moved(client_id) => Ok(Ending::MoveFailed),
         _ = stopped => Ok(Ending::Stopped),
     }
 }

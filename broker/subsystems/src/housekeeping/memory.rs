@@ -8,7 +8,7 @@ use dunlin_config::Config;
 use dunlin_router::{Dispatch, MemoryBudget, MemoryPressure, Router};
 use tokio::time::Instant;
 
-use super::sessions::every;
+use super::sessions::delaying_interval;
 use crate::process::allocator;
 use crate::process::usage::{budgeted_memory_bytes, resident_memory_bytes};
 use crate::wiring;
@@ -31,7 +31,7 @@ pub async fn enable_large_pages(limit: Option<u64>) {
     if limit.is_some_and(|limit| limit < LARGE_PAGES_MIN_LIMIT) {
         return;
     }
-    let mut tick = every(MEMORY_INTERVAL);
+    let mut tick = delaying_interval(MEMORY_INTERVAL);
     while resident_memory_bytes().is_some_and(|resident| resident < LARGE_PAGES_MIN_BYTES) {
         tick.tick().await;
     }
@@ -51,7 +51,7 @@ pub async fn watch_memory(
         limit: wiring::effective_limits(config).memory_bytes,
         restored,
     };
-    let mut tick = every(MEMORY_INTERVAL);
+    let mut tick = delaying_interval(MEMORY_INTERVAL);
     let mut returned: Option<Instant> = None;
     loop {
         tick.tick().await;

@@ -54,7 +54,7 @@ pub async fn end_orphans(router: Arc<Router>, dispatch: Rc<RefCell<Dispatch>>) {
 
 /// Removes expired retained messages, some at a time. Never returns.
 pub async fn expire_retained(router: Arc<Router>) {
-    let mut tick = every(RETAINED_INTERVAL);
+    let mut tick = delaying_interval(RETAINED_INTERVAL);
     let mut from = None;
     loop {
         tick.tick().await;
@@ -64,7 +64,7 @@ pub async fn expire_retained(router: Arc<Router>) {
 
 /// Returns a timer that ticks at once and then after each `period`. If a tick is late, the following ones are delayed,
 /// too.
-pub(super) fn every(period: Duration) -> Interval {
+pub(super) fn delaying_interval(period: Duration) -> Interval {
     let mut tick = interval(period);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     tick

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dunlin_router::Router;
 
-use super::sessions::every;
+use super::sessions::delaying_interval;
 use crate::storage::Storage;
 
 /// Interval at which free disk space is checked.
@@ -13,7 +13,7 @@ const STORAGE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Checks the free disk space, and tells the router when space runs out or is available again. Never returns.
 pub async fn watch_disk_space(router: Arc<Router>, storage: Storage) {
-    let mut tick = every(STORAGE_INTERVAL);
+    let mut tick = delaying_interval(STORAGE_INTERVAL);
     loop {
         tick.tick().await;
         let full = storage.refusal_reason();

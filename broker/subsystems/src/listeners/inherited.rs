@@ -50,7 +50,7 @@ impl InheritedSockets {
     /// The socket cannot be used or bound. The error message names the fix.
     pub(crate) fn listen(&self, settings: &ListenerSettings) -> Result<Socket, ListenerError> {
         let mut handed = self.0.iter();
-        let handed = handed.find(|(address, _)| is_same(address, &settings.address));
+        let handed = handed.find(|(address, _)| is_same_address(address, &settings.address));
         if let Some((address, socket)) = handed {
             return Ok(Socket::from_socket(address.clone(), socket, settings)?);
         }
@@ -83,7 +83,7 @@ fn has_same_port(one: &ListenAddress, other: &ListenAddress) -> bool {
     }
 }
 
-fn is_same(handed: &ListenAddress, wanted: &ListenAddress) -> bool {
+fn is_same_address(handed: &ListenAddress, wanted: &ListenAddress) -> bool {
     match (handed, wanted) {
         (ListenAddress::Tcp(handed), ListenAddress::Tcp(wanted))
         | (ListenAddress::Udp(handed), ListenAddress::Udp(wanted)) => {

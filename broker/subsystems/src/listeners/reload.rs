@@ -113,7 +113,7 @@ impl Listeners {
     ) -> Result<(), ListenerError> {
         let contexts = staged.contexts();
         self.closed.retain(|closed| closed.connections() > 0);
-        let needs_review = self.generation > 0 && !self.keeps_access(&staged);
+        let needs_review = self.generation > 0 && !self.has_same_access(&staged);
         let opened = self.replace_running(staged)?;
         (self.plugins, self.files) = (plugins, files);
         self.update_closed(config);
@@ -185,7 +185,7 @@ impl Listeners {
     }
 
     /// Returns whether a new configuration has the same listeners, users and access rules as the current one.
-    fn keeps_access(&self, staged: &StagedListeners) -> bool {
+    fn has_same_access(&self, staged: &StagedListeners) -> bool {
         let is_same = |(running, next): (&RunningListener, &Arc<ListenerContext>)| {
             running.context().is_some_and(|current| {
                 (&current.name, &current.key) == (&next.name, &next.key)
@@ -286,7 +286,7 @@ impl Listeners {
         let access = access.with_managed(&self.managed.managed);
         let context = Arc::new(ListenerContext {
             name: listener.label().into(),
-            key: key(config, listener),
+            key: listener_key(config, listener),
             transport,
             options: ArcSwap::from_pointee(wiring::server_options(config, listener)),
             access: ArcSwap::from_pointee(access),
@@ -303,7 +303,7 @@ impl Listeners {
     }
 }
 
-fn key(config: &Config, listener: &ListenerConfig) -> Arc<str> {
+fn listener_key(config: &Config, listener: &ListenerConfig) -> Arc<str> {
     let is_it = |other: &ListenerConfig| std::ptr::eq(other, listener);
     match listener.name.as_str() {
         "" => format!("#{}", config.listeners.iter().position(is_it).unwrap_or(0)).into(),

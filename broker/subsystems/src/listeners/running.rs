@@ -227,7 +227,7 @@ impl RunningListener {
     pub fn update_rules(&mut self, access: AccessPolicy, limits: ConnectionLimits) {
         let (access, limits) = (Arc::new(access), Arc::new(limits));
         for socket in &mut self.sockets {
-            socket.renew(&access, &limits);
+            socket.update_access_and_limits(&access, &limits);
         }
     }
 
@@ -310,7 +310,7 @@ impl OpenSocket {
         let before = self.context.swap(context);
         self.earlier.push(Arc::downgrade(&before));
         drop(before);
-        self.renew(&access, &limits);
+        self.update_access_and_limits(&access, &limits);
     }
 
     /// Returns the contexts (shared settings) of new and existing connections of the socket.
@@ -320,7 +320,11 @@ impl OpenSocket {
     }
 
     /// Updates the access policy and limits of existing connections. Their transport and server options don't change.
-    fn renew(&mut self, access: &Arc<AccessPolicy>, limits: &Arc<ConnectionLimits>) {
+    fn update_access_and_limits(
+        &mut self,
+        access: &Arc<AccessPolicy>,
+        limits: &Arc<ConnectionLimits>,
+    ) {
         for context in self.contexts() {
             // Store the access policy last: connections that notice a new policy then read the new limits, too.
             context.limits.store(limits.clone());

@@ -37,7 +37,10 @@ impl SessionTerms {
             // Wake an idle consumer of a queue, which may now be allowed to take waiting messages. No new message may come
             // to wake it.
             if session.is_connected()
-                && router.subscriptions_of(session).iter().any(Address::may_be)
+                && router
+                    .subscriptions_of(session)
+                    .iter()
+                    .any(Address::may_be_address)
             {
                 session.wake();
             }

@@ -44,7 +44,7 @@ pub async fn finish(
     if let Some(version) = deletion
         && (is_gone || declarations.is_configured(id))
     {
-        remove_note(store, id, version).await;
+        remove_pending_deletion(store, id, version).await;
     }
     outcome
 }
@@ -65,13 +65,13 @@ pub async fn keep_finishing(store: Rc<AccessStore>, declarations: Rc<Declaration
             .keys()
             .filter_map(|key| parse_key(key))
         {
-            attempts.spawn_local(attempt(store.clone(), declarations.clone(), id));
+            attempts.spawn_local(try_finish(store.clone(), declarations.clone(), id));
         }
         attempts.join_all().await;
     }
 }
 
-async fn attempt(store: Rc<AccessStore>, declarations: Rc<Declarations>, id: FeedId) {
+async fn try_finish(store: Rc<AccessStore>, declarations: Rc<Declarations>, id: FeedId) {
     if let Ok(messages) = finish(&store, &declarations, &id).await {
         let kind = id.kind().as_str();
         tracing::warn!(
@@ -82,7 +82,7 @@ async fn attempt(store: Rc<AccessStore>, declarations: Rc<Declarations>, id: Fee
     }
 }
 
-async fn remove_note(store: &AccessStore, id: &FeedId, version: u64) {
+async fn remove_pending_deletion(store: &AccessStore, id: &FeedId, version: u64) {
     let prepare = |base: &Document| {
         // Another node may have been faster, and the name may even have been declared and deleted again.
         if base.pending_deletion(id) != Some(version) {

@@ -139,7 +139,7 @@ impl Edit {
                 may_replace,
             } => set_feed(&mut next, id, settings, *may_replace)?,
             Edit::PatchFeed { id, patch } => {
-                set_feed(&mut next, id, &patched(base, id, patch)?, true)?;
+                set_feed(&mut next, id, &patched_settings(base, id, patch)?, true)?;
             }
             Edit::DeleteFeed { id, is_recorded } => {
                 let no_feed = || EditError::NotFound(format!("{id} is not declared"));
@@ -292,7 +292,7 @@ fn set_feed(
 }
 
 /// Returns the settings that a queue or stream has after a patch.
-fn patched(
+fn patched_settings(
     base: &Document,
     id: &FeedId,
     patch: &Patch<FeedSettings>,

@@ -25,7 +25,7 @@ impl TenantRecord {
     /// Adds tenants that a restore has found.
     pub fn add(&mut self, names: BTreeSet<String>) {
         self.names.extend(names);
-        *self = std::mem::take(self).limited();
+        *self = std::mem::take(self).truncated_to_limit();
     }
 
     /// Returns the record for these managed users. A tenant that is no longer `configured` stays in the record until its
@@ -59,10 +59,10 @@ impl TenantRecord {
                 next.names.insert(name.into());
             }
         }
-        next.limited()
+        next.truncated_to_limit()
     }
 
-    fn limited(mut self) -> Self {
+    fn truncated_to_limit(mut self) -> Self {
         if self.names.len() + self.users.len() > MAX_ENTRIES {
             tracing::warn!(
                 limit = MAX_ENTRIES,

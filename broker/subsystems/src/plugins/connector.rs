@@ -11,7 +11,7 @@ use dunlin_plugins::{
     ConnectorMessage, ConnectorPlugin, FaultKind, MessageMetadata, Outcome, Polled,
 };
 
-use super::mapper::{added, message};
+use super::mapper::{message, to_transit_message};
 
 /// One version of a connector's plugin.
 pub struct PluginConnector {
@@ -104,7 +104,7 @@ impl Instance for PluginInstance {
         });
         let convert = |polled| match polled {
             Polled::Message(message) => PolledMessage {
-                message: added(message),
+                message: to_transit_message(message),
                 error: None,
             },
             Polled::Invalid {

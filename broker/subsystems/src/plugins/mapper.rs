@@ -59,18 +59,20 @@ fn apply_output(answer: Vec<BridgeOutput>, batch: Vec<TransitMessage>) -> Vec<Tr
     let mut take = |place: usize| batch.get_mut(place).and_then(Option::take);
     let carry = |mapped| match mapped {
         BridgeOutput::Pass(place) => take(place),
-        BridgeOutput::Replace(place, message) => take(place).map(|it| replaced(it, message)),
-        BridgeOutput::Add(message) => Some(added(message)),
+        BridgeOutput::Replace(place, message) => {
+            take(place).map(|it| with_mapped_content(it, message))
+        }
+        BridgeOutput::Add(message) => Some(to_transit_message(message)),
     };
     answer.into_iter().filter_map(carry).collect()
 }
 
 /// Converts a message that a plugin has created.
-pub fn added(message: MappedMessage) -> TransitMessage {
-    replaced(TransitMessage::new(String::new(), Vec::new()), message)
+pub fn to_transit_message(message: MappedMessage) -> TransitMessage {
+    with_mapped_content(TransitMessage::new(String::new(), Vec::new()), message)
 }
 
-fn replaced(mut mapped: TransitMessage, message: MappedMessage) -> TransitMessage {
+fn with_mapped_content(mut mapped: TransitMessage, message: MappedMessage) -> TransitMessage {
     let MappedMessage {
         topic,
         payload,

@@ -31,7 +31,7 @@ const REPAIR_WAIT: Duration = Duration::from_secs(20);
 const SWEEP_WAIT: Duration = Duration::from_secs(3);
 
 /// Input of the scrub's thread.
-pub(super) struct Orders {
+pub(super) struct ScrubControl {
     pub settings: ScrubConfig,
     /// Number of passes that operators have requested.
     pub requests: u64,
@@ -39,8 +39,8 @@ pub(super) struct Orders {
 
 pub(super) struct Passes {
     repairer: Repairer,
-    orders: watch::Receiver<Orders>,
-    /// Value of [`Orders::requests`] when the last pass began.
+    orders: watch::Receiver<ScrubControl>,
+    /// Value of [`ScrubControl::requests`] when the last pass began.
     requests: u64,
     /// Whether an operator has requested the running pass. If so, further requests wait for the next pass.
     is_requested: bool,
@@ -48,7 +48,7 @@ pub(super) struct Passes {
 }
 
 impl Passes {
-    pub fn new(repairer: Repairer, orders: watch::Receiver<Orders>) -> Self {
+    pub fn new(repairer: Repairer, orders: watch::Receiver<ScrubControl>) -> Self {
         Passes {
             repairer,
             orders,
@@ -104,12 +104,16 @@ impl Passes {
             .repairer
             .cluster
             .local_replicas(&self.repairer.data_dir);
-        for replica in self.or_report("replicas", replicas).into_iter().flatten() {
+        for replica in self
+            .ok_or_record_error("replicas", replicas)
+            .into_iter()
+            .flatten()
+        {
             self.check_replica(&replica).await?;
         }
         self.check_store(&store).await?;
         let metadata = self.repairer.cluster.scrub_metadata();
-        if let Some(checked) = self.or_report("cluster metadata", metadata) {
+        if let Some(checked) = self.ok_or_record_error("cluster metadata", metadata) {
             self.add(checked).await?;
         }
         let documents = documents::check(&self.repairer.data_dir, true);
@@ -142,11 +146,15 @@ impl Passes {
         if !replica.path.exists() {
             return Continue(());
         }
-        for checked in self.or_report(&replica.name, scrub).into_iter().flatten() {
+        for checked in self
+            .ok_or_record_error(&replica.name, scrub)
+            .into_iter()
+            .flatten()
+        {
             if !replica.path.exists() {
                 break;
             }
-            if let Some(checked) = self.or_report(&replica.name, checked) {
+            if let Some(checked) = self.ok_or_record_error(&replica.name, checked) {
                 if !checked.is_intact {
                     self.repairer
                         .repair_replica(replica, Some(checked.segment))
@@ -161,7 +169,7 @@ impl Passes {
     async fn check_store(&mut self, store: &DiskStore) -> ControlFlow<()> {
         for (segment, _) in store.log().extents().into_iter().rev() {
             let checked = scrub_file(store, segment);
-            if let Some(Some(checked)) = self.or_report(&segment_name(segment), checked) {
+            if let Some(Some(checked)) = self.ok_or_record_error(&segment_name(segment), checked) {
                 if !checked.is_intact {
                     self.repairer.watch(segment);
                 }
@@ -190,7 +198,7 @@ impl Passes {
         let read_at = Instant::now();
         // Without a pause, the thread would not notice that the broker stops.
         yield_now().await;
-        while self.is_wanted() {
+        while self.is_pass_wanted() {
             let pause = pace::read_time(&self.orders.borrow().settings, bytes - free_bytes);
             let remaining = pause.saturating_sub(read_at.elapsed());
             if remaining.is_zero() {
@@ -201,7 +209,7 @@ impl Passes {
         Break(())
     }
 
-    fn is_wanted(&self) -> bool {
+    fn is_pass_wanted(&self) -> bool {
         let orders = self.orders.borrow();
         let is_scheduled = orders.requests == self.requests && !orders.settings.interval.is_zero();
         self.is_requested || is_scheduled
@@ -214,7 +222,7 @@ impl Passes {
         self.repairer.follow_up().await;
     }
 
-    fn or_report<T>(&self, subject: &str, result: io::Result<T>) -> Option<T> {
+    fn ok_or_record_error<T>(&self, subject: &str, result: io::Result<T>) -> Option<T> {
         if let Err(error) = &result {
             self.repairer
                 .progress

@@ -75,7 +75,7 @@ impl Repairer {
             && !is_unneeded
             && damaged.insert(segment)
         {
-            self.note_new_damage(&file_in(replica, segment));
+            self.note_new_damage(&replica_file_path(replica, segment));
         }
         let exists = replica.path.exists();
         let mut progress = self.progress.lock();
@@ -84,7 +84,7 @@ impl Repairer {
                 damaged.retain(|segment| !wanted.contains(segment) && !repaired.contains(segment));
                 damaged.extend(remaining);
                 for &segment in repaired {
-                    progress.add_repaired(file_in(replica, segment));
+                    progress.add_repaired(replica_file_path(replica, segment));
                 }
             }
             Err(error) if exists => progress.add_error(format!("{}: {error}", replica.name)),
@@ -96,7 +96,9 @@ impl Repairer {
         }
         progress.damaged_in_replicas.clear();
         for (replica, damaged) in &self.replicas {
-            let files = damaged.iter().map(|&segment| file_in(replica, segment));
+            let files = damaged
+                .iter()
+                .map(|&segment| replica_file_path(replica, segment));
             progress.damaged_in_replicas.extend(files);
         }
     }
@@ -106,7 +108,7 @@ impl Repairer {
         let Storage::Disk(store) = self.storage.clone() else {
             return;
         };
-        self.follow_own(&store);
+        self.track_own_store_repairs(&store);
         if self.own.is_empty() && self.replicas.is_empty() {
             self.retry_pause = MIN_RETRY_PAUSE;
         } else if self.retried_at.elapsed() >= self.retry_pause {
@@ -119,7 +121,7 @@ impl Repairer {
         }
     }
 
-    fn follow_own(&mut self, store: &DiskStore) {
+    fn track_own_store_repairs(&mut self, store: &DiskStore) {
         let damaged = store.damage().files();
         for (&segment, &repair) in &damaged {
             self.watch(segment);
@@ -150,6 +152,6 @@ impl Repairer {
 }
 
 /// Returns the path of a replica's file in the data directory.
-fn file_in(replica: &LocalReplica, segment: u64) -> String {
+fn replica_file_path(replica: &LocalReplica, segment: u64) -> String {
     format!("{}/{}", replica.name, segment_name(segment))
 }

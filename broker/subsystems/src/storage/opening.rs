@@ -28,7 +28,7 @@ pub(super) fn open(
     let store = opened.map_err(refused)?;
     let removed = repair::mark_unrepairable(path, false).and_then(|()| session_file::remove(path));
     removed
-        .map_err(failed("removing files of the last run"))
+        .map_err(to_disk_error("removing files of the last run"))
         .map_err(refused)?;
     version::record(path);
     Ok(store)
@@ -40,7 +40,7 @@ fn read_with_end(
     directory: &Directory,
     read: &mut dyn FnMut() -> Result<DiskStore, OpenError>,
 ) -> Result<DiskStore, OpenError> {
-    let end = LogEnd::examine(directory).map_err(failed("reading the end of the log"))?;
+    let end = LogEnd::examine(directory).map_err(to_disk_error("reading the end of the log"))?;
     if end.state == EndState::Lost {
         // This fails if more than the end of the log is damaged. In that case, no file may be changed before the repair.
         let state = inspect(directory, &mut |_| ())?.state;
@@ -48,7 +48,8 @@ fn read_with_end(
         let has_lost_sessions = copy.is_ok_and(|copy| copy.is_ahead_of(&state));
         drop(state);
         let has_later_changes = CopyRole::of(directory.path()) == CopyRole::Only
-            && has_readable_rest(directory, &end).map_err(failed("reading the end of the log"))?;
+            && has_valid_batches_after_damage(directory, &end)
+                .map_err(to_disk_error("reading the end of the log"))?;
         // A repair loses no more data than cutting off the damaged end would. It also restores the lost sessions, so that no
         // stream starts at offset 0 again.
         if has_lost_sessions || has_later_changes {
@@ -61,11 +62,11 @@ fn read_with_end(
         }
         OutdatedMark(directory)
             .set()
-            .map_err(failed("marking the store as outdated"))?;
+            .map_err(to_disk_error("marking the store as outdated"))?;
     }
     let mut kept = None;
     if end.is_torn && end.state != EndState::Complete {
-        match damaged::keep_end(directory, end.valid) {
+        match damaged::save_invalid_end(directory, end.valid) {
             Ok(copy) => kept = copy.map(|path| path.display().to_string()),
             Err(error) => {
                 tracing::warn!(%error, "cannot keep a copy of the invalid end of the log, continuing without one")
@@ -105,7 +106,7 @@ fn read_with_end(
 }
 
 /// Returns whether valid batches follow the damage at the end of the log.
-fn has_readable_rest(directory: &Directory, end: &LogEnd) -> io::Result<bool> {
+fn has_valid_batches_after_damage(directory: &Directory, end: &LogEnd) -> io::Result<bool> {
     let image = SegmentImage::read(directory, end.valid.segment)?;
     Ok(image.find_position(end.position + 1).is_some())
 }
@@ -135,7 +136,7 @@ fn note_loss(directory: &Directory, description: &str) {
     }
 }
 
-fn failed(operation: &str) -> impl FnOnce(io::Error) -> OpenError {
+fn to_disk_error(operation: &str) -> impl FnOnce(io::Error) -> OpenError {
     let operation = operation.to_owned();
     |error| OpenError::Disk { operation, error }
 }

@@ -15,7 +15,7 @@ use dunlin_text::display::format_bytes;
 use dunlin_text::timestamps::unix_millis;
 
 use super::{damaged, session_file, version};
-use crate::protected_file::unless_missing;
+use crate::protected_file::ignore_not_found;
 
 /// Size in bytes of the files (segments) that make up the store's log. Disk space is reclaimed in whole segments.
 pub(super) const SEGMENT_BYTES: u64 = 16 * 1024 * 1024;
@@ -105,7 +105,7 @@ impl<'a> Repair<'a> {
     pub fn apply(self) -> io::Result<PathBuf> {
         let report = self.salvage.report();
         let files = report.damaged_files.keys().chain(&report.unassigned_files);
-        let kept = damaged::keep_files(self.directory, files.copied(), &self.report())?;
+        let kept = damaged::save_damaged_files(self.directory, files.copied(), &self.report())?;
         let precedence = match CopyRole::of(self.directory.path()) {
             CopyRole::Only => Precedence::OverOtherCopies,
             CopyRole::Member | CopyRole::Replica => Precedence::BelowOtherCopies,
@@ -188,7 +188,7 @@ pub fn mark_unrepairable(directory: &Path, is_unrepairable: bool) -> io::Result<
     if is_unrepairable {
         replace_file(&mark, &[])
     } else {
-        unless_missing(fs::remove_file(mark))
+        ignore_not_found(fs::remove_file(mark))
     }
 }
 

@@ -42,7 +42,7 @@ pub fn keep_updated(store: &DiskStore, data_dir: &Path, keep_running: &Receiver<
         let position = Some(store.log().committed());
         if budget > 0 && position != compared_at && store.low_space_reason().is_none() {
             compared_at = position;
-            let current @ (bytes, _) = measure(store);
+            let current @ (bytes, _) = size_and_checksum(store);
             pause = MIN_PAUSE.max(Duration::from_micros(bytes));
             if current != written {
                 budget -= (bytes + REPLACEMENT_BYTES) as i64;
@@ -98,7 +98,7 @@ pub fn read(data_dir: &Path) -> io::Result<SessionCopy> {
 }
 
 /// Returns the size and the checksum of the current sessions.
-fn measure(store: &DiskStore) -> (u64, u32) {
+fn size_and_checksum(store: &DiskStore) -> (u64, u32) {
     let mut bytes = 0;
     let mut checksum = crc32fast::Hasher::new();
     for record in SessionCopy::records(store) {

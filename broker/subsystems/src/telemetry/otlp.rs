@@ -27,9 +27,9 @@ pub fn encode(resource: &Resource, spans: &[Span], now_us: u64) -> Value {
     let encode_one = |(index, span)| encode_span(span, ids.hash_one(index).max(1), clock_start_us);
     let spans: Vec<Value> = spans.iter().enumerate().map(encode_one).collect();
     let attributes = [
-        text("service.name", &resource.service_name),
-        text("service.instance.id", &resource.node_name),
-        text("service.version", env!("CARGO_PKG_VERSION")),
+        text_attribute("service.name", &resource.service_name),
+        text_attribute("service.instance.id", &resource.node_name),
+        text_attribute("service.version", env!("CARGO_PKG_VERSION")),
     ];
     json!({ "resourceSpans": [{
         "resource": { "attributes": attributes },
@@ -44,19 +44,19 @@ fn encode_span(span: &Span, id: u64, clock_start_us: u128) -> Value {
         SpanOperation::Send => ("send", SPAN_KIND_PRODUCER),
     };
     let mut attributes = vec![
-        text("messaging.system", "mqtt"),
-        text("messaging.operation.name", operation),
-        text("messaging.operation.type", operation),
-        text("messaging.destination.name", &span.topic),
-        text("messaging.client.id", &span.client_id),
-        integer("messaging.message.body.size", span.payload_bytes),
-        integer("messaging.mqtt.qos", span.qos as usize),
+        text_attribute("messaging.system", "mqtt"),
+        text_attribute("messaging.operation.name", operation),
+        text_attribute("messaging.operation.type", operation),
+        text_attribute("messaging.destination.name", &span.topic),
+        text_attribute("messaging.client.id", &span.client_id),
+        integer_attribute("messaging.message.body.size", span.payload_bytes),
+        integer_attribute("messaging.mqtt.qos", span.qos as usize),
     ];
     if let SpanOperation::Process {
         recipients: Some(count),
     } = span.operation
     {
-        attributes.push(integer("dunlin.recipients", count));
+        attributes.push(integer_attribute("dunlin.recipients", count));
     }
     let nanoseconds = |us: u64| ((clock_start_us + u128::from(us)) * 1000).to_string();
     let mut encoded = json!({
@@ -76,11 +76,11 @@ fn encode_span(span: &Span, id: u64, clock_start_us: u128) -> Value {
     encoded
 }
 
-fn text(key: &str, value: &str) -> Value {
+fn text_attribute(key: &str, value: &str) -> Value {
     json!({ "key": key, "value": { "stringValue": value } })
 }
 
 /// Returns an attribute with an integer, which OTLP encodes as a string.
-fn integer(key: &str, value: usize) -> Value {
+fn integer_attribute(key: &str, value: usize) -> Value {
     json!({ "key": key, "value": { "intValue": value.to_string() } })
 }

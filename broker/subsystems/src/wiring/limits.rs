@@ -35,7 +35,7 @@ pub fn router_settings(config: &Config) -> Settings {
             maximum: limits.max_message_expiry,
         },
         retained: RetainedLimits {
-            messages: count(share.retained_messages),
+            messages: count_limit(share.retained_messages),
             bytes: bytes(share.retained_bytes),
         },
         upgrade_qos: config.sessions.upgrade_outgoing_qos,
@@ -46,7 +46,7 @@ pub fn router_settings(config: &Config) -> Settings {
             SharedStrategy::ClientId => ShareStrategy::ClientId,
         },
         maximum_subscriptions: limits.subscriptions as usize,
-        maximum_sessions: count(share.sessions),
+        maximum_sessions: count_limit(share.sessions),
         session_bytes,
         // The keys of a hasher come from the operating system's source of random numbers.
         first_serial: RandomState::new().hash_one(0),
@@ -127,7 +127,7 @@ fn worker_count(workers: WorkerCount) -> u16 {
     }
 }
 
-fn count(limit: Option<u32>) -> usize {
+fn count_limit(limit: Option<u32>) -> usize {
     limit.map_or(usize::MAX, |limit| limit as usize)
 }
 

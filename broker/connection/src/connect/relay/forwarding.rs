@@ -29,11 +29,11 @@ pub(super) struct Forwarding {
     /// Number of bytes that were written to `remote`.
     pub forwarded_bytes: u64,
     /// Set if the session is persistent.
-    pub follower: Option<Follower>,
+    pub registration: Option<MoveRegistration>,
 }
 
 /// Registration of a relay whose session may move to this node. This node then serves the connection itself.
-pub(super) struct Follower {
+pub(super) struct MoveRegistration {
     pub relays: Arc<Relays>,
     pub id: u64,
     pub client_id: Arc<str>,
@@ -70,7 +70,7 @@ impl Forwarding {
     ) -> io::Result<Box<Continuation>> {
         let (mut unsent, status) = (self.unsent, Status::default());
         let mut received_bytes = unsent.len() as u64;
-        unless_closed(client.write_all(&unsent).await)?;
+        ignore_closed_by_client(client.write_all(&unsent).await)?;
         unsent.clear();
         let (from_client, mut to_client) = split(client);
         let (mut from_remote, to_remote) = split(self.remote);
@@ -84,7 +84,7 @@ impl Forwarding {
         // Can be cancelled at each step without losing a byte.
         let downstream = async {
             loop {
-                unless_closed(
+                ignore_closed_by_client(
                     timeout(read_timeout, write_out(&mut to_client, &mut unsent)).await?,
                 )?;
                 unsent.clear();
@@ -103,7 +103,7 @@ impl Forwarding {
         };
         let (state, attached) = tokio::select! {
             biased;
-            moved = upstream.run(self.follower, &status) => moved?,
+            moved = upstream.run(self.registration, &status) => moved?,
             ended = downstream => ended?,
         };
         let missing = state
@@ -125,7 +125,7 @@ impl Forwarding {
 
 /// Ignores that a write has failed because the client has closed its connection. Its last packets may still be unread, such
 /// as acknowledgements or DISCONNECT.
-fn unless_closed(written: io::Result<()>) -> io::Result<()> {
+fn ignore_closed_by_client(written: io::Result<()>) -> io::Result<()> {
     match written.as_ref().map_err(io::Error::kind) {
         Err(io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset) => Ok(()),
         _ => written,
@@ -156,15 +156,15 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Upstream<'_, R, W> {
     /// Passes on the client's bytes until the session has moved.
     async fn run(
         mut self,
-        follower: Option<Follower>,
+        registration: Option<MoveRegistration>,
         status: &Status,
     ) -> io::Result<(ConnectionState, oneshot::Sender<()>)> {
         let mut is_retry = false;
-        while let Some(Follower {
+        while let Some(MoveRegistration {
             relays,
             id,
             client_id,
-        }) = &follower
+        }) = &registration
         {
             let request = relays.wait(client_id.clone(), is_retry);
             is_retry = true;
@@ -204,7 +204,7 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Upstream<'_, R, W> {
             tokio::select! {
                 biased;
                 event = &mut event => return Ok(event),
-                count = self.from_client.read_buf(self.input) => self.check_end(count?).await?,
+                count = self.from_client.read_buf(self.input) => self.shut_down_at_eof(count?).await?,
             }
         }
     }
@@ -213,7 +213,7 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Upstream<'_, R, W> {
     async fn finish_packet(&mut self) -> io::Result<()> {
         while !self.boundaries.is_between_packets() {
             let count = self.from_client.read_buf(self.input).await?;
-            self.check_end(count).await?;
+            self.shut_down_at_eof(count).await?;
             let count = self.boundaries.advance_one_packet(self.input);
             self.forward(count).await?;
         }
@@ -229,7 +229,7 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Upstream<'_, R, W> {
 
     /// Never returns if the client has stopped sending. The other node then handles its last packets and closes the
     /// stream.
-    async fn check_end(&mut self, read_bytes: usize) -> io::Result<()> {
+    async fn shut_down_at_eof(&mut self, read_bytes: usize) -> io::Result<()> {
         if read_bytes > 0 {
             return Ok(());
         }
@@ -255,7 +255,7 @@ mod tests {
             remote: Box::new(remote),
             unsent: Vec::new(),
             forwarded_bytes: 0,
-            follower: None,
+            registration: None,
         };
         let mut input = Vec::new();
         let relay = forwarding.run(join(from_client, to_client), &mut input, PAUSE_TIMEOUT);

@@ -22,12 +22,12 @@ struct Search {
     advancing: Vec<FilterId>,
     /// Filters that can take more messages.
     open: BTreeSet<FilterId>,
-    keys: BTreeMap<KeyHash, Turn>,
+    keys: BTreeMap<KeyHash, KeyState>,
 }
 
 /// State of a key within a part.
 #[derive(Clone, Copy)]
-enum Turn {
+enum KeyState {
     /// No message of the key was skipped so far, and this many bytes were taken.
     Open(usize),
     /// A message of the key stays in the backlog, and so do all later ones.
@@ -90,7 +90,7 @@ impl Lookahead {
 
     fn choose(&mut self, search: &mut Search, message: &Message) -> bool {
         let Some(key) = self.key.as_ref().and_then(|key| key.hash_of(message)) else {
-            let takers = self.takers(search, message);
+            let takers = self.matching_filters(search, message);
             if self.take(search, &takers, message) {
                 return true;
             }
@@ -106,29 +106,29 @@ impl Lookahead {
             .start(key)
             .is_some_and(|start| start < search.positions.start);
         let first_turn = if has_earlier {
-            Turn::Skipped
+            KeyState::Skipped
         } else {
-            Turn::Open(0)
+            KeyState::Open(0)
         };
-        let Turn::Open(bytes) = *search.keys.entry(key).or_insert(first_turn) else {
+        let KeyState::Open(bytes) = *search.keys.entry(key).or_insert(first_turn) else {
             let mut present = self.filters.values().filter(|filter| filter.consumers > 0);
             let is_wanted = || present.any(|filter| filter.matcher.matches(message));
             self.lanes.extend(key, search.positions.end, is_wanted);
             return false;
         };
 
-        let takers = self.takers(search, message);
+        let takers = self.matching_filters(search, message);
         let batch_bytes = bytes + cost_of(message);
         // Later messages only wait in the schedule, so they must leave room for other keys.
         let has_turn = bytes == 0 || batch_bytes <= MAX_BATCH_BYTES.min(self.demand.room / 8);
         if has_turn && !self.lanes.is_busy(key) {
             let is_taken = self.take(search, &takers, message);
             if is_taken {
-                search.keys.insert(key, Turn::Open(batch_bytes));
+                search.keys.insert(key, KeyState::Open(batch_bytes));
                 return true;
             }
         }
-        search.keys.insert(key, Turn::Skipped);
+        search.keys.insert(key, KeyState::Skipped);
         let may_want_key = |id: &FilterId| self.may_want_key(*id, message);
         if self.lanes.start(key).is_some() || search.advancing.iter().any(may_want_key) {
             self.lanes.begin(key, &search.positions, takers);
@@ -167,7 +167,7 @@ impl Lookahead {
         let end = search.positions.end;
         let filters = Vec::from_iter(self.filters.keys().copied());
         for key in self.lanes.starting_in(&search.positions) {
-            if !matches!(search.keys.get(&key), Some(Turn::Skipped)) {
+            if !matches!(search.keys.get(&key), Some(KeyState::Skipped)) {
                 self.lanes.advance(key, end, &filters);
             }
         }
@@ -179,7 +179,7 @@ impl Lookahead {
         }
     }
 
-    fn takers(&self, search: &Search, message: &Message) -> Vec<FilterId> {
+    fn matching_filters(&self, search: &Search, message: &Message) -> Vec<FilterId> {
         let matches = |id: &FilterId| self.filters[id].matcher.matches(message);
         search.eligible.iter().copied().filter(matches).collect()
     }

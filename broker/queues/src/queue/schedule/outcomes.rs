@@ -10,7 +10,7 @@ use crate::queue::consumer::{Lease, Stage};
 use crate::queue::jobs::JobId;
 
 /// Maximum length of a message's `unreadable` list. When the oldest entry is dropped, that consumer is tried again.
-const MAX_UNREADABLE: usize = 1024;
+const MAX_UNREADABLE_ENTRIES: usize = 1024;
 
 /// Number of [returns](crate::queue::jobs::Job::returns) that don't count as failures. Without a limit, a message that makes
 /// consumers exit in an orderly way would never become a dead letter.
@@ -46,7 +46,7 @@ impl Schedule {
             self.finish(&lease);
         } else if !lease.is_overdue {
             let access = consumer.access;
-            self.take_back(lease.job, outcome, id, access);
+            self.requeue_unsent(lease.job, outcome, id, access);
         }
         self.release_held_key(&lease);
         if outcome.is_from_client() {
@@ -76,7 +76,7 @@ impl Schedule {
             self.lease_numbers.reserve(lease.number);
         }
         let client_id = &consumer.client.client_id;
-        for lease in consumer.running() {
+        for lease in consumer.running_leases() {
             let stage = consumer.stage(lease);
             let is_first = stage == Stage::Current && !consumer.has_answered();
             if lease.is_lost || departure == Departure::LinkLost {
@@ -93,7 +93,7 @@ impl Schedule {
             }
             self.release_held_key(lease);
         }
-        self.search_again();
+        self.reset_consumer_cursors();
     }
 
     /// Ends the leases and pauses whose time is over.
@@ -117,7 +117,7 @@ impl Schedule {
             self.release_held_key(lease);
         }
         if !late.is_empty() {
-            self.search_again();
+            self.reset_consumer_cursors();
         }
         for id in stuck {
             self.leave(id, Departure::EndedByNode, now);
@@ -161,12 +161,12 @@ impl Schedule {
     }
 
     /// Makes a message ready again after the consumer's connection has not sent it to the client.
-    fn take_back(&mut self, id: JobId, outcome: Outcome, consumer: ConsumerId, access: u64) {
+    fn requeue_unsent(&mut self, id: JobId, outcome: Outcome, consumer: ConsumerId, access: u64) {
         debug_assert!(!outcome.is_from_client());
         if outcome != Outcome::Returned
             && let Some(job) = self.jobs.get_mut(id)
         {
-            if job.unreadable.len() == MAX_UNREADABLE {
+            if job.unreadable.len() == MAX_UNREADABLE_ENTRIES {
                 job.unreadable.remove(0);
             }
             job.unreadable.push(access);
