@@ -32,7 +32,7 @@ impl AddressChange<'_> {
         self.from.is_some_and(|from| from.ip() == self.to.ip())
     }
 
-    /// Logs the move, and counts the connection for its new address.
+    /// Logs the address change, and counts the connection towards the connection limit of its new address.
     ///
     /// # Errors
     /// The client may not use the new address, and must be disconnected.
@@ -69,8 +69,8 @@ impl AddressChange<'_> {
             return false;
         }
         let access = listener.access.load();
-        // Check this separately: `still_admits` assumes that an authentication plugin has accepted every client, even a
-        // client that the plugin left to the next check.
+        // Anonymous clients need their own check: `still_admits` assumes that an authentication plugin has accepted
+        // every client, even a client on which the plugin made no decision.
         let is_anonymous =
             self.user.is_none() && access.anonymous() == AllowAnonymous::LoopbackOnly;
         is_anonymous || !access.still_admits(self.user, false)

@@ -71,8 +71,8 @@ pub struct ListenerAdmissions {
 #[derive(Debug)]
 pub struct Admission {
     listener: Arc<ListenerAdmissions>,
-    /// Address or network for which this connection counts, if the number of connections per address is limited. While
-    /// the connection has no slot, the client's address.
+    /// Address or IPv6 network towards whose limit this connection counts, if connections per address are limited.
+    /// While the connection waits for a slot, this is the client's address.
     address: Option<IpAddr>,
     has_slot: bool,
 }
@@ -323,7 +323,7 @@ impl Admission {
         }
     }
 
-    /// Counts a connection that has a slot for its client's new address instead of the previous one.
+    /// Counts this admitted connection towards the limit of its client's new address instead of the previous address.
     ///
     /// # Errors
     /// The new address has reached its limit. The connection still counts for the previous address.

@@ -94,7 +94,8 @@ impl Client {
         }
     }
 
-    /// Continues the rate limits of the client's previous connection.
+    /// Restores the token buckets of the client's previous connection, so that reconnecting doesn't reset its rate
+    /// limits.
     pub fn resume_rates(&mut self, recent: &RecentRates, has_assigned_id: bool) {
         if !self.rates.is_unlimited() {
             let key = rate_key(&self.session, &self.permissions, has_assigned_id);
@@ -154,7 +155,7 @@ impl Client {
         room.min(share.map_or(usize::MAX, |share| share.saturating_sub(used)))
     }
 
-    /// Refuses a message that may have to be stored if the client's tenant is full.
+    /// Refuses a message that may need storage, if the client's tenant has reached its storage quota.
     #[inline]
     pub fn check_quota(
         &self,
@@ -190,7 +191,7 @@ impl Client {
         permissions.apply_filters(terms, turn.now.monotonic, topic, publish)
     }
 
-    /// Returns the terms under which the client publishes, and its permissions.
+    /// Returns the limits and state that apply to the client's PUBLISH packets, and the client's permissions.
     #[inline]
     pub fn publish_terms(&mut self, is_storage_low: bool) -> (PublishTerms<'_>, &mut Permissions) {
         let terms = PublishTerms {

@@ -129,8 +129,9 @@ impl Stage {
     }
 }
 
-/// Returns the connection of a client that was accepted. The futures of rare steps are boxed, because this future is
-/// allocated and copied for each client.
+/// Performs the handshakes, authenticates the client and attaches it to its session. Returns `None` unless the client
+/// gets a session on this node. The futures of rare steps are boxed, because this future is allocated and copied for
+/// each client.
 async fn establish(worker: Rc<Worker>, connection: NewConnection) -> Option<Established> {
     let NewConnection {
         listener,
@@ -203,7 +204,8 @@ async fn establish(worker: Rc<Worker>, connection: NewConnection) -> Option<Esta
         login: None,
         pre_authenticated,
     };
-    // The timeout ends with the authentication, because attaching the client to its session must not be cancelled.
+    // The connect timeout only covers authentication, because attaching the client to its session must not be
+    // cancelled.
     let worker = connecting.worker.clone();
     let authenticated = {
         let authenticate = pin!(connecting.authenticate(&limits, &deadline));

@@ -48,7 +48,8 @@ impl EventFilters {
         self.listeners.iter().all(|entry| entry.filters.is_empty())
     }
 
-    /// Returns whether a retained message would add a topic to a full tenant. Existing topics stay current.
+    /// Returns whether a retained message would add a new topic to a tenant that has reached its storage quota.
+    /// Existing retained topics may still be updated.
     fn exceeds_quota(&self, topic: &str) -> bool {
         let Some((name, router)) = tenant::of(topic).zip(self.router.upgrade()) else {
             return false;
@@ -75,7 +76,8 @@ impl EventRules for EventFilters {
             return Vec::new();
         };
         let client = principal(record);
-        // Like the event, the results belong to the client's tenant, but not to the mount point of a listener.
+        // Like the event itself, derived messages get the topic prefix of the client's tenant, but not the listener's
+        // mount point.
         let mount_point = client
             .tenant()
             .map(MountPoint::of_tenant)

@@ -128,7 +128,7 @@ impl Publisher {
         turn.messages.received += 1;
         turn.messages.received_bytes += publish.payload.len() as u64;
         client.rates.charge_messages(1, turn.now.monotonic);
-        // A closure, so that only the rare paths build the value.
+        // Use a closure, so that only the rare paths that need this struct build it.
         let received = || UnansweredPublish {
             topic,
             publish,

@@ -44,7 +44,7 @@ impl TokenBucket {
 
     /// Adds the tokens for the time that has passed.
     pub fn refill(&mut self, now: Monotonic) {
-        // The previous connection of a client may have read the clock on another thread.
+        // Don't let time go backwards: the client's previous connection may have read a later time on another thread.
         let now = now.max(self.updated_at);
         let elapsed = i64::try_from((now - self.updated_at).as_millis()).unwrap_or(i64::MAX);
         let refill = elapsed.saturating_mul(i64::from(self.limit.per_second.get()));

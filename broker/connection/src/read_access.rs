@@ -149,7 +149,7 @@ impl ReadPermissions {
         plugin_time: &mut PluginTime,
     ) -> Option<bool> {
         let (epoch, has_plugins) = (policy.epoch(), policy.has_plugins());
-        // Only the decisions of plugins expire.
+        // The current time is only needed with plugins, because only their cached decisions expire.
         let now = if has_plugins {
             plugin_time.now()
         } else {

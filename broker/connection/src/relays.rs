@@ -33,7 +33,8 @@ pub struct Relays {
 /// Relays in the order in which they began to wait.
 #[derive(Default)]
 struct WaitingRelays {
-    /// Has at most twice as many entries as were open after the last sweep.
+    /// Relays with the time at which each began to wait. The list has at most twice as many entries as were open after
+    /// its last cleanup.
     relays: VecDeque<(Instant, OpenRelay)>,
     len_after_sweep: usize,
 }
@@ -51,7 +52,7 @@ pub(crate) type PauseRequest = oneshot::Sender<PausedRelay>;
 pub struct PausedRelay {
     /// Number that identifies the relay in the cluster.
     pub id: u64,
-    /// Number of bytes that were passed on.
+    /// Number of the client's bytes that were forwarded to the node with the session.
     pub forwarded_bytes: u64,
     pub(crate) outcome: oneshot::Sender<(ConnectionState, oneshot::Sender<()>)>,
 }
@@ -72,7 +73,7 @@ pub(crate) struct ParkRequest {
 
 /// Relayed connection that neither reads nor writes. It continues if this value is dropped.
 pub struct ParkedConnection {
-    /// See [`PausedRelay::id`].
+    /// Number that identifies the connection's relay in the cluster.
     pub relay_id: u64,
     pub session: Arc<Session>,
     /// Messages that the client hasn't fully acknowledged.
@@ -147,10 +148,10 @@ impl Relays {
         requests
     }
 
-    /// Removes a connection that has dropped the result of [`Relays::serve`].
+    /// Unregisters a relayed connection, if it has dropped the receiver that [`Relays::serve`] returned.
     pub(crate) fn forget(&self, id: u64) {
         let mut served = self.served.lock();
-        // A relay keeps its ID if it sends CONNECT again on a new stream.
+        // Don't remove the entry of a newer connection: a relay keeps its ID if it sends CONNECT again on a new stream.
         if served.get(&id).is_some_and(oneshot::Sender::is_closed) {
             served.remove(&id);
         }

@@ -127,7 +127,7 @@ pub enum LocateError {
     Placement(Box<dyn Error + Send + Sync>),
     #[error("cannot reach node {0}, which has the client's session: {1}")]
     Unreachable(String, io::Error),
-    /// Contains the nodes that the cluster still waits for.
+    /// Other nodes have not responded in time. The text names them.
     #[error(
         "the cluster has waited for longer than limits.connect_timeout for an unresponsive node: {0}"
     )]

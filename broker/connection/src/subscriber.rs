@@ -38,7 +38,7 @@ pub(crate) struct Subscriber {
     /// Time at which the client was accepted, in microseconds of the process clock. Messages that arrived earlier were
     /// queued for the client and don't count for latency metrics.
     connected_at_us: u64,
-    /// Time at which `wait` ends.
+    /// Time until which delivery is paused for the reason in `wait`.
     wait_until: Monotonic,
     /// Messages to send again, if the client is another cluster node and has refused them for lack of disk space.
     pub refusals: NodeRefusals,
@@ -138,7 +138,7 @@ impl Subscriber {
                 worker.router.note_stall_change(&client.session);
             }
             if taken.has_control {
-                // If the connection must end, the messages are for the session's next connection.
+                // Return unsent messages to the session's queue. If this connection must end, the next one sends them.
                 client.session.put_back(batch.drain(..));
                 return DeliverOutcome::HasControl;
             }

@@ -236,7 +236,8 @@ impl Worker {
     }
 }
 
-/// Pause while another thread works on a slice or has to catch up.
+/// Pause before the next attempt to queue a slice (a part of a large fan-out), while another thread works on one or has
+/// to catch up.
 const SLICE_RETRY_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Queues messages with very many recipients, one slice after each poll of the worker's sockets. Never returns.
@@ -247,7 +248,7 @@ async fn run_slices(router: &Router, dispatch: &RefCell<Dispatch>) {
             let outcome = dispatch.borrow_mut().run_slice();
             match outcome {
                 SliceOutcome::Done => break,
-                // The connections that the slice has woken run first.
+                // Yield, so that the subscribers woken by this part of the fan-out run before the next part is queued.
                 SliceOutcome::More => yield_now().await,
                 SliceOutcome::Wait => sleep(SLICE_RETRY_INTERVAL).await,
             }

@@ -13,7 +13,7 @@ pub struct Address {
     /// Tenant of a client whose address has no filter. The client gets all topics of the tenant, including those that start
     /// with `$`, which `filter` doesn't match.
     pub tenant: Option<String>,
-    /// Text of the [`Start`](crate::Start) in a stream.
+    /// Unparsed [start position](crate::Start) in a stream: the `START` of `$stream/NAME@START`.
     pub start: Option<String>,
     /// Whether the client has used a shared subscription, to which the rules of MQTT 5, section 4.8.2 apply.
     pub is_shared: bool,
@@ -76,7 +76,7 @@ impl Address {
         self.id.kind() == FeedKind::Stream && self.id == other.id && self.filter == other.filter
     }
 
-    /// Returns whether a subscription can be an address behind some mount point.
+    /// Returns whether a subscription could name a queue or stream, with any mount point.
     pub fn may_be_address(subscription: &SubscriptionBuf) -> bool {
         let text = subscription.as_str();
         text.starts_with("$share/") || text.contains("$queue/") || text.contains("$stream/")

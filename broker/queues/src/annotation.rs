@@ -36,12 +36,12 @@ pub struct Annotator {
 }
 
 impl Annotator {
-    /// Returns a message as a consumer of a queue gets it.
+    /// Returns a copy of a queue's message with the User Property `delivery-count`.
     pub fn for_consumer(&mut self, message: &Message, deliveries: u32) -> Message {
         self.copy(message, &[(DELIVERY_COUNT_PROPERTY, deliveries.into())])
     }
 
-    /// Returns a message as a reader of a stream gets it.
+    /// Returns a copy of a stream's message with the User Properties `offset` and `ts`.
     pub fn for_reader(&mut self, message: &Message, offset: u64) -> Message {
         let time_us = accepted_ms(message).saturating_mul(1000);
         self.copy(

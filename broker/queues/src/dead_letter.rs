@@ -53,7 +53,7 @@ pub(crate) fn for_retry(letter: &Message, now_ms: u64) -> Message {
     )
 }
 
-/// Returns the value of [`DeadLetter::id`].
+/// Returns the [ID](DeadLetter::id) by which operators select a dead letter.
 pub(crate) fn id(letter: &Message) -> String {
     Provenance::decode(letter.provenance()).map_or_else(String::new, |provenance| provenance.id())
 }
@@ -88,7 +88,7 @@ fn original_properties(message: &Message) -> PropertiesBuf {
 
 fn copy(message: &Message, properties: Properties<'_>, provenance: &[u8]) -> Message {
     let parts = MessageParts {
-        // A full store drops messages with QoS 0.
+        // Use at least QoS 1, because a full store drops messages with QoS 0.
         qos: message.qos().max(Qos::AtLeastOnce),
         expires: None,
         forwarded: properties.as_bytes(),

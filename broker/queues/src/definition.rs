@@ -88,7 +88,7 @@ impl FeedId {
         &self.name
     }
 
-    /// Returns the client ID of the session with the messages.
+    /// Returns the client ID of the internal session that stores the messages of this queue or stream.
     pub fn client_id(&self) -> String {
         format!("{}{}", self.kind.client_id_prefix(), self.name)
     }
@@ -116,7 +116,7 @@ impl fmt::Display for FeedId {
 pub struct Definition {
     /// Name and kind, which agrees with `settings`.
     pub id: FeedId,
-    /// Filters of the messages to keep. None is a shared subscription.
+    /// Topic filters of the messages to store. Shared subscriptions are not allowed here.
     pub topics: Vec<SubscriptionBuf>,
     pub settings: Settings,
 }
@@ -128,7 +128,7 @@ pub enum Settings {
 }
 
 impl Settings {
-    /// Retention of a stream that sets none.
+    /// Retention of a stream whose definition doesn't set one.
     pub const DEFAULT_RETENTION: Retention = Retention {
         max_age: Duration::from_secs(7 * 24 * 3600),
         max_bytes: 1 << 30,

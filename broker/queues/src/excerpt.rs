@@ -14,21 +14,21 @@ use tokio::time::sleep;
 
 use crate::memory::FeedMemory;
 
-/// Limits for the growing pause before retrying to read a page that was being written, moved or repaired.
+/// First pause before retrying to read a page that was being written, moved or repaired. It grows up to `MAX_PAUSE`.
 const MIN_PAUSE: Duration = Duration::from_millis(5);
 const MAX_PAUSE: Duration = Duration::from_millis(200);
 
-/// Reads a session whose messages have offsets.
+/// Reads the stored messages of a stream or a list of dead letters by their offsets.
 #[derive(Clone)]
 pub(crate) struct Reader {
     pub session: FeedSession,
     pub memory: Rc<FeedMemory>,
 }
 
-/// Successive messages, which other readers may share. It keeps them in memory, so drop it before waiting.
+/// Consecutive messages, which other readers may share. This value keeps them in memory, so drop it before waiting.
 pub(crate) struct Part {
     excerpt: Excerpt,
-    /// Offsets that the part accounts for, including those of messages that are gone.
+    /// Offsets that this part covers, including those of deleted messages.
     pub range: Range<u64>,
 }
 
@@ -42,7 +42,8 @@ impl Reader {
             .await
     }
 
-    /// Like [`Reader::part`], for an index of last values.
+    /// Returns the first part of a range, to build the index of each topic's last message. Doesn't queue behind the
+    /// disk reads of [`Reader::part`].
     pub async fn part_for_index(&self, range: Range<u64>) -> io::Result<Part> {
         self.read_part_with_permit(range, usize::MAX, &self.memory.index_reads)
             .await

@@ -70,7 +70,7 @@ impl Shared {
     }
 }
 
-/// Definitions and links.
+/// Methods that declare queues and streams, and open links to them.
 impl Feeds {
     /// Replaces the definitions. A feed that loses its definition takes no more messages, and keeps those that it has.
     pub fn declare(&self, catalog: Catalog) {
@@ -90,8 +90,9 @@ impl Feeds {
         !self.0.catalog.load().is_empty()
     }
 
-    /// Waits until the declared feeds that `is_wanted` selects take all their topics, from all nodes. A new topic isn't
-    /// confirmed while the node of its feed is down, so the caller must limit the time.
+    /// Waits until the declared queues and streams that `is_wanted` selects have subscribed to all their topics on all
+    /// nodes. A new topic isn't confirmed while the node of its queue or stream is down, so the caller must limit the
+    /// time.
     pub async fn wait_until_open(&self, is_wanted: impl Fn(&FeedId) -> bool) {
         let are_open = |confirmed: &BTreeMap<FeedId, Vec<SubscriptionBuf>>| {
             let catalog = self.0.catalog.load();
@@ -111,7 +112,7 @@ impl Feeds {
         self.0.failures.set(Box::new(observer));
     }
 
-    /// Returns the feeds that are known to take a topic.
+    /// Returns the queues and streams that are confirmed to store messages with this topic.
     pub fn feeds_subscribed_to(&self, topic: TopicName<'_>) -> Vec<FeedId> {
         let confirmed = self.0.confirmed.borrow();
         let takes = |filter: &SubscriptionBuf| filter.as_subscription().filter.matches(topic);
@@ -243,7 +244,8 @@ impl Feeds {
     }
 
     async fn execute_and_count(&self, id: &FeedId, command: Command) -> Result<u64, ManageError> {
-        // Without this, the command would wait a long time for a node that is down.
+        // Ask for the status first, which has a short timeout. Otherwise, the command would wait a long time for a node
+        // that is down.
         self.status(id).await?;
         match self.execute(id, command, COMMAND_TIMEOUT).await? {
             (Reply::Count(count), _) => Ok(count),

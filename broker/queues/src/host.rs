@@ -51,7 +51,7 @@ struct Host<P> {
     id: FeedId,
     session: FeedSession,
     engine: Engine,
-    /// Topics that the feed takes from all nodes. `None` until that is known.
+    /// Topic filters for which the queue or stream receives messages from all nodes. `None` until they are known.
     topics: RefCell<Option<Vec<SubscriptionBuf>>>,
     /// Signals a change of `topics`. A `watch` channel would wake tasks in a random order, which a simulation can't repeat.
     topics_changed: Notify,
@@ -64,9 +64,9 @@ enum Engine {
 
 /// Reason why a host stops.
 enum StopReason {
-    /// A new host is needed.
+    /// The host task must restart, for example because the definition has changed.
     Outdated,
-    /// Another node asks for the session.
+    /// Another node asks to take over the session of the queue or stream.
     Wanted,
     /// The feed is deleted, either because it is undeclared and empty, or by an operator. In the second case, this holds the
     /// operator's link and the number of deleted messages to reply with.
@@ -153,7 +153,8 @@ pub(crate) async fn run<P: Placement>(context: Rc<HostContext<P>>, id: FeedId) {
     }
 }
 
-/// Returns whether this node has all sessions of a feed. The dead letters go wherever their queue is.
+/// Claims the sessions of a queue or stream for this node, and returns whether it got all of them. The session with a
+/// queue's dead letters always moves with the queue.
 async fn claim(placement: &impl Placement, client_id: &str, dead_letters: Option<&str>) -> bool {
     let mut is_here = placement.claim(client_id).await;
     if is_here && let Some(dead_letters) = dead_letters {
@@ -225,7 +226,7 @@ impl<P: Placement> Host<P> {
     ) -> StopReason {
         let mut tasks = JoinSet::new();
         let client_id = self.id.client_id();
-        // The engine has its own task, because it is woken much more often than the rest.
+        // The queue or stream runs in its own task, because it is woken much more often than the rest of the host.
         let host = self.clone();
         tasks.spawn_local(async move { match host.run_engine().await {} });
         if self.id.kind() == FeedKind::Stream {
@@ -271,7 +272,8 @@ impl<P: Placement> Host<P> {
         // Commit the creation first. If a crash undid it, the stream would count as the second one with its name.
         let router = &self.context.router;
         router.commit_now(router.last_recorded()).await;
-        // Poll the record format, which is cheaper than asking the cluster for its version.
+        // Wait until the cluster has a recent enough version. Polling the store's record format is cheaper than
+        // asking the cluster for its version.
         while !router.record_format().has_gaps() {
             sleep(4 * CHECK_INTERVAL).await;
         }
@@ -366,7 +368,7 @@ impl<P: Placement> Host<P> {
         if !self.session.set_filters(topics).await {
             tracing::error!(
                 name = self.id.name(),
-                "a queue or stream cannot take all its topics: raise limits.subscriptions or limits.memory, and restart"
+                "a queue or stream cannot subscribe to all its topics, so it misses messages: raise limits.subscriptions or limits.memory, and restart"
             );
         }
         let subscribed = self.context.router.subscriptions_of(self.session.session());

@@ -22,7 +22,7 @@ use crate::management::{Command, Reply};
 /// Purpose of a link.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
-    /// Reports the topics that the feed takes from all nodes.
+    /// Watches the topic filters for which the queue or stream receives messages from all nodes.
     Watch,
     /// Takes messages from a queue, with at most this number unacknowledged.
     Consume(Consumer, u16),
@@ -31,13 +31,13 @@ pub enum Request {
     Manage(Command),
 }
 
-/// Client that gets messages.
+/// Client that consumes a queue or reads a stream, and the topics that it wants.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Consumer {
     pub client_id: String,
     /// Topic filter that restricts the messages.
     pub filter: Option<String>,
-    /// Value of [`Address::tenant`](crate::Address::tenant), which takes precedence over `filter`.
+    /// [Tenant](crate::Address::tenant) whose messages the client gets, on all topics. Takes precedence over `filter`.
     pub tenant: Option<String>,
 }
 
@@ -82,7 +82,7 @@ impl TopicMatcher {
     }
 }
 
-/// Frame from the host.
+/// Frame that the host task of a queue or stream sends over a link, for example to a consumer.
 #[derive(Clone, Debug)]
 pub enum Offer {
     Filters(Vec<String>),
@@ -137,7 +137,7 @@ pub fn packet_id_of_lease(number: u64) -> PacketId {
     PacketId::MIN.saturating_add((number % u64::from(u16::MAX)) as u16)
 }
 
-/// Frame to the host.
+/// Frame that a consumer or reader sends to the host task of its queue or stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
     Settled(Vec<(u64, Outcome)>),
@@ -152,8 +152,8 @@ pub enum Answer {
     Leave,
     /// The reader has sent a batch to its client.
     Next,
-    /// The reader has dropped its batches after an [`Offer::Recall`], and needs the messages from this offset on. It asks for
-    /// them with [`BATCHES_AHEAD`](crate::BATCHES_AHEAD) times `Next`, when its client can take them.
+    /// The reader has dropped its batches after an [`Offer::Recall`], and needs the messages from this offset on. When
+    /// its client can receive again, it requests them by sending `Next` [`BATCHES_AHEAD`](crate::BATCHES_AHEAD) times.
     Rewind(u64),
 }
 
@@ -163,7 +163,7 @@ pub enum Outcome {
     Accepted,
     /// The client has sent a PUBACK with this error.
     Rejected(u8),
-    /// Like `Rejected`, but the message must not go to another consumer [MQTT-4.8.2-6].
+    /// The client has sent a PUBACK with this error, and the message must not go to another consumer [MQTT-4.8.2-6].
     Discarded(u8),
     /// The client didn't get the message, because it may not read it.
     Unreadable,
@@ -216,18 +216,18 @@ impl Link {
         (Link { offers, answers }, peer)
     }
 
-    /// Returns the next offer, or `None` if the link has ended.
+    /// Polls for the next frame from the host of the queue or stream. Returns `None` if the link has ended.
     pub fn poll_offer(&mut self, context: &mut Context<'_>) -> Poll<Option<Offer>> {
         let offer = ready!(self.offers.poll_recv(context));
         Poll::Ready(offer.map(|offer| *offer))
     }
 
-    /// Waits for the next offer. Returns `None` if the link has ended.
+    /// Waits for the next frame from the host of the queue or stream. Returns `None` if the link has ended.
     pub async fn offer(&mut self) -> Option<Offer> {
         self.offers.recv().await.map(|offer| *offer)
     }
 
-    /// Sends an answer. It is lost if the link has ended.
+    /// Sends a frame to the host of the queue or stream. The frame is lost if the link has ended.
     pub fn answer(&self, answer: Answer) {
         let _ = self.answers.send(Box::new(answer));
     }
@@ -238,12 +238,12 @@ impl Link {
 }
 
 impl Peer {
-    /// Sends an offer. It is lost if the link has ended.
+    /// Sends a frame to the consumer's end of the link. The frame is lost if the link has ended.
     pub fn offer(&self, offer: Offer) {
         let _ = self.offers.send(Box::new(offer));
     }
 
-    /// Waits for the next answer. Returns `None` if the link has ended.
+    /// Waits for the next frame from the consumer. Returns `None` if the link has ended.
     pub async fn answer(&mut self) -> Option<Answer> {
         self.answers.recv().await.map(|answer| *answer)
     }

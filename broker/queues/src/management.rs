@@ -53,10 +53,10 @@ pub enum ManageError {
     #[error("the node with the messages is down or still starting, or its disk is full or stalled")]
     Unavailable,
     #[error(
-        "the node with the messages still declares it: remove it from the configuration of all nodes first"
+        "the node that stores this queue or stream still declares it: remove it from the configuration of all nodes first"
     )]
     Declared,
-    #[error("only queues support this")]
+    #[error("only queues support this command, not streams")]
     NoQueue,
     #[error(
         "the queue became full after {0} messages: wait for the workers or raise `max_bytes`, and repeat the command"
@@ -122,7 +122,7 @@ pub struct ConsumerStatus {
     pub inflight: u64,
     /// Messages of a queue that the consumer has not acknowledged within `ack_timeout`.
     pub overdue: u64,
-    /// Messages of a stream that were not read for the reader yet.
+    /// Number of messages in the stream that this reader is behind.
     pub lag: u64,
 }
 
@@ -148,7 +148,7 @@ pub struct Totals {
 pub struct DeadLetter {
     /// ID of the message: 32 hexadecimal digits.
     pub id: String,
-    /// Place in the list of dead letters. A further page starts at the next number.
+    /// Position in the list of dead letters. To get the next page, list from the last position plus one.
     pub position: u64,
     /// The message as it was published, without its expiry.
     pub message: Message,

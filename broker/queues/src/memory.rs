@@ -9,18 +9,20 @@ use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Limits for the share of a queue.
+/// Lower limit for one queue's share of the memory budget.
 const MIN_QUEUE_BYTES: usize = 8 << 10;
+/// Upper limit for one queue's share of the memory budget.
 const MAX_QUEUE_BYTES: usize = 32 << 20;
 
-/// Limits for the size of a reader's batch.
+/// Lower limit for the size of a batch of messages for a stream reader.
 pub(crate) const MIN_BATCH_BYTES: usize = 2 << 10;
+/// Upper limit for the size of a batch of messages for a stream reader.
 const MAX_BATCH_BYTES: usize = 256 << 10;
 
 /// Maximum number of pages that are being read for readers at the same time.
 pub const MAX_READS: usize = 2;
 
-/// Unit in which a [`LargePool`] counts.
+/// Number of bytes that one semaphore permit of a [`LargePool`] stands for.
 const PERMIT_BYTES: usize = 1024;
 
 pub(crate) struct FeedMemory {
@@ -79,7 +81,7 @@ impl FeedMemory {
         }
     }
 
-    /// Returns the share of one queue.
+    /// Returns how many bytes of the memory budget one queue may use.
     pub fn queue_share(&self) -> usize {
         (self.bytes / self.queues.get().max(1)).clamp(MIN_QUEUE_BYTES, MAX_QUEUE_BYTES)
     }

@@ -35,7 +35,7 @@ pub trait Placement: 'static {
     /// Waits until another node asks for a claimed session, because this node was removed.
     fn wait_until_wanted(&self, client_id: &str) -> impl Future<Output = ()>;
 
-    /// Waits until a session that was wanted has moved, or it is clear that it won't soon.
+    /// Waits until a session that another node has asked for has moved there, or it is clear that it won't move soon.
     fn wait_until_moved(&self, client_id: &str) -> impl Future<Output = ()>;
 
     /// Returns whether the configuration of this process applies to its sessions. It doesn't while the process stands in for

@@ -43,8 +43,9 @@ use crate::failures::FailureObserver;
 use crate::link::{Answer, Consumer, Offer, Outcome, Peer, Sender};
 use crate::management::{FeedStatus, ManageError, Selection};
 
-/// Maximum number of messages that are taken from the session at once, and the number of such batches in one step.
+/// Maximum number of messages that are taken from the queue's session at once.
 const MAX_BATCH: usize = 256;
+/// Maximum number of batches of messages that are taken from the queue's session in one step.
 const MAX_BATCHES: usize = 16;
 
 /// Precision of timeouts and retry delays.
@@ -69,7 +70,8 @@ struct State {
     failures: BTreeMap<MessageId, u32>,
     /// Keys of finished messages, each group with the commit that makes their removal durable. The keys are then released.
     releases: VecDeque<(Commit, Vec<KeyHash>)>,
-    /// Size of the messages outside the session that was last subtracted from the session's limit.
+    /// Bytes by which the session's size limit was last lowered, for messages that have left the session but still
+    /// count towards `max_bytes`.
     limited_for: Option<usize>,
     window: Window,
     /// Whether messages were taken from the session in the current step.
@@ -127,7 +129,7 @@ impl Queue {
         });
     }
 
-    /// Runs the schedule.
+    /// Assigns messages to consumers, and handles timeouts, retries and expiry. Never returns.
     pub async fn run(&self) -> Infallible {
         let mut timer = pin!(sleep(Duration::ZERO));
         poll_fn(|context| {
@@ -235,7 +237,7 @@ impl Queue {
         status.totals.dropped = router.dropped_for(&dead.client_id);
     }
 
-    /// Changes the state, and makes [`Queue::run`] react.
+    /// Applies `change` to the queue's state, and wakes [`Queue::run`].
     fn update_state<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         let state = &mut *self.state.borrow_mut();
         if let Some(waker) = state.waker.take() {
@@ -244,7 +246,7 @@ impl Queue {
         change(state)
     }
 
-    /// Does all that is possible now, and returns the maximum time until the next step.
+    /// Does all work that is due, such as deliveries and timeouts. Returns the maximum time until the next step.
     fn step(&self, state: &mut State, waker: &Waker) -> Duration {
         let router = self.session.router();
         let now = router.now();

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use crate::link::{Receiver, Sender};
 use crate::wire::Frame;
 
-/// Maximum time without a frame from this side.
+/// Time without an outgoing frame after which a heartbeat is sent to the other node.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Time without data after which the other node counts as failed.

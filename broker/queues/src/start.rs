@@ -14,7 +14,7 @@ pub const START_PROPERTY: &str = "stream-offset";
 /// Numbers that count as microseconds since 1970: from 1973 on. Others are offsets, or times in another unit.
 const TIMESTAMP_RANGE_US: Range<u64> = 10_u64.pow(14)..10_u64.pow(17);
 
-/// Start that a client asks for.
+/// Position in a stream at which a client asks to start reading.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Start {
     /// `earliest`: the oldest stored message.
@@ -23,7 +23,7 @@ pub enum Start {
     Latest,
     /// `last`: the last stored message of each topic.
     LastValues,
-    /// `offset:42`
+    /// `offset:42`: the message with this offset.
     Offset(u64),
     /// Microseconds since 1970, as in the property `ts`. Also written as `2026-01-01` or `2026-01-01T12:00:00Z`.
     Time(u64),

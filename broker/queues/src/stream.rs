@@ -49,7 +49,7 @@ pub(crate) struct Stream {
     /// Mapping between message numbers and offsets. It is constant here, because gaps only arise while no host runs.
     gaps: Gaps,
     retention: Cell<Option<Retention>>,
-    /// Number up to which the messages are committed. Only kept current while there are readers.
+    /// Message number up to which the stream is durable. Only updated while there are readers.
     committed: Cell<u64>,
     /// Signals that `committed` has grown. A `watch` channel would wake the readers in a random order, which a simulation
     /// can't repeat.
@@ -329,7 +329,7 @@ impl Stream {
         Ok(Opened {
             epoch,
             from: from.max(first),
-            // The shared index never goes back, and another reader may have opened the stream during the commit.
+            // The shared index of last values can't shrink, and another reader may have extended it during the commit.
             end: if has_last_values {
                 self.committed.get().max(end)
             } else {

@@ -90,7 +90,8 @@ async fn follow_catalog<P: Placement>(context: Rc<HostContext<P>>) {
                 .entry(id.clone())
                 .or_insert_with(|| spawn_local(watch_topics(context.clone(), id.clone())));
         }
-        // Names and topics decide which subscriptions are addresses.
+        // Notify the consumers if names or topics have changed, because these decide which subscriptions refer to a
+        // queue or stream.
         let topics = Vec::from_iter(
             catalog
                 .values()
@@ -106,7 +107,8 @@ async fn follow_catalog<P: Placement>(context: Rc<HostContext<P>>) {
     }
 }
 
-/// Follows the topics that a feed takes. They stay the same while its node is down, because messages wait for that node.
+/// Tracks the topic filters to which a queue or stream has subscribed. They stay the same while its node is down,
+/// because messages wait for that node.
 async fn watch_topics(context: Rc<HostContext<impl Placement>>, id: FeedId) {
     tokio::join!(biased; follow_host(&context, &id), confirm_by_routes(&context, &id));
 }

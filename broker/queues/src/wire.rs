@@ -25,7 +25,7 @@ const REMOTE_PUBLISHER: SessionId = SessionId::new(u16::MAX, 0);
 /// Kind of frame with [`Consumer::tenant`], followed by the consumer's request. Since cluster version 5.
 const TENANT_REQUEST: u8 = 6;
 
-/// Bytes that are no frame of this release.
+/// Error for bytes that this release cannot decode as a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid frame for a queue or stream")]
 pub(crate) struct InvalidFrame;

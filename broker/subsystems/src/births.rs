@@ -25,7 +25,7 @@ pub struct Births {
 #[derive(Default)]
 struct Cache {
     by_topic: HashMap<String, Arc<Certificate>>,
-    /// Size of all insertions, including replaced ones.
+    /// Total bytes of all certificates that were inserted since the cache was cleared, including replaced ones.
     bytes: usize,
 }
 

@@ -36,7 +36,7 @@ pub use starting::StartingBridges;
 /// Interval at which a process checks whether it may end the sessions of remote systems that are no longer configured.
 const ORPHAN_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The remote systems of this broker.
+/// Running bridges, webhooks and connectors of this broker, together called remote systems.
 pub struct Bridges {
     router: Arc<Router>,
     connectors: ConnectorFactory,

@@ -64,7 +64,8 @@ impl Declarations {
                 // Sending can't fail, because the caller waits for the result.
                 match Builder::new_current_thread()
                     .enable_all()
-                    // Each thread that has read pages keeps several MiB in the allocator.
+                    // Limit the blocking threads, because each one that has read pages keeps several MiB in the
+                    // allocator.
                     .max_blocking_threads(MAX_READS)
                     .build_local(LocalOptions::default())
                 {
@@ -93,7 +94,8 @@ impl Declarations {
 /// Waits until the declared queues and streams have subscribed to their topics, or messages for them are queued
 /// until their nodes return.
 pub async fn wait_for_feeds(declarations: &Declarations, loaded: &LoadedConfig) {
-    // The clients of a failed node wait for its failover instance, whose store already has the subscriptions.
+    // A failover instance doesn't wait: its store already has the subscriptions, and the failed node's clients are
+    // waiting for it.
     if loaded.is_failover {
         return;
     }

@@ -163,8 +163,8 @@ impl Listeners {
         }
     }
 
-    /// Applies the users to the restored sessions, which may belong to users that were deleted while the broker was
-    /// stopped. Call it at startup, once the managed users are current.
+    /// Checks the restored sessions against the current users, because a session's user may have been deleted while the
+    /// broker was stopped. Call it at startup, once the managed users are current.
     pub fn review_restored_logins(&mut self) {
         self.has_current_users = true;
         self.review.request(SessionTerms {

@@ -9,12 +9,12 @@ use std::net::SocketAddr;
 
 use super::local_token::{lock_unused_file, runtime_directory};
 
-/// Number of ports that nodes try, including the default one.
+/// Number of consecutive ports that a node tries for its admin address, including the default port.
 const CANDIDATE_PORTS: u16 = 16;
 /// Subdirectory of the runtime directory with a file for each node.
 const DIRECTORY: &str = "nodes";
 
-/// Returns the addresses that a node tries, in order.
+/// Returns the admin addresses that a node tries to bind, in order: `default`, then the following ports.
 pub fn candidates(default: SocketAddr) -> impl Iterator<Item = SocketAddr> {
     let ports = (0..CANDIDATE_PORTS).filter_map(move |offset| default.port().checked_add(offset));
     ports.map(move |port| SocketAddr::new(default.ip(), port))

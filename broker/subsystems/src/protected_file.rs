@@ -92,10 +92,11 @@ impl ProtectedFile {
         })
     }
 
-    /// Like [`ProtectedFile::verify`], and then rewrites what is damaged or outdated. Keeps a damaged file as `NAME.damaged`.
+    /// Finds the intact content, and rewrites the file or copy that is damaged or outdated. Keeps a damaged file as
+    /// `NAME.damaged`.
     ///
     /// # Errors
-    /// Also fails if a file cannot be written.
+    /// A file cannot be opened or written, or neither the file nor its copy is intact.
     pub fn heal(&self) -> io::Result<Verified> {
         let _writing = WRITING.lock();
         let verified = self.verify()?;
@@ -114,7 +115,8 @@ impl ProtectedFile {
         Ok(verified)
     }
 
-    /// Like [`write()`], for content that may look older than the content that it replaces.
+    /// Replaces the file and its copy. Unlike [`write()`], this is safe for content that looks older than the current
+    /// content.
     ///
     /// # Errors
     /// The file cannot be written.
@@ -180,7 +182,7 @@ pub(crate) fn ignore_not_found(result: io::Result<()>) -> io::Result<()> {
 fn is_replacement(file: &[u8], copied: &[u8]) -> bool {
     let changed = file.iter().zip(copied).filter(|(one, other)| one != other);
     let is_rewritten = file.len() != copied.len() || changed.count() > MAX_DAMAGED_BYTES;
-    // Skipping a JSON value doesn't check the encoding of its strings.
+    // Check UTF-8 separately, because parsing into `IgnoredAny` doesn't validate the encoding of strings.
     is_rewritten
         && str::from_utf8(file).is_ok_and(|text| serde_json::from_str::<IgnoredAny>(text).is_ok())
 }

@@ -138,7 +138,7 @@ impl Exporter {
                 collector,
                 dropped_spans = dropped,
                 error = rejected.message,
-                "collector reports a problem with exported spans"
+                "the OpenTelemetry collector reports a problem with exported spans"
             );
         }
     }

@@ -20,7 +20,7 @@ pub struct BanGate {
 }
 
 impl BanGate {
-    /// Explanation of a closed gate for clients and operators.
+    /// Message that tells clients and operators why this node refuses connections while its ban list is missing.
     pub const REASON: &str = "waiting for the bans of another node";
 
     /// Returns why the gate is closed, or `None` if it is open.

@@ -178,7 +178,7 @@ struct BrokenConnections {
 }
 
 impl BanList {
-    /// Returns the gate that is closed while this list is incomplete.
+    /// Returns the gate that blocks connecting clients while this ban list is incomplete.
     pub fn gate(&self) -> &BanGate {
         &self.gate
     }
@@ -200,7 +200,8 @@ impl BanList {
     ) -> Result<(), TooManyBans> {
         let mut bans = self.bans.lock();
         if let Some(known) = bans.get(&target) {
-            // The known version may be from a clock that was ahead.
+            // The stored version of this ban may come from a clock that was ahead, and the new version must still be
+            // higher.
             ban.version = ban.version.max(known.next_version(ban.updated_at));
         }
         self.insert_ban(&mut bans, &target, &ban)?;
@@ -429,7 +430,7 @@ impl BanList {
 }
 
 impl Ban {
-    /// Converts the times to a clock that is ahead by `shift_ms`.
+    /// Converts the timestamps of this ban to a clock that is ahead by `shift_ms`.
     pub fn shift(&mut self, shift_ms: i64) {
         self.until = self.until.map(|until| until.shifted(shift_ms));
         self.updated_at = self.updated_at.shifted(shift_ms);

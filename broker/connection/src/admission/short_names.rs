@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 use super::bans::{BanList, BanTarget};
 
-/// Maximum number of warnings in the life of a process.
+/// Maximum number of warnings per process about rules or bans that name a tenant's user without `@TENANT`.
 const MAX_WARNINGS: usize = 100;
 
 /// Full names of the users that were logged, each with the kind of warning. Each warning is logged only once, because the
@@ -46,10 +46,12 @@ impl ShortNames {
         tracing::warn!(
             name,
             full_name,
-            "a {kind} does not apply to a tenant's user of the same name; if it should, use the full name"
+            "a {kind} does not apply to a tenant's user of the same name; if it should, use the full name USER@TENANT in the {kind}"
         );
         if logged.len() == MAX_WARNINGS {
-            tracing::warn!("further rules and bans with short user names are not logged");
+            tracing::warn!(
+                "too many warnings about rules and bans that name a tenant's user without @TENANT, not logging further ones"
+            );
         }
     }
 }

@@ -39,25 +39,26 @@ pub(crate) enum Role {
 #[derive(Default)]
 pub(crate) struct QueueConsumerState {
     pub window: u16,
-    /// Results that were not sent to the host yet.
+    /// Outcomes of deliveries, each with its message number, that were not reported to the queue's host task yet.
     outcomes: Vec<(u64, Outcome)>,
-    /// Argument of an [`Answer::Renew`] that was not sent to the host yet.
+    /// Number of the first message whose acknowledgement timeout must restart, until [`Answer::Renew`] is sent for it.
     renewal: Option<u64>,
     /// Whether the subscription is gone, and the consumer only waits for acknowledgements.
     pub is_retired: bool,
 }
 
 pub(crate) struct ReaderState {
-    /// Position as recorded in the store, if the session is stored. Until the stream's host has answered, reading also
-    /// begins here.
+    /// Reader's position in the stream, as recorded in the store if the session is stored. A new link starts reading
+    /// here until the stream's host has reported a start offset.
     pub position: StreamPosition,
     /// Range that the stream's host has opened, and the offset of the first message that the host has not sent yet.
     read: Option<(Opened, u64)>,
-    /// Offset that follows each batch in `pending`.
+    /// For each batch in `Consumer::pending`, the stream offset after its last message.
     batch_ends: VecDeque<u64>,
-    /// Whether the stream's host has recalled its batches, and sends no more until the reader asks for them.
+    /// Whether the reader has dropped its unsent batches because the stream's host needed the memory. The host sends no
+    /// more until the reader asks again.
     is_recalled: bool,
-    /// Time until which SUBACK waits for the stream's answer.
+    /// Time until which SUBACK waits for the stream's host to report the start offset.
     pub opens_until: Option<Monotonic>,
 }
 
@@ -79,7 +80,8 @@ impl Role {
         })
     }
 
-    /// Returns the request with which the consumer continues.
+    /// Returns the request that opens a new link to the queue or stream. For a stream, it contains the current
+    /// position.
     fn request(&self, description: &dunlin_queues::Consumer) -> Request {
         match self {
             Role::QueueConsumer(state) => Request::Consume(description.clone(), state.window),
@@ -106,8 +108,9 @@ impl ReaderState {
 }
 
 impl Consumer {
-    /// Opens the link. A reader begins at `first_cursor`, if given. If this link ends before the host has answered, the next
-    /// link begins at the reader's recorded position instead.
+    /// Creates a consumer and opens its link to the host of the queue or stream. A stream reader begins at
+    /// `first_cursor`, if given. If this link ends before the host has answered, the next link begins at the reader's
+    /// recorded position instead.
     pub fn open(
         feeds: &Feeds,
         (number, client_id): (u64, &str),
@@ -149,8 +152,8 @@ impl Consumer {
         }
     }
 
-    /// Takes the offers of the host. Opens a new link if the host has moved or restarted. The consumer of a queue then gets
-    /// a new number from `new_number`.
+    /// Handles the frames, such as new messages, from the host of the queue or stream. Opens a new link if the host has
+    /// moved or restarted. The consumer of a queue then gets a new number from `new_number`.
     ///
     /// # Errors
     /// The client has stopped acknowledging messages.
@@ -206,7 +209,8 @@ impl Consumer {
         Ok(())
     }
 
-    /// Replaces the link. A reader gets its unsent messages again.
+    /// Opens a new link to the host of the queue or stream. A stream reader drops its unsent messages and fetches them
+    /// again.
     pub fn reopen(&mut self, feeds: &Feeds) {
         if let Role::Reader(reader) = &mut self.role {
             reader.drop_unsent(&mut self.pending);
@@ -215,9 +219,10 @@ impl Consumer {
         self.link = feeds.link(&self.address.id, self.role.request(&self.description));
     }
 
-    /// Notes that the client can take messages, although none are pending.
+    /// Called when the client could receive messages but none are pending. Frees a large buffer, and requests the
+    /// batches again that a stream's host has recalled.
     pub fn note_idle(&mut self) {
-        // A reader may have had large batches when few others were reading.
+        // Free the buffer: it may have grown for large batches while the stream had few other readers.
         if self.pending.capacity() > MAX_IDLE_CAPACITY {
             self.pending = VecDeque::new();
         }
@@ -249,8 +254,9 @@ impl Consumer {
         self.link.answer(answer);
     }
 
-    /// Tells the host about the progress. Returns the position of a reader if it has changed. `unacknowledged` returns the offset
-    /// of the oldest message that the client still has to acknowledge.
+    /// Reports acknowledgements and sent batches to the host of the queue or stream. Returns the position of a stream
+    /// reader if it has changed. `unacknowledged` returns the offset of the oldest message that the client still has to
+    /// acknowledge.
     pub fn report(
         &mut self,
         unacknowledged: impl FnOnce() -> Option<u64>,

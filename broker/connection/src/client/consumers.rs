@@ -32,11 +32,11 @@ pub(crate) struct Consumers {
 #[derive(Clone, Copy)]
 pub(crate) struct Sent {
     pub packet_id: PacketId,
-    /// Value of [`Consumer::number`] when the message was sent.
+    /// [Number](Consumer::number) that the message's consumer had when the message was sent.
     pub consumer: u64,
-    /// Value of [`Item::number`](dunlin_queues::Item::number).
+    /// Offset of the message in its stream, or the number with which it is settled in its queue.
     pub number: u64,
-    /// Result of [`Server::forget_last_content`].
+    /// Bytes that the message counts against the send quota, as returned by [`Server::forget_last_content`].
     pub bytes: u32,
 }
 
@@ -102,7 +102,8 @@ impl Consumers {
         });
     }
 
-    /// Passes results to the hosts, and records the positions of readers.
+    /// Reports acknowledgements to the hosts of the client's queues and streams, and stores the positions of stream
+    /// readers.
     pub fn report(&mut self, router: &Router, session: &Session, urgency: Urgency) {
         let inflight = &self.inflight;
         self.list.retain_mut(|consumer| {

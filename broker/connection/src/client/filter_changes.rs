@@ -22,7 +22,7 @@ pub(crate) enum RemainingFilters {
     Unsubscribe(vec::IntoIter<Option<SubscriptionBuf>>),
 }
 
-/// State of a SUBSCRIBE.
+/// State of a SUBSCRIBE whose topic filters are not all handled yet.
 pub(crate) struct PendingSubscribe {
     pub filters: vec::IntoIter<RequestedFilter>,
     /// Concatenated topic filters as the client sent them, for log messages.
@@ -41,7 +41,7 @@ pub(crate) struct RequestedFilter {
     /// Subscription with the mount point; `None` if the topic filter is too long or has too many levels.
     pub subscription: Option<SubscriptionBuf>,
     pub options: SubscriptionOptions,
-    /// Whether the packet has more topic filters before this one than a client may have subscriptions.
+    /// Whether the topic filters before this one in the packet already reach the limit of subscriptions per client.
     pub is_over_limit: bool,
 }
 

@@ -121,7 +121,7 @@ impl Client {
         });
     }
 
-    /// Logs that packet IDs are used again although the client has not confirmed that they are free.
+    /// Logs that QoS 2 packet IDs are reused although the client has not answered the PUBREL that should free them.
     #[cold]
     pub fn report_unanswered_release(&self, counters: &WorkerCounters) {
         self.report(counters, "PUBREL not answered", "", "", || {

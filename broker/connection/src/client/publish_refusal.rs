@@ -10,7 +10,7 @@ use dunlin_topic::{TopicError, TopicName};
 use crate::control_topic::CONTROL_TOPIC_REFUSAL;
 
 /// Cause of [`PublishRefusal::QueueFull`].
-pub(crate) const QUEUE_REFUSAL: &str = "the queue of a subscriber is full (when_full = \"refuse\"), or that for another node (limits.disk)";
+pub(crate) const QUEUE_REFUSAL: &str = "the queue of a subscriber is full (when_full = \"refuse\"), or the queue for another node is full (limits.disk)";
 
 /// Reason why a client may not publish a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -97,7 +97,7 @@ impl RateLimits {
         }
     }
 
-    /// Sets the limits for the client alone.
+    /// Sets the client's own message and byte limits, which it doesn't share with other clients.
     fn update(&mut self, messages: Option<RateLimit>, bytes: Option<RateLimit>, now: Monotonic) {
         if self.0.is_none() && messages.is_none() && bytes.is_none() {
             return;
@@ -268,7 +268,8 @@ impl Buckets {
             let bucket = bucket.as_mut();
             bucket.is_none_or(|bucket| bucket.request(units as u64, now))
         };
-        // Both buckets are asked, so that they fill at the same time.
+        // Request tokens from both buckets even if the first one refuses, so that the waits for messages and bytes
+        // overlap.
         let has_messages = request(&mut self.messages, messages);
         let has_bytes = request(&mut self.bytes, bytes);
         has_messages && has_bytes && !self.is_dropping && self.charge_shares(messages, bytes, now)
@@ -277,8 +278,8 @@ impl Buckets {
     /// Charges a packet to all shared limits, or to none if it must wait for one.
     fn charge_shares(&mut self, messages: usize, bytes: usize, now: Monotonic) -> bool {
         if messages > 1 {
-            // Refuse a burst if a shared limit applies, because its first message would wait for the tokens of all its
-            // messages.
+            // Refuse a batch of several messages if a shared limit applies. Otherwise, its first message would wait for
+            // the tokens of the whole batch.
             return self.shares.is_empty();
         }
         let units = |share: &Share| [messages, bytes][share.unit as usize] as u64;

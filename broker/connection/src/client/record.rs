@@ -87,7 +87,8 @@ impl Client {
             return turn.record(Change::PubrecReceived { session, packet_id }, Urgency::Now);
         }
         if self.has_inflight_duplicate(&finished.delivery) {
-            // `Change::Dequeued` would remove the first of the two entries. Only the packet ID tells them apart.
+            // The stored queue has this message twice, and `Change::Dequeued` would remove the first entry. Only the
+            // packet ID identifies the right one.
             return self.record_pubcomp(turn, packet_id);
         }
         self.record_dropped(turn, &finished.delivery);

@@ -9,8 +9,8 @@ use dunlin_time::Monotonic;
 
 use crate::worker::samples::window_of;
 
-/// Number of blocks after which the length of the blocks doubles, as a power of two. The first 32 messages of a window
-/// are all sampled.
+/// Base-2 logarithm of the number of blocks after which the block length doubles. One message is sampled per block, and
+/// the first 32 messages of a time window are all sampled.
 const BLOCKS_PER_DOUBLING_LOG: u32 = 4;
 
 /// Sampling state of a connection.
@@ -33,7 +33,8 @@ pub(crate) struct SelectedSample {
 }
 
 impl Sampler {
-    /// Counts a message. If this returns `true`, call [`Sampler::select`] or [`Sampler::skip_window`].
+    /// Counts a message, and returns whether it must be sampled. If so, call [`Sampler::select`] or
+    /// [`Sampler::skip_window`].
     #[inline(always)]
     pub fn is_due(&mut self, now: Monotonic) -> bool {
         if self.skip == 0 || self.window != window_of(now) {
@@ -43,7 +44,7 @@ impl Sampler {
         false
     }
 
-    /// Counts `count` messages if none of them is due. Returns whether it has counted them.
+    /// Counts `count` messages at once, unless one of them must be sampled. Returns whether it has counted them.
     #[inline]
     pub fn skip_all(&mut self, count: usize, now: Monotonic) -> bool {
         let is_skipped = count <= self.skip as usize && self.window == window_of(now);
@@ -72,7 +73,8 @@ impl Sampler {
     }
 }
 
-/// Returns the length of the block that contains a position. It is a power of two, and blocks start at multiples of it.
+/// Returns the length of the block of messages that contains `position`, from which one message is sampled. The length
+/// is a power of two, and blocks start at multiples of it.
 fn block_length(position: u32) -> u32 {
     let magnitude = position.max(1).ilog2();
     1 << magnitude.saturating_sub(BLOCKS_PER_DOUBLING_LOG)

@@ -74,7 +74,7 @@ pub(crate) fn start_sending(
     let message = &delivery.message;
     let parent = parent_for(client, message.properties())?;
     let end_us = worker.clock.now_us().1;
-    // A retained message may have arrived days ago.
+    // Ignore the arrival time of a retained message, because it may be days old.
     let arrival = message.arrival().filter(|_| !delivery.retain);
     Some(Box::new(Span {
         parent,
@@ -89,7 +89,7 @@ pub(crate) fn start_sending(
     }))
 }
 
-/// Records a span of [`start_sending`].
+/// Ends a span that [`start_sending`] has started, and queues it for export.
 #[cold]
 pub(crate) fn finish_sending(worker: &Worker, mut span: Span, outcome: &SendOutcome) {
     span.error = match outcome {

@@ -61,7 +61,7 @@ impl ConnectingClient {
         while self.input.len() < MAX_PIPELINED_BYTES {
             match self.read().await {
                 Ok(()) => {}
-                // `read` uses this reason code for the end of the stream and for its errors.
+                // `read` reports both the end of the stream and I/O errors as `UnspecifiedError`.
                 Err(closed) if closed.failure.reason == ReasonCode::UnspecifiedError => {
                     if !self.input.is_empty() {
                         sleep_until(connect_at + PIPELINING_TIMEOUT).await;

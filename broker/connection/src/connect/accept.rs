@@ -90,8 +90,8 @@ impl ConnectingClient {
             listener,
         };
         if client.is_node() {
-            // A store that has lost its latest changes may lack the whole queue for a node, including the mark that says
-            // that the node may still hold unknown packet IDs. So always assume that it does.
+            // If the store has lost its latest changes, it may have lost the whole queue for this peer node, including
+            // the flag that the peer may still hold unknown packet IDs. So always assume that the peer holds some.
             client.mqtt.assume_unknown_ids();
         }
         client.resume_rates(self.admission.recent_rates(), has_assigned_id);

@@ -116,7 +116,8 @@ impl ConnectingClient {
             deadline.get(),
         );
         let reached = reached.await?;
-        // The user may have changed meanwhile, for example if this node was cut off from its cluster.
+        // The user may have been deleted or got a new password during the search for the session, which takes long if
+        // this node is cut off from its cluster.
         if self.has_lost_access(&access, &grant) {
             let failure = denial_failure(&Denial::NotAuthorized);
             return Err(Refusal::new(&negotiated, failure));
@@ -164,7 +165,8 @@ impl ConnectingClient {
         }
     }
 
-    /// Reads the first packet, which must be CONNECT. Returns the terms of the connection and the client's credentials.
+    /// Reads the first packet, which must be CONNECT. Returns the negotiated MQTT settings and the client's
+    /// credentials.
     async fn read_connect(&mut self) -> Result<(Negotiated, ConnectRequest), Refusal> {
         let options = self.listener.options.load_full();
         // A relayed connection gets its number when its stream arrives. The client may give up and reconnect while its
@@ -226,7 +228,8 @@ impl ConnectingClient {
         }
         let limit = limits.authentication_timeout;
         let mut verdict = {
-            // Without `pin!`, the future of each connecting client would have room for two copies of this large one.
+            // Without `pin!`, the future of each connecting client would reserve space for two copies of the large
+            // `verify` future.
             let verification = pin!(verify(self, access, request, negotiated, connect_at, limit));
             deadline.pause_for(connect_at, verification).await?
         };
@@ -273,8 +276,8 @@ impl ConnectingClient {
             let bans = self.admission.bans();
             bans.login_failed(from.ip(), user, password, self.worker.now());
         }
-        // A user ban that could only be checked after the plugin had chosen the tenant must not reveal the right password
-        // either.
+        // If a plugin may choose the tenant, a user's ban is only checked after a successful login. Check it after a
+        // failed login too, or the different refusals would reveal the right password.
         if let Some(user) = user
             && access.plugin_may_choose_tenant(user)
             && !matches!(denial, Denial::Unavailable(_))

@@ -59,7 +59,8 @@ async fn wait_until_durable(
     wait_for_commit_and_acks(connecting, session, confirmations, commit).await
 }
 
-/// Waits for other nodes and the store. Returns `false` if the connection must close first.
+/// Waits until the store has committed `commit` and other nodes have sent their `confirmations`. Returns `false` if the
+/// connection must close first.
 async fn wait_for_commit_and_acks(
     connecting: &ConnectingClient,
     session: &Session,

@@ -33,7 +33,7 @@ use migration::{CheckedStream, RelayedClient};
 /// Stream to the node that has the client's session, and the first bytes of that node's response.
 pub struct Relay {
     forwarding: Forwarding,
-    /// Set if the client can move to another address.
+    /// Identity of the client, if its address can change during the connection (QUIC migration).
     movable: Option<RelayedClient>,
 }
 
@@ -94,7 +94,7 @@ impl ConnectingClient {
         let to_relay = if self.is_relayed {
             Err(LocateError::Moved)
         } else if pre_authenticated.tenant.is_some() && !self.worker.router.keeps_provenance() {
-            // An older node would serve the client outside its tenant.
+            // A node with a release that doesn't support tenants would serve the client outside its tenant.
             Err(LocateError::TenantsUnsupported)
         } else {
             Ok(&connect_packet[..])
@@ -120,7 +120,7 @@ impl ConnectingClient {
         }
         reached.map_err(|error| {
             if matches!(error, LocateError::Moved) {
-                // Without a response, the relaying node looks for the session again.
+                // Close without a CONNACK, so that the relaying node looks for the session again.
                 return Refusal::silent(ReasonCode::UnspecifiedError, error.to_string());
             }
             let failure = Failure::new(ReasonCode::ServerUnavailable, error.to_string());

@@ -14,7 +14,8 @@ use crate::quotas::TenantSlot;
 use crate::stored_tenants::stored_tenants;
 use crate::worker::Worker;
 
-/// Number of times that a client checks for a free slot. Its previous connection may still count, here or on another node.
+/// Number of attempts to fit a connection into its tenant's connection quota. The client's previous connection may
+/// still count for a moment, on this node or another one.
 const SLOT_ATTEMPTS: u32 = 10;
 const SLOT_INTERVAL: Duration = Duration::from_millis(50);
 

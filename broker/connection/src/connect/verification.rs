@@ -61,10 +61,10 @@ pub(crate) async fn verify(
     Err(unavailable(TIMEOUT_MESSAGE))
 }
 
-/// Waits until this node knows the bans.
+/// Waits until this node has the ban list.
 ///
 /// # Errors
-/// No other node has sent them in time.
+/// No other node has sent the ban list in time.
 pub(crate) async fn wait_for_bans(gate: &BanGate, negotiated: &Negotiated) -> Result<(), Refusal> {
     if timeout(MISSING_BANS_TIMEOUT, gate.wait_until_open())
         .await

@@ -31,7 +31,8 @@ pub(crate) async fn finish_unstarted(mut connection: Connection) {
 pub(crate) async fn finish(mut connection: Connection, reason: CloseReason) {
     let worker = connection.worker.clone();
     worker.timers.disarm(&mut connection.timer);
-    // Closing can take long, and other packets may wait for this memory.
+    // Free the buffer of an incomplete packet now: closing can take long, and other clients' packets may wait for this
+    // memory.
     connection.partial_packet = PartialPacket::default();
     if connection.output.release_on_close(&worker) {
         connection.send_disconnect(&reason);

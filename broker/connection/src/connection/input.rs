@@ -52,7 +52,8 @@ impl Connection {
             };
             self.handle_input(turn, &scratch[..count])?;
             total += count;
-            // Large messages are cheap to route, and their subscribers should get several with one write.
+            // Keep reading if the full buffer held only a few large messages. They are cheap to route, and their
+            // subscribers should get several with one write.
             if total >= scratch.len() && !(1..MAX_LARGE_MESSAGES).contains(&turn.messages.received)
             {
                 break;
@@ -132,7 +133,8 @@ impl Connection {
     /// Reserves memory for the large packet that the client is sending. Reading pauses until there is enough.
     #[cold]
     fn reserve_memory(&mut self, turn: &Turn<'_, '_>) -> Result<(), Failure> {
-        // Bridges and other nodes would send a refused message again and again, because they have already accepted it.
+        // Bridges and other nodes need no reservation. They have already accepted the message, so they would retransmit
+        // it forever if it were refused.
         if self.client.kind != ClientKind::Ordinary {
             return Ok(());
         }
@@ -205,7 +207,7 @@ impl Connection {
             // again.
             self.handle_packets(turn, &packets, true)?;
             if self.partial_packet.is_large() {
-                // Reading was paused, so the socket has no waker.
+                // No waker was registered with the socket while reading was paused, so schedule a poll to read again.
                 turn.schedule_next();
             }
         }
@@ -233,7 +235,8 @@ impl Connection {
             turn.trace_notes.enable();
         }
         let mut traced = 0;
-        // Position before which no burst is searched, because its messages must be handled one by one.
+        // Offset in `bytes` before which messages must be handled one by one, and not as a burst (a batch on one
+        // topic).
         let mut bursts_from = if is_traced { usize::MAX } else { 0 };
         let outcome = loop {
             if used == bytes.len() {

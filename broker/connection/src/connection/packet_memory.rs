@@ -24,7 +24,7 @@ const MAX_TIMER_DELAY: Duration = Duration::from_secs(1);
 /// Bit in the first byte of a PUBLISH with QoS 2, which no other packet has.
 const QOS_2_FLAG: u8 = 0b100;
 
-/// Reservation for a packet, and the progress of its client.
+/// Memory reservation for a large incoming packet, and how fast its client is sending it.
 pub(crate) struct PacketMemory {
     reservation: Reservation,
     packet_bytes: usize,
@@ -36,7 +36,7 @@ pub(crate) struct PacketMemory {
 }
 
 impl PacketMemory {
-    /// Queues a packet for memory.
+    /// Requests memory for a large incoming packet. The request waits in a queue until the memory is available.
     ///
     /// # Errors
     /// The packet can never fit into `limits.memory`.

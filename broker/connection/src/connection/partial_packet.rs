@@ -49,7 +49,7 @@ impl PartialPacket {
         packet_length(self.bytes()).is_some_and(|length| length <= self.len())
     }
 
-    /// Returns whether so much has arrived that the rest of the packet needs a reservation.
+    /// Returns whether so many bytes of the packet have arrived that memory must be reserved before the rest is read.
     #[inline]
     pub fn needs_memory(&self) -> bool {
         self.len() >= UNRESERVED_BYTES
@@ -77,7 +77,8 @@ impl PartialPacket {
         if buffer.len() >= UNRESERVED_BYTES
             && let Some(length) = packet_length(buffer)
         {
-            // The last read may also return the start of further packets.
+            // Allocate one extra read buffer, because the packet's last read may also return the start of further
+            // packets.
             let missing = (length + READ_BUFFER_BYTES).saturating_sub(buffer.len());
             buffer.try_reserve_exact(missing).map_err(|_| {
                 counters.add(Counter::ConnectionsShortOfMemory, 1);

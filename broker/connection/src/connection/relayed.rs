@@ -18,7 +18,8 @@ use crate::connection::running::RunningConnection;
 use crate::output::socket::close;
 use crate::relays::{ConnectionState, ParkRequest, ParkedConnection, Relays};
 
-/// State of a relayed connection that other connections don't need.
+/// Extra state of a connection that another node relays to this one. It lets the connection pause while its session
+/// moves to that node.
 pub(crate) struct RelayEnd {
     relays: Arc<Relays>,
     id: u64,
@@ -31,9 +32,9 @@ enum Phase {
     /// The connection runs until it has nothing left to do for the packets that the relay has passed on.
     Parking(ParkRequest),
     Parked(oneshot::Receiver<()>),
-    /// The connection is about to wait for a request.
+    /// The connection runs, and has yet to register for requests to pause (park).
     Idle,
-    /// The relay has opened another stream.
+    /// The relaying node has opened another stream for this client, so this connection gets no more requests to pause.
     Replaced,
 }
 

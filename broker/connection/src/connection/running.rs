@@ -8,10 +8,10 @@ use crate::close_reason::CloseReason;
 use crate::connection::Connection;
 use crate::worker::write_batch::BatchWriter;
 
-/// Connection that its task polls in turns.
+/// Handle through which a connection's task polls the established connection.
 pub(crate) struct RunningConnection(Rc<ConnectionCell>);
 
-/// Connection that its task and the batch of writes borrow in turn.
+/// Connection that is shared between its task and the worker's write batch, which borrow it at different times.
 struct ConnectionCell {
     connection: RefCell<Connection>,
     /// Waker of the connection's task. `None` if its writes aren't system calls, so that a batch would gain nothing.

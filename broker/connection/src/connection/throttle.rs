@@ -63,7 +63,8 @@ impl Connection {
             turn.worker.counters.add(Counter::ThrottledPublishers, 1);
             return true;
         }
-        // Only the end of the stream follows DISCONNECT, and reading it would drop the waiting packets.
+        // Don't read after DISCONNECT: the next read would find the end of the stream, which would drop the packets
+        // that still wait for the rate limit.
         rates.has_disconnect()
             && self.publisher.back_pressure.is_blocked()
             && !self.draining.is_active()

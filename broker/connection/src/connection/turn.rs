@@ -82,7 +82,8 @@ impl Connection {
                 return Poll::Pending;
             }
             ServiceState::Expired => {
-                // Waiting output is not sent, because other nodes may have continued without this one.
+                // Pending output is discarded, because this node is isolated and the other nodes may have taken over
+                // its sessions.
                 let failure = Failure::new(ReasonCode::UseAnotherServer, NODE_ISOLATED);
                 return Poll::Ready(failure.into());
             }
@@ -185,7 +186,8 @@ impl Connection {
         if self.client.mqtt.check_keep_alive(turn.now).is_ok() {
             return Ok(());
         }
-        // Another thread receives the packets of QUIC clients, and may not have caught up after such a pause.
+        // A very late timer means that the process was paused. The thread that receives QUIC packets may not have
+        // caught up yet, so QUIC clients don't time out then.
         let is_late = |at: Monotonic| at + MAX_TIMER_DELAY < turn.now.monotonic;
         let may_have_input = self.client.protocol == Protocol::Quic
             && self.client.mqtt.deadline().is_some_and(is_late);
@@ -284,7 +286,8 @@ impl Connection {
 
     /// Returns the next time at which the connection must be polled even if there is no I/O and no delivery.
     fn deadline(&self, now: Monotonic) -> Option<Monotonic> {
-        // A closing connection doesn't always read, so it would not renew this deadline.
+        // Ignore the progress deadline of a large packet while closing: the connection may not read any more, so the
+        // deadline would never be renewed.
         let memory = (self.partial_packet.memory()).filter(|_| !self.draining.is_active());
         [
             self.client.mqtt.deadline(),
@@ -331,7 +334,7 @@ impl Connection {
         follow_address(self, turn.context)?;
         self.unblock(turn)?;
         if self.publisher.back_pressure.is_blocked() {
-            // `unblock` has arranged the next poll.
+            // `unblock` has registered a waker, so the connection is polled again when its packets may be handled.
             return Ok(0);
         }
         if self.read_more(turn)? {

@@ -84,7 +84,7 @@ impl Part {
 pub(crate) struct PendingOutput {
     parts: VecDeque<Part>,
     bytes: VecDeque<u8>,
-    /// Number of bytes that were released.
+    /// Total number of bytes that were confirmed and have left this buffer.
     released: u64,
     /// Hashes of the topics of all messages that wait or have waited here, as a bit set. New messages with these topics
     /// must wait, too.

@@ -17,7 +17,8 @@ use crate::worker::write_batch::{BatchEntry, BatchWriter, WriteBatch};
 /// [`MAX_TURN_BYTES`], so only a very large last message exceeds this size.
 const MAX_PAYLOAD_BYTES_AT_ONCE: usize = 2 * MAX_TURN_BYTES;
 
-/// Output that may be sent, but isn't in the socket yet. It is either in the batch or unsent, never in both places.
+/// Output that may be sent, but isn't in the socket yet. It is either in the worker's write batch or in the
+/// connection's own buffer, never in both.
 #[derive(Default)]
 pub(crate) struct Sender {
     batched: Option<BatchEntry>,

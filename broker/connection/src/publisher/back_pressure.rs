@@ -156,8 +156,8 @@ impl BackPressure {
     /// Returns the fill level of a subscriber's queue from which the client's messages wait, or `None` if they don't.
     #[inline]
     pub fn wait_level(&self, client: &Client) -> Option<WaitLevel> {
-        // While a client isn't read, its acknowledgements aren't either. If it sends messages to itself, or two clients
-        // send messages to each other, no queue could drain.
+        // While reading from a client is paused, its acknowledgements aren't read either. If it sends messages to
+        // itself, or two clients send messages to each other, their queues could never drain.
         let delays_acks = self.is_full() && client.mqtt.unacknowledged() > 0;
         let level = if delays_acks || client.is_node() {
             WaitLevel::Overflowing
@@ -201,7 +201,8 @@ impl BackPressure {
         }
     }
 
-    /// Charges the plugin time of a packet, and delays the client's next packets if its slice is used up.
+    /// Charges the time that plugins have spent on a packet. Delays the client's next packets if it has used up its
+    /// time slice.
     #[inline]
     pub fn charge_plugin_time(&mut self, client: &mut Client, turn: &mut Turn<'_, '_>) {
         if !client.charge_plugin_time(turn) {
@@ -368,8 +369,8 @@ impl BackPressure {
         Some(blocked.packets)
     }
 
-    /// Continues with the client's last message if that is the `reason` for the delay. Returns what the client's packets
-    /// wait for next, or `None` if the reason remains.
+    /// Continues to publish the client's last message if that message is the `reason` for the delay. Returns the next
+    /// reason to wait, or `None` if the current reason remains.
     fn poll_message(
         &mut self,
         reason: &mut WaitReason,
@@ -410,7 +411,8 @@ impl BackPressure {
         }
     }
 
-    /// Returns what a client waits for after the last derived message.
+    /// Returns why the client's next packets must wait after its last derived message was published, or `None` if they
+    /// needn't.
     fn wait_reason_after_derived(
         &mut self,
         client: &Client,

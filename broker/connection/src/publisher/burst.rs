@@ -10,7 +10,8 @@ use crate::client::Client;
 use crate::worker::release_conditions::AckedMessages;
 use crate::worker::turn::Turn;
 
-/// Returns the burst for `topic` at the start of a client's input. No packet in it exceeds a limit of the listener.
+/// Returns the burst, a run of consecutive PUBLISH packets on `topic`, at the start of a client's input. No packet in
+/// it exceeds a limit of the listener.
 #[inline]
 pub(crate) fn find<'p>(
     client: &Client,

@@ -14,9 +14,9 @@ use crate::publisher::large_fan_out::UnfinishedPublish;
 use crate::publisher::obstacle_wait::ObstacleWait;
 use crate::worker::turn::Turn;
 
-/// Wait for the store or a queue, and the message to publish afterwards.
+/// Publish that is delayed until the store is no longer busy or a subscriber's queue has room.
 pub(crate) struct DelayedPublish {
-    /// `None` if only the client's next packets wait.
+    /// Message to publish after the wait. `None` if only the client's next packets wait.
     message: Option<PendingMessage>,
     pub wait: ObstacleWait,
     /// Whether the message was refused without an acknowledgement, so that the client will send it again.
@@ -38,7 +38,7 @@ struct PendingMessage {
 }
 
 impl DelayedPublish {
-    /// Creates the wait of a message that the router has returned.
+    /// Creates a delayed publish for a message that the router cannot accept yet.
     pub fn new(
         delayed: Delayed,
         origin: Origin,
@@ -115,7 +115,8 @@ impl DelayedPublish {
                 Ok(published) => return Poll::Ready(pending.finish(client, turn, published)),
                 Err(obstacle) => self.wait.obstacle = obstacle,
             }
-            // Return first, so that the caller notices through `would_drop_message` that the next poll drops the message.
+            // Return before the message is dropped, so that the caller can notice through `would_drop_message` that the
+            // next poll drops it.
             if self.would_drop_message(level) {
                 turn.schedule_next();
                 return Poll::Pending;

@@ -13,7 +13,8 @@ use crate::client::Client;
 use crate::client::publish_refusal::PublishRefusal;
 use crate::worker::Worker;
 
-/// Derived messages that the router hasn't seen yet. The plugin host limits their number and size.
+/// Messages that filter plugins have derived from a client's message, and that aren't published yet. The plugin host
+/// limits their number and size.
 pub(crate) struct DerivedMessages {
     remaining: vec::IntoIter<DerivedMessage>,
     /// Bridges that the client's message has crossed. These bridges don't forward the derived messages, which prevents

@@ -25,12 +25,13 @@ pub(crate) struct DerivedPublish {
     qos: Qos,
     /// PUBACK or PUBREC to send at the end; `None` for QoS 0.
     deferred_ack: Option<DeferredAck>,
-    /// Reason code for the messages so far; `None` until the original is in all its queues.
+    /// Reason code for the acknowledgement, based on the messages published so far. `None` until the client's original
+    /// message is in all its queues.
     reason: Option<ReasonCode>,
     commit: Commit,
     /// Pending acknowledgements from other nodes for the messages that were published before the current wait.
     node_acks: Option<Arc<PendingAcks>>,
-    /// Subscriber for which the client should pause afterwards.
+    /// Slow subscriber for which the publisher should pause after all derived messages are published.
     pub slow_consumer: Option<Arc<Session>>,
     /// Whether the original was refused without an acknowledgement, so that the client will send it again.
     pub is_unanswered: bool,
@@ -63,7 +64,7 @@ impl DerivedPublish {
         }
     }
 
-    /// Returns the wait of the current message for the store or a queue.
+    /// Returns what the current message waits for (the store or a full queue), or `None` if it waits for neither.
     pub fn wait(&self) -> Option<&ObstacleWait> {
         match &self.current {
             Step::Delayed(_, wait) => Some(wait),
@@ -189,7 +190,8 @@ impl DerivedPublish {
         let learns_reason = self.deferred_ack.is_some() && client.mqtt.version().has_reason_codes();
         let reason = match self.reason {
             None if learns_reason => published.reason(),
-            // A QoS 2 original can't be refused any more, because the next attempt would duplicate it.
+            // Only refuse at QoS 1. At QoS 2, the client's message is already published, and sending it again would
+            // duplicate it.
             Some(_) if published.is_refused && self.qos == Qos::AtLeastOnce => {
                 ReasonCode::QuotaExceeded
             }

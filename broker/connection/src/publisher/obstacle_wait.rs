@@ -7,7 +7,7 @@ use dunlin_router::ports::Commit;
 use dunlin_router::{FullQueue, Obstacle, Router, WaitLevel};
 use dunlin_time::Monotonic;
 
-/// Obstacle that delays a message, and the state of the wake-up for when the obstacle is gone.
+/// Wait of a message for a busy store or a full queue, with the state of its wake-up.
 pub(crate) struct ObstacleWait {
     pub obstacle: Obstacle,
     /// Commit for which the connection's waker is registered, or the default value if there is none.
@@ -45,7 +45,8 @@ impl ObstacleWait {
         }
     }
 
-    /// Returns whether the obstacle remains. If so, `waker` is woken when it may be gone.
+    /// Returns whether the message must still wait for the store or the full queue. If so, `waker` is woken when that
+    /// may have changed.
     pub fn remains(&mut self, router: &Router, level: Option<WaitLevel>, waker: &Waker) -> bool {
         if let Obstacle::Queue(queue) = &self.obstacle {
             self.until = level.and_then(|level| queue.wait_until(router, level, Some(waker)));

@@ -15,7 +15,8 @@ use crate::client::publish_refusal::PublishRefusal;
 use crate::close_reason::CloseReason;
 use crate::worker::turn::Turn;
 
-/// Publishes the derived messages, and then sends PUBREC.
+/// Handles a retransmitted QoS 2 message: publishes the messages that plugins derive from it again, and then sends
+/// PUBREC.
 #[cold]
 pub(super) fn derive_and_acknowledge(
     back_pressure: &mut BackPressure,

@@ -102,7 +102,8 @@ fn permitted_will(
     let checked = permissions
         .check_will(terms, now, &mut will)
         .and_then(|derived| {
-            // Otherwise, a full tenant could add retained topics by reconnecting.
+            // Check the tenant's quota for a retained will. Otherwise, a tenant at its quota could add retained topics
+            // by reconnecting.
             let is_new = |topic| worker.router.retained_message(topic).is_none();
             if will.retain
                 && client.rates.tenant().is_some()

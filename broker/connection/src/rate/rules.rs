@@ -10,11 +10,11 @@ pub struct RateRule {
     /// User to which the rule applies, or `None` for all clients.
     pub user: Option<Box<str>>,
     pub scope: RateScope,
-    /// Limits for messages and for bytes. `None` leaves a limit to later rules, and `Some(None)` lifts it.
+    /// Limits for messages and for bytes. With `None`, later rules decide the limit. `Some(None)` means unlimited.
     pub limits: [Option<Option<RateLimit>>; 2],
 }
 
-/// Clients whose traffic counts together.
+/// Group of clients that share one rate limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RateScope {
     Client,

@@ -39,7 +39,8 @@ pub(crate) struct SharedRates {
 
 #[derive(Debug, Default)]
 struct Table {
-    /// Has at most twice as many entries as were in use after the last sweep.
+    /// Buckets by the hash of their key. The map has at most twice as many entries as were in use after its last
+    /// cleanup.
     buckets: HashMap<u64, Arc<Mutex<TokenBucket>>>,
     len_after_sweep: usize,
 }
@@ -56,7 +57,7 @@ pub(crate) struct Share {
 }
 
 impl SharedRates {
-    /// Returns a share in a limit. A changed limit starts with a new bucket.
+    /// Returns one client's access to the token bucket of a shared limit. A changed limit starts with a new bucket.
     pub fn join(
         &self,
         sharers: Sharers<'_>,
@@ -113,7 +114,7 @@ impl Share {
         self.credit = self.credit.saturating_sub(units);
     }
 
-    /// Ends the wait if its time has come.
+    /// Stops blocking the client once its reserved tokens are available.
     pub fn advance(&mut self, now: Monotonic) {
         self.blocked_until.take_if(|at| *at <= now);
     }

@@ -9,7 +9,8 @@ use crate::output::Output;
 use crate::worker::turn::Turn;
 
 impl Subscriber {
-    /// Sends all messages of a burst. Returns `false`, and sends nothing, if they must be sent one by one.
+    /// Sends a burst, a run of consecutive messages on one topic, in one step. Returns `false`, and sends nothing, if
+    /// the messages must be sent one by one.
     #[inline]
     pub(super) fn send_burst(
         &self,

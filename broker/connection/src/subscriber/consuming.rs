@@ -39,7 +39,7 @@ pub(crate) fn deliver(
         return Ok(());
     };
     let (worker, mut result) = (turn.worker, Ok(()));
-    // Consumers take turns, because the first one can use up the send quota.
+    // Rotate the consumers for fairness, because the first one can use up the client's send quota.
     let shift = usize::from(only.is_none() && !consumers.list.is_empty());
     consumers.list.rotate_left(shift);
     for index in 0..consumers.list.len() {

@@ -26,10 +26,10 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time after which a permission check is retried if a plugin couldn't decide it.
 pub(super) const ACCESS_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Checked request of a SUBSCRIBE to consume a feed.
+/// Validated subscription to a queue or stream.
 pub(super) struct Consumption {
     pub address: Address,
-    /// Start in a stream with its text, if the client has named one.
+    /// Start position in a stream, as text and parsed, if the client has specified one.
     start: Option<(Box<str>, Start)>,
 }
 
@@ -171,8 +171,8 @@ pub(super) fn are_streams_open(
     Ok(consumers.list.iter().all(|it| it.opens_until().is_none()))
 }
 
-/// Makes the consumers agree with the session's subscriptions, the declared feeds and the access rules. Readers without a stored
-/// position begin at `default_start`.
+/// Opens and closes the client's consumers so that they match its subscriptions, the declared queues and streams, and
+/// the access rules. Stream readers without a stored position begin at `default_start`.
 #[cold]
 pub(crate) fn reconcile_consumers(client: &mut Client, worker: &Worker, default_start: Start) {
     if !worker.feeds.has_definitions() && client.consumers.is_none() {
@@ -285,7 +285,7 @@ fn open(
     update_options(client, worker);
 }
 
-/// Copies QoS and Subscription Identifier from the subscriptions.
+/// Copies the QoS and Subscription Identifier of each subscription to its consumer.
 fn update_options(client: &mut Client, worker: &Worker) {
     for consumer in client.consumers.iter_mut().flat_map(|it| &mut it.list) {
         if let Some(state) = worker

@@ -113,7 +113,8 @@ fn subscribe_to(
         client.report_subscription_refused(turn, subscription.as_str(), cause);
         return Ok(ReasonCode::SharedSubscriptionsNotSupported);
     }
-    // `mosquitto_ctrl` subscribes to the response first. After a refusal, it stops without sending its command.
+    // Refuse subscriptions to `$CONTROL/`. `mosquitto_ctrl` subscribes to its response topic first, and after a refusal
+    // it stops without sending its command.
     let unmounted = client
         .mqtt
         .options()

@@ -11,19 +11,20 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 /// Number of connections that may end without the client's PUBCOMP before the broker stops waiting for it.
 const MAX_UNANSWERED_CONNECTIONS: u8 = 3;
 
-/// Returns whether messages wait for an answer that the client may never send. Other nodes always answer.
+/// Returns whether QoS 2 messages wait for a PUBCOMP that the client may never send. Other nodes always send it.
 pub(super) fn may_never_get_pubcomp(client: &Client) -> bool {
     client.mqtt.unanswered_releases().is_some() && !client.is_node()
 }
 
-/// Gives up if the client seems to disconnect instead of answering. Call it before a session is resumed.
+/// Stops waiting for PUBCOMP if several connections of the client have ended without sending it. Call this before a
+/// session is resumed.
 pub(crate) fn stop_waiting_after_reconnects(client: &mut Client, worker: &Worker) {
     if client.mqtt.unanswered_releases() > Some(MAX_UNANSWERED_CONNECTIONS) {
         stop_waiting_for_pubcomp(client, worker);
     }
 }
 
-/// Sends QoS 2 messages without releasing their packet IDs first, if the client has not answered.
+/// Stops waiting for the PUBCOMP that confirms that a packet ID is free, so that QoS 2 messages are sent again.
 #[cold]
 pub(super) fn stop_waiting_for_pubcomp(client: &mut Client, worker: &Worker) {
     if may_never_get_pubcomp(client) {

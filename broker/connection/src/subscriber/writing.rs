@@ -7,7 +7,8 @@ use crate::client::{Client, spans};
 use crate::output::Output;
 use crate::worker::turn::Turn;
 
-/// Encodes a message for the client, and records and counts this. The client must have send quota.
+/// Encodes a message for the client, and records the delivery in the store and the metrics. The client must have send
+/// quota.
 #[inline(always)]
 pub(super) fn write(
     client: &mut Client,

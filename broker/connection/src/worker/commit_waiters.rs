@@ -13,14 +13,14 @@ use dunlin_router::ports::{Commit, Durability};
 
 #[derive(Default)]
 pub(crate) struct CommitWaiters {
-    /// Each connection is listed at most once for each pending commit.
+    /// Wakers of the connections that wait for each pending commit. A connection is listed at most once per commit.
     waiting: RefCell<BTreeMap<Commit, Vec<Waker>>>,
     /// Waker of [`CommitWaiters::run`].
     task: OnceCell<Waker>,
 }
 
 impl CommitWaiters {
-    /// Like [`Router::wake_on_durable`].
+    /// Arranges for a connection to be woken when a commit is durable, like [`Router::wake_on_durable`].
     pub fn wake_at(
         &self,
         router: &Router,

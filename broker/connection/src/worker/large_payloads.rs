@@ -4,13 +4,13 @@ use std::io::IoSlice;
 
 use dunlin_session::Message;
 
-/// Size from which a separate part of a vectored write is cheaper than a copy.
+/// Payload size from which passing the payload as its own slice of a vectored write is cheaper than copying it.
 pub(crate) const MIN_LARGE_PAYLOAD_BYTES: usize = 4096;
 
 /// Size from which a payload for TLS, WebSocket or QUIC isn't copied into the output buffer.
 pub(crate) const MIN_LAYERED_PAYLOAD_BYTES: usize = 256 * 1024;
 
-/// Payloads that are missing in the output buffer of a turn.
+/// Large payloads that are written from their messages instead of being copied into the output buffer.
 #[derive(Default)]
 pub(crate) struct LargePayloads {
     /// Messages, each with the position in the buffer at which its payload belongs.

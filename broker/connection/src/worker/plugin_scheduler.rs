@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use crate::worker::budget::WorkBudget;
 
-/// Plugin time per turn for which a client within its limit doesn't queue behind others.
+/// Plugin time that a client within `limits.plugin_time` may use in one poll without queueing behind other clients.
 const UNQUEUED_PLUGIN_TIME: Duration = Duration::from_micros(250);
 
 /// Number of busy polls in a row from which the worker counts as having no spare time.
@@ -18,9 +18,9 @@ const MIN_BUSY_POLLS: u32 = 32;
 
 #[derive(Default)]
 pub(crate) struct PluginScheduler {
-    /// Budget of the clients within their limit.
+    /// Work budget of the clients that are within `limits.plugin_time`.
     regular: WorkBudget,
-    /// Budget of the clients above their limit.
+    /// Work budget of the clients that exceed `limits.plugin_time`. They only get time that other clients don't need.
     spare: WorkBudget,
     /// Whether a client within its limit has had a turn since the last attempt to renew `spare`.
     is_busy: Cell<bool>,
@@ -29,7 +29,7 @@ pub(crate) struct PluginScheduler {
 }
 
 impl PluginScheduler {
-    /// Records the turn of a client within its limit.
+    /// Records that a client within `limits.plugin_time` was polled, so that clients above the limit have to wait.
     #[inline]
     pub fn note_turn(&self) {
         self.is_busy.set(true);
@@ -53,22 +53,23 @@ impl PluginScheduler {
         budget.spend(time.as_micros() as usize);
     }
 
-    /// Returns whether a task loses its slice unless it runs now.
+    /// Returns whether a task has just been granted a slice of plugin time, which it loses unless it runs now.
     pub fn is_granted(&self, waker: &Waker) -> bool {
         self.regular.is_granted(waker) || self.spare.is_granted(waker)
     }
 
-    /// Returns whether clients above their limit lose much time to others, or to each other.
+    /// Returns whether clients that exceed `limits.plugin_time` are noticeably delayed by other clients, or by each
+    /// other.
     pub fn is_contended(&self) -> bool {
         self.busy_polls.get() >= MIN_BUSY_POLLS || self.spare.waiting_tasks() > 1
     }
 
-    /// Gives slices to the clients within their limit. Never returns.
+    /// Grants time slices to the waiting clients that are within `limits.plugin_time`. Never returns.
     pub async fn serve_clients_within_limit(&self) {
         self.regular.run().await;
     }
 
-    /// Gives slices to the clients above their limit. Never returns.
+    /// Grants time slices to the waiting clients that exceed `limits.plugin_time`. Never returns.
     pub async fn serve_clients_over_limit(&self) {
         let is_busy = || {
             let is_busy = self.is_busy.take() || self.regular.waiting_tasks() > 0;

@@ -10,8 +10,9 @@ use dunlin_time::{Monotonic, WallTime};
 
 /// Maximum length of a sampled topic in bytes. Messages on longer topics are not sampled.
 const MAX_TOPIC_BYTES: usize = 1024;
-/// Number of bytes that a sample keeps of a payload and of a client ID.
+/// Maximum number of payload bytes in a sample.
 const MAX_PAYLOAD_BYTES: usize = 1024;
+/// Maximum number of bytes of a client ID in a sample.
 const MAX_CLIENT_ID_BYTES: usize = 256;
 /// Size in bytes at which a batch accepts no further samples.
 const MAX_BATCH_BYTES: usize = 4 * 1024 * 1024;
@@ -147,7 +148,7 @@ struct Budget {
     /// Number of samples that were offered and kept in this window.
     offered: u32,
     kept: u32,
-    /// Threshold as a power of two.
+    /// Base-2 logarithm of the weight below which a sample may be dropped.
     threshold_log: u32,
 }
 

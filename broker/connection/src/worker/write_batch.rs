@@ -93,7 +93,7 @@ impl WriteBatch {
         keep(&bytes[std::mem::take(&mut writes[entry.0 as usize].1)]);
     }
 
-    /// Writes each batch. Never returns.
+    /// Writes the batched output of the worker's connections to their sockets whenever there is some. Never returns.
     pub async fn run(&self) {
         // Without `unconstrained`, the runtime would report sockets as busy after 128 writes of one task.
         unconstrained(async {
@@ -108,7 +108,7 @@ impl WriteBatch {
         .await;
     }
 
-    /// Returns the number of writes as soon as there are some.
+    /// Polls until the batch isn't empty, and returns the number of writes in it.
     fn poll_writes(&self, context: &Context<'_>) -> Poll<usize> {
         let batch = &mut *self.0.borrow_mut();
         if batch.writes.is_empty() {

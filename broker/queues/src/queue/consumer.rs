@@ -31,9 +31,11 @@ pub(super) struct QueueConsumer {
     matcher: TopicMatcher,
     /// Receive Maximum of the client.
     window: usize,
-    /// Number that stands for the consumer's current permissions.
+    /// ID of the consumer's current permissions. It changes with the access rules, so that unreadable messages are
+    /// offered again.
     pub access: u64,
-    /// Turn from which the ready messages are searched for this consumer. Earlier ones didn't suit it.
+    /// Sequence number (turn) in the list of ready messages at which the search for this consumer starts. It couldn't
+    /// take the earlier ones.
     pub cursor: u64,
     pub is_stopped: bool,
     /// Unanswered deliveries, ordered by their numbers. Bounded by [`QueueConsumer::room`].
@@ -66,17 +68,17 @@ pub(super) struct Lease {
     is_retry: bool,
 }
 
-/// Presumed progress of a client with an unanswered message.
+/// Guess of how far a client is with a message that it hasn't acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
     /// The client has answered a newer message.
     Skipped,
     Current,
-    /// The message waits behind the current one.
+    /// The client has received the message, but is still processing an older one.
     Prefetched,
 }
 
-/// Checks of whether the consumer can take further messages.
+/// Methods that decide whether the consumer can take further messages.
 impl QueueConsumer {
     pub fn new(client: Consumer, window: u16, access: u64) -> Self {
         QueueConsumer {
@@ -138,7 +140,8 @@ impl QueueConsumer {
 
     /// Returns whether overdue messages have left no room for so long that the consumer needs a new connection.
     pub fn is_stuck(&self, now: Monotonic, settings: &QueueSettings) -> bool {
-        // A full window is more urgent, because it also stops the client's other subscriptions.
+        // Evict sooner if overdue messages fill the client's Receive Maximum, because that also blocks its other
+        // subscriptions.
         let timeouts = if self.overdue >= self.window {
             1
         } else if self.overdue >= usize::from(settings.max_inflight.get()) {
@@ -171,7 +174,7 @@ impl QueueConsumer {
     }
 }
 
-/// Leases.
+/// Methods that track the consumer's leases, that is, its unacknowledged deliveries.
 impl QueueConsumer {
     pub fn leases(&self) -> impl Iterator<Item = &Lease> {
         self.leases.iter()
@@ -227,7 +230,7 @@ impl QueueConsumer {
             next.since = next.since.max(lease.since);
         }
         if self.timeouts_in_a_row > 0 {
-            // The consumer may now get messages that it has passed over.
+            // Restart the search for ready messages, because the consumer may now get some that it has skipped.
             self.cursor = 0;
         }
         Some(lease)

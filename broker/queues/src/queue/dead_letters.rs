@@ -18,13 +18,13 @@ use crate::excerpt::Reader;
 use crate::link::Item;
 use crate::management::{ManageError, Selection};
 
-/// Time after which a list fails if its file waits for a repair.
+/// Timeout for each read while dead letters are listed. A read waits if its file is being repaired.
 const LIST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Maximum number of dead letters in one list, and in one step of a command.
 const MAX_LETTERS: usize = 1000;
 
-/// Size at which a list or a step is complete.
+/// Maximum bytes of dead letters in one listing, and in one step of a command that retries or deletes them.
 const MAX_BYTES: usize = 1 << 20;
 
 /// Interval at which a command checks whether the dead letters that it waits for still exist.
@@ -79,7 +79,7 @@ impl RemovalProgress {
 
 impl DeadLetters {
     pub fn new(reader: Reader) -> Self {
-        // Starts the numbering.
+        // The first call of `offsets` makes the session number its messages.
         reader.session.offsets();
         let turn = Mutex::new(());
         DeadLetters { reader, turn }

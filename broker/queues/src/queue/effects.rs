@@ -12,7 +12,8 @@ use crate::failures::FailedDelivery;
 use crate::link::Offer;
 
 impl Queue {
-    /// Carries out all effects of the schedule except leases.
+    /// Applies the schedule's decisions, such as finished messages, retries and dead letters. New deliveries are sent
+    /// separately.
     pub(super) fn record_effects(&self, state: &mut State) {
         let effects = &mut state.schedule.effects;
         for Retry {
@@ -54,7 +55,7 @@ impl Queue {
         }
         effects.dead.retain(|failure| {
             let Some(commit) = self.move_to_dead_letters(failure) else {
-                // The next step tries again.
+                // The dead letters have no room, so keep the message for another attempt in the next step.
                 return true;
             };
             let keys = Vec::from_iter(failure.job.key);

@@ -41,7 +41,7 @@ pub(super) struct Job {
     pub returns: u32,
     /// Whether the message may only go to an idle consumer. If that consumer then fails, no other message can be the cause.
     pub needs_isolation: bool,
-    /// Values of `QueueConsumer::access` with which the message is unreadable.
+    /// Permission IDs (`QueueConsumer::access`) of the consumers that may not read the message.
     pub unreadable: Vec<u64>,
     id: JobId,
     state: State,
@@ -62,7 +62,7 @@ impl Job {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
-    /// An older message has the key.
+    /// The message waits for an older message with the same ordering key.
     Blocked,
     Ready(u64),
     Leased,
@@ -71,23 +71,25 @@ enum State {
 
 #[derive(Default)]
 pub(super) struct Jobs {
-    /// A slab reuses the slots that are still in the CPU cache.
+    /// All scheduled messages. A slab is used because it reuses slots that are still in the CPU cache.
     all: Slab<Job>,
     /// Memory use of `all`, which the caller bounds.
     bytes: usize,
     /// Number of messages that consumers have.
     leased: usize,
-    /// Keys that were taken (`true`) or have become free, in this order. The caller removes them after each step.
+    /// Ordering keys that were locked (`true`) or released (`false`), oldest change first. The caller empties the list
+    /// after each step.
     pub key_changes: Vec<(KeyHash, bool)>,
     /// Keys that are taken, each with the messages that wait for the key. A listed message may have been removed since.
     keys: HashMap<KeyHash, VecDeque<JobId>, RandomState>,
-    /// Elements of `keys` that must be released twice.
+    /// Ordering keys that stay locked after their next release, because a retry of their removed message is still being
+    /// processed.
     held_keys: BTreeSet<KeyHash>,
     /// Messages that can be leased, by their *turn*: an increasing number that a message gets when it becomes ready. The
     /// second map has the messages that need isolation.
     ready: [BTreeMap<u64, JobId>; 2],
     paused: BTreeSet<(Monotonic, JobId)>,
-    /// Last number for a job or a turn.
+    /// Last sequence number that was assigned, either to a new message or to one that became ready.
     last_number: u64,
 }
 
@@ -245,7 +247,7 @@ impl Jobs {
         debug_assert!(is_new && self.keys.contains_key(&key));
     }
 
-    /// Passes a key on to its next message.
+    /// Releases an ordering key, so that the next message with this key becomes ready.
     pub fn release(&mut self, key: KeyHash) {
         if self.held_keys.remove(&key) {
             return;

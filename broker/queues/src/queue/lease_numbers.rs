@@ -41,8 +41,8 @@ impl LeaseNumbers {
         self.last
     }
 
-    /// Skips some numbers. If the packet ID of a recent lease was in use, its connection may have used a following ID
-    /// instead.
+    /// Skips some lease numbers. If the packet ID of a recent lease was already in use, its connection may have used
+    /// one of the following IDs instead, which must not be assigned next.
     pub fn leave_gap(&mut self) {
         self.last += GAP_SIZE;
     }

@@ -34,7 +34,8 @@ use crate::link::{Consumer, TopicMatcher};
 /// Limit for the size of the loaded messages that the host has not taken yet. At this size, loading pauses.
 const READ_AHEAD_BYTES: usize = 1 << 20;
 
-/// Number of free keys that a filter finds in advance, while its consumers are busy.
+/// Maximum number of deliverable ordering keys that are searched in advance for a topic filter while its consumers are
+/// busy.
 const MAX_FOUND_KEYS: usize = 256;
 
 /// Maximum number of filters without consumers whose cursors are kept, besides [`MATCH_ALL_FILTER`].
@@ -61,15 +62,17 @@ pub(super) struct Lookahead {
     /// Waker of the host, for when the host must act although it gets no message.
     pub waker: Option<Waker>,
     view: BacklogView,
-    /// Whether the front of the backlog was loaded, so that some lanes may be empty.
+    /// Whether messages were loaded from the front of the backlog, so that some lanes (ranges of a key's skipped
+    /// messages) may be empty.
     has_stale_lanes: bool,
-    /// Part of [`Demand::room`] that only starved filters may use.
+    /// Part of [`Demand::room`] that is kept for starved filters, whose consumers are idle and wait for a large
+    /// message.
     kept_for_starved: usize,
-    /// Filter whose search has had the last turn.
+    /// Filter that searched the backlog last, for round-robin between the filters.
     last_served: FilterId,
 }
 
-/// State of the host.
+/// Memory use and needs of a queue, which determine what is loaded from its backlog.
 #[derive(Default)]
 pub(super) struct Demand {
     /// Memory that the queue may use.
@@ -106,7 +109,7 @@ struct Filter {
     was_at_cursor: bool,
 }
 
-/// Consumers.
+/// Methods that track the consumers and their topic filters.
 impl Lookahead {
     pub fn new(is_current: bool) -> Self {
         Lookahead {
@@ -264,7 +267,7 @@ impl Lookahead {
     }
 }
 
-/// Steps of the pager.
+/// Methods that tell the store's pager what to load or search next.
 impl Lookahead {
     /// Returns whether the pager would have work if the backlog were as it last saw it.
     pub fn has_work(&mut self, in_memory: Amount) -> bool {
@@ -357,7 +360,7 @@ impl Lookahead {
         }
     }
 
-    /// Returns whether the cursor of a filter moves.
+    /// Returns whether the backlog is currently searched for a filter, so that its cursor advances.
     fn is_searching(&self, id: FilterId, filter: &Filter, has_consumers: bool) -> bool {
         filter.consumers > 0 || id == MATCH_ALL_FILTER && self.is_current && !has_consumers
     }
@@ -377,7 +380,8 @@ impl Lookahead {
         } else {
             self.kept_for_starved
         };
-        // Small messages keep moving while the memory for a large one is awaited.
+        // While the memory for a starved filter's large message isn't available yet, other filters may use all room for
+        // small messages.
         let is_awaited = room < for_others;
         let available = if is_awaited { room } else { room - for_others };
         available.max(filter.reserve)
@@ -400,7 +404,8 @@ impl Lookahead {
         }
     }
 
-    /// Forgets all searches, because the backlog has no messages before a position, or has new ones at its front.
+    /// Restarts all searches at `position`, because the backlog has no messages before it, or has new ones at its
+    /// front.
     fn restart_at(&mut self, position: u64) {
         self.lanes.clear();
         for filter in self.filters.values_mut() {

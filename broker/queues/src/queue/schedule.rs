@@ -114,7 +114,7 @@ enum LeaseAttempt {
     Busy,
 }
 
-/// Consumers.
+/// Methods that add and manage consumers.
 impl Schedule {
     /// Creates an empty schedule. `seed` chooses the first packet ID.
     pub fn new(settings: QueueSettings, seed: u16) -> Self {
@@ -164,7 +164,8 @@ impl Schedule {
             .collect()
     }
 
-    /// Makes all consumers consider the messages that they have left to others.
+    /// Restarts each consumer's search for ready messages, so that it reconsiders those that it has left to other
+    /// consumers.
     fn reset_consumer_cursors(&mut self) {
         for consumer in self.consumers.values_mut() {
             consumer.cursor = 0;
@@ -177,7 +178,7 @@ impl Schedule {
     }
 }
 
-/// Messages.
+/// Methods that add, assign and drop messages.
 impl Schedule {
     /// Adds the next message of the queue, which has failed this number of times before.
     pub fn add(&mut self, message: Message, failures: u32) {
@@ -321,7 +322,8 @@ impl Schedule {
         };
         let (job, cursor) = match self.jobs.ready(true, 0).find(suits) {
             Some((_, job, _)) if consumer.is_idle() => (Some(job), consumer.cursor),
-            // A consumer that keeps getting other messages would never become idle.
+            // A message must go to an idle consumer. Give this consumer no other messages, or it would never become
+            // idle.
             Some(_) if consumer.is_responsive() => return LeaseAttempt::Busy,
             _ => match self.jobs.ready(false, consumer.cursor).find(suits) {
                 Some((turn, job, _)) => (Some(job), turn),

@@ -16,7 +16,8 @@ impl Queue {
             _ if settings.max_bytes.is_none() => 0,
             WhenFull::Refuse => scheduled + dead(),
             WhenFull::DropNew => scheduled,
-            // The schedule has the oldest messages, so it makes room first.
+            // With `drop_oldest`, the session keeps its full limit, because the older messages in the schedule are
+            // dropped first.
             WhenFull::DropOldest => 0,
         };
         let max_bytes = settings.max_bytes.unwrap_or(usize::MAX);

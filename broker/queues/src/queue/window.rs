@@ -28,7 +28,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval at which the memory of each filter is measured, while the share is used up.
 const RESERVE_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Interval for [`Lookahead::check_parked_keys`].
+/// Interval at which ordering keys are [rechecked](Lookahead::check_parked_keys) whose first message matches no
+/// consumer's filter.
 const PARKED_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(super) struct Window {
@@ -135,7 +136,7 @@ impl Window {
         };
         let is_needed =
             used > 2 * share + reserved || used > share / 2 + reserved && self.is_blocked();
-        // Without split pages, the messages would come back in whole pages.
+        // Unloading only helps if the store can load parts of a page. Otherwise, it would load the whole pages again.
         let is_useful = || self.session.router().record_format().has_split_pages();
         (is_needed && is_useful()).then(|| share / 4..=used - share / 4)
     }
@@ -188,7 +189,7 @@ impl Window {
         );
         let used = held + cost(in_memory) + lookahead.in_transit;
         let allowance = share / 2 / lookahead.present_filters().max(1);
-        // The search visits the whole schedule for each filter.
+        // Search for starved filters only now and then, because it visits the whole schedule for each filter.
         if now >= self.next_search && lookahead.needed_bytes() > allowance {
             self.next_search = now + RESERVE_INTERVAL;
             lookahead.find_starved(allowance, schedule.jobs.messages());
@@ -220,7 +221,8 @@ impl Window {
         let takes_new = !self.filters.is_empty() && !is_crowded && !lookahead.must_unload;
         drop(lookahead);
 
-        // The session counts no overhead for its messages, which can be as large as their content.
+        // Halve the session's limit, because it ignores the overhead per message, which can be as large as the message
+        // itself.
         let window = if takes_new {
             (share / 2).saturating_sub(held) / 2
         } else {

@@ -15,7 +15,7 @@ pub const BATCHES_AHEAD: u32 = 2;
 const RECALL_DELAY: Duration = Duration::from_millis(250);
 
 pub(super) struct Batches {
-    /// Number of further batches that the reader takes.
+    /// Number of further batches that may be sent to the reader (flow control).
     credit: u32,
     /// Memory of the unsent batches, oldest first. At most [`BATCHES_AHEAD`].
     unsent: VecDeque<(Charge, Option<Reservation>)>,

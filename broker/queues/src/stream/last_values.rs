@@ -13,7 +13,8 @@ use hashbrown::HashMap;
 
 use crate::memory::{Charge, FeedMemory};
 
-/// Maximum number of topics. A reader gets all messages of further topics.
+/// Maximum number of topics in the index. For topics that don't fit, a reader gets all messages instead of only the
+/// last one.
 const MAX_TOPICS: usize = 500_000;
 
 /// Approximate memory for a topic or a replaced message.
@@ -25,7 +26,8 @@ const NOT_REPLACED: u64 = u64::MAX;
 pub(super) struct LastValues {
     /// Number up to which the stream is indexed.
     pub end: u64,
-    /// Highest end of a reader for which `messages` is complete.
+    /// Highest message number for which `messages` is complete, so that it can serve a reader that has opened the
+    /// stream there.
     sealed: u64,
     /// Hasher for topics. Its keys are random, so nobody can choose topics with the same hash.
     hasher: RandomState,
@@ -36,7 +38,7 @@ pub(super) struct LastValues {
     messages: BTreeMap<u64, u64>,
     /// Number of entries in `messages` that have a replacement.
     replaced: usize,
-    /// Whether some topics had no room.
+    /// Whether some topics are missing in the index, because it has reached its limit.
     is_partial: bool,
     memory: Rc<FeedMemory>,
     charge: Charge,

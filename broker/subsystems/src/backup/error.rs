@@ -15,12 +15,12 @@ pub enum BackupError {
     #[error("cannot get the store of {0}: {1}; see the log of that node, and try again")]
     Transfer(String, io::Error),
     #[error(
-        "a node has restarted, joined or left meanwhile, or a store has failed over; try again"
+        "a node has restarted, joined or left during the backup, or a store has failed over; try again"
     )]
     StoresChanged,
     #[error("this node is waiting for the bans of another node; try again when it is ready")]
     MissingBans,
-    #[error("the backup is no longer being read")]
+    #[error("the backup was aborted, because its client has stopped reading it")]
     Abandoned,
 }
 

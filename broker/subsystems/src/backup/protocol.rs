@@ -19,7 +19,7 @@ const FRAMING: Framing = Framing {
     stall_timeout: None,
 };
 
-/// Request to note the end of the log.
+/// Request to fix the log position at which the backup ends.
 pub(super) const CUT: u8 = 1;
 /// Request to send the segments.
 pub(super) const SEND: u8 = 2;
@@ -49,7 +49,7 @@ impl Reply {
     }
 }
 
-/// Returns the description of a stream that requests a store.
+/// Returns the pseudo client with which a stream to another node is opened to request that node's store.
 pub(super) fn request() -> PreAuthenticated {
     PreAuthenticated {
         listener: LISTENER.into(),

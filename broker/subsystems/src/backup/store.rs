@@ -42,13 +42,14 @@ impl LocalStore {
             }
         };
         if let Err(error) = outcome {
-            return tracing::warn!(%error, "a backup has ended before it had the store of this node");
+            return tracing::warn!(%error, "cannot send the store of this node to a backup, so the backup fails");
         }
         // The other node sends no further request, and closes the stream when it has read everything.
         let _ = stream.read_u8().await;
     }
 
-    /// Pins the log, and reports its begin and then its end. Returns the number and length of the segments.
+    /// Pins the log's segments, and replies with the current end of the log. On the `CUT` request, replies with the
+    /// segments that the backup contains. Returns the number and length of each segment.
     async fn cut(
         &self,
         stream: &mut dyn ByteStream,
@@ -68,7 +69,8 @@ impl LocalStore {
         let written = self.router.commit_now(self.router.last_recorded());
         let _ = timeout(WRITE_TIMEOUT, written).await;
         let segments = disk.log().extents();
-        // A node with a lease owns its store, so no other node can have acknowledged anything for this store.
+        // Require a valid lease. Without one, another node may have taken over this store and acknowledged messages
+        // that this copy lacks.
         if !self.router.may_serve(self.router.now().monotonic) {
             return Err(StoreError::NoLease);
         }

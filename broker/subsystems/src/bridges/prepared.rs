@@ -57,7 +57,7 @@ impl PartialEq for SystemSpec {
 }
 
 impl SystemSpec {
-    /// Applies the parts of an equal specification that can change while the remote system runs.
+    /// Copies the settings from `next` that can change without restarting the remote system. `next` must equal `self`.
     pub fn update(&mut self, next: &SystemSpec) {
         self.settings.update(&*next.settings);
         self.address.clone_from(&next.address);

@@ -144,7 +144,7 @@ impl LocalBroker for SystemSession {
         if message.payload.len() > options.maximum_payload_bytes {
             return Err(MessageError::PayloadSize);
         }
-        // The broker would close the connection because of an invalid topic or response topic.
+        // Check the topic and the response topic here, because the broker would close the connection if one is invalid.
         let check = |topic| options.check_message(Qos::AtMostOnce, false, topic);
         check(&message.topic).map_err(MessageError::Topic)?;
         if let Some(topic) = message.properties.as_properties().response_topic() {

@@ -40,7 +40,7 @@ pub fn path(data_dir: &Path) -> PathBuf {
     data_dir.join("bans.json")
 }
 
-/// Returns the file at `path` with its copy.
+/// Returns a handle for the ban file at `path` and its redundant copy.
 pub fn protected(path: &Path) -> ProtectedFile {
     ProtectedFile {
         path: path.to_owned(),

@@ -38,9 +38,9 @@ pub async fn enable_large_pages(limit: Option<u64>) {
     allocator::allow_large_pages(true);
 }
 
-/// Compares the memory use of the node and its failover instances with its limit.
-/// Above the limit, drops messages that are queued only in
-/// memory. Never returns. `restored` is the memory use in bytes after the store was loaded.
+/// Compares the memory use of the node and its failover instances with the node's limit. Above the limit, drops
+/// messages that are queued only in memory. Never returns. `restored` is the memory use in bytes after the store was
+/// loaded.
 pub async fn watch_memory(
     router: &Router,
     config: &Config,

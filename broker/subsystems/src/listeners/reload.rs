@@ -120,7 +120,9 @@ impl Listeners {
         Presence(&self.shared.router).set_lifetime(config.presence.lifetime);
         let event_filters = EventFilters::new(&self.shared.router, &contexts);
         if !event_filters.is_empty() && !config.presence.enabled {
-            tracing::warn!("rules for client events have no effect: set `presence.enabled = true`");
+            tracing::warn!(
+                "rules for client events have no effect, because these events are disabled: set `presence.enabled = true`"
+            );
         }
         Presence(&self.shared.router).set_rules(Arc::new(event_filters));
         self.shared.router.set_will_access(Arc::new(WillRules {

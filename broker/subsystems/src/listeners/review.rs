@@ -49,7 +49,8 @@ impl SessionReview {
         }))
     }
 
-    /// Applies `terms` to all sessions. With few sessions, this is complete when the call returns.
+    /// Applies the users and access rules in `terms` to all sessions. With few sessions, this is complete when the call
+    /// returns.
     pub fn request(&self, terms: SessionTerms) {
         let shared = &self.0;
         let mut pending = shared.terms.borrow_mut();
@@ -70,7 +71,7 @@ impl SessionReview {
         shared.progress.send_modify(|it| it.requested += 1);
     }
 
-    /// Returns the completion of all changes requested so far.
+    /// Returns a handle to wait until all changes requested so far have been applied to all sessions.
     pub fn completion(&self) -> ReviewCompletion {
         ReviewCompletion {
             progress: self.0.progress.subscribe(),

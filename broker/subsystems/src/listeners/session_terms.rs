@@ -18,12 +18,12 @@ pub struct SessionTerms {
 }
 
 impl SessionTerms {
-    /// Returns whether the terms can't affect any session.
+    /// Returns whether there are no users or access rules to apply to sessions.
     pub fn is_empty(&self) -> bool {
         self.listeners.is_none() && self.policies.is_empty()
     }
 
-    /// Replaces the terms by newer ones.
+    /// Replaces the users and access rules to apply with those of a later change.
     pub fn supersede(&mut self, newer: SessionTerms) {
         self.listeners = newer.listeners.or(self.listeners.take());
         self.policies = newer.policies;

@@ -16,7 +16,8 @@ use super::feeds::{key_of, parse_key};
 use super::store::AccessStore;
 use crate::feeds::Declarations;
 
-/// Pause before each attempt in the background. The operator's request usually finishes the deletion during this pause.
+/// Pause before each background attempt to finish deleting a queue or stream. The operator's request usually finishes
+/// the deletion during this pause.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum time of one attempt, in case the node with the messages fails during it.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -77,7 +78,7 @@ async fn try_finish(store: Rc<AccessStore>, declarations: Rc<Declarations>, id: 
         tracing::warn!(
             name = id.name(),
             messages,
-            "messages of a deleted {kind} removed"
+            "removed the remaining messages of a deleted {kind}"
         );
     }
 }
@@ -94,6 +95,6 @@ async fn remove_pending_deletion(store: &AccessStore, id: &FeedId, version: u64)
         Ok(next)
     };
     if let Ok((_, Err(error))) = store.change(None, prepare).await {
-        tracing::warn!(name = id.name(), %error, "cannot record that a queue or stream is gone, retrying");
+        tracing::warn!(name = id.name(), %error, "cannot record that the deletion of a queue or stream is complete, retrying");
     }
 }

@@ -15,7 +15,7 @@ use super::error::{DocumentError, RuleError};
 use super::feeds::{self, ManagedFeeds};
 use super::tenants::TenantRecord;
 
-/// Keys of the entries in the metadata log. A name or rule ID follows the prefixes.
+/// Key of the document's [`Head`] in the metadata log. Other keys consist of a prefix and a name or rule ID.
 const HEAD_KEY: &str = "head";
 const USER_PREFIX: &str = "user/";
 const GENERATION_PREFIX: &str = "generation/";

@@ -185,7 +185,7 @@ impl RuleRemoval {
 /// Checks the name of a new user.
 ///
 /// # Errors
-/// The name is invalid. The error is phrased to follow "the name".
+/// The name is invalid. The error text continues a sentence that starts with "the name".
 pub fn check_user_name(name: &str) -> Result<(), String> {
     check_name(name)?;
     if name.trim() != name {
@@ -207,7 +207,7 @@ pub fn check_hash(hash: &str) -> Result<(), String> {
         return Err(format!("must be a text of at most {MAX_HASH_BYTES} bytes"));
     }
     PasswordHash::parse(hash).map(drop).map_err(|problem| {
-        // The advice after the semicolon is about password files.
+        // Drop the part of the error after the semicolon, because its advice only applies to password files.
         let problem = problem.to_string();
         problem.split(';').next().unwrap_or_default().into()
     })

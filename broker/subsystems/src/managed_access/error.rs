@@ -39,13 +39,13 @@ pub enum DocumentError {
     Compile(#[from] ManagedError),
 }
 
-/// Place of stored users and rules that cannot be used, with the reason.
+/// Error in the stored users and rules, with the place where they are stored.
 #[derive(Debug, thiserror::Error)]
 pub enum AccessError {
-    /// The file has failed a check of the configuration.
+    /// The file is invalid, as found by a check of the configuration.
     #[error("{0}: {1}")]
     Check(PathBuf, DocumentError),
-    /// The file has failed at startup.
+    /// The file cannot be loaded at startup.
     #[error(
         "{0}: cannot read the managed users and rules: {1}; remove access.json.copy if it exists, then restore access.json from a backup, or delete it to start without them"
     )]

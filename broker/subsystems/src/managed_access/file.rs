@@ -21,12 +21,12 @@ struct Contents<D> {
     document: D,
 }
 
-/// Returns the path of the file.
+/// Returns the path of `access.json` in a data directory.
 pub fn path(data_dir: &Path) -> PathBuf {
     data_dir.join("access.json")
 }
 
-/// Returns the file at `path` with its copy.
+/// Returns a handle for the `access.json` at `path` and its redundant copy.
 pub fn protected(path: &Path) -> ProtectedFile {
     ProtectedFile {
         path: path.to_owned(),
@@ -48,7 +48,7 @@ pub fn read(path: &Path) -> io::Result<Document> {
     decode_if_present(protected(path).verify()?.content)
 }
 
-/// Like [`read`], but also heals the file or its copy.
+/// Reads `access.json` like [`read`], and also repairs the file or its copy if one is damaged.
 pub(super) fn load(path: &Path) -> io::Result<Document> {
     decode_if_present(protected(path).load()?)
 }

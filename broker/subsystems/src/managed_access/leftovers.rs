@@ -16,7 +16,8 @@ type Policies = [(String, Arc<AccessPolicy>)];
 /// Maximum number of user names in a log message.
 const MAX_LOGGED_USERS: usize = 10;
 
-/// Returns the removal of the managed rules of these deleted users. Skips names that a password file still has.
+/// Returns the edit that removes the managed rules of these deleted users. Skips names that a password file still
+/// contains.
 pub fn removal(policies: &Policies, mut users: BTreeSet<String>) -> RuleRemoval {
     let policies = policies.iter().map(|(_, policy)| policy);
     let mut affected = policies.filter(|policy| policy.uses_managed_rules());
@@ -79,7 +80,7 @@ pub async fn clean_up(
 
 async fn remove_rules(store: &AccessStore, removal: &RuleRemoval) {
     let prepare = |base: &Document| {
-        // Each node of a cluster gets here, and only the first one finds rules.
+        // Every node of a cluster runs this cleanup, so another node may have removed the rules already.
         if !base.rules.values().any(|rule| removal.contains(rule)) {
             return Err(None::<EditError>);
         }
@@ -96,5 +97,8 @@ async fn remove_rules(store: &AccessStore, removal: &RuleRemoval) {
             EditError::Invalid(error) | EditError::NotFound(error) | EditError::Conflict(error),
         )) => error,
     };
-    tracing::warn!(error, "cannot remove the managed rules of deleted users");
+    tracing::warn!(
+        error,
+        "cannot remove the managed rules of deleted users, so the rules apply to new users of the same name"
+    );
 }

@@ -70,7 +70,8 @@ pub struct AccessBarrier {
 }
 
 impl AccessBarrier {
-    /// Returns `false` if the users and rules are still outdated after a short time.
+    /// Waits until this node has applied the latest users and rules. Returns `false` if they are still outdated after a
+    /// short time.
     pub async fn wait(&self) -> bool {
         let logged = self.log.as_deref().map_or(0, AccessLog::version);
         let applied = *self.applied.borrow();
@@ -164,7 +165,7 @@ impl AccessStore {
         self.document.borrow().clone()
     }
 
-    /// Returns a barrier for new clients.
+    /// Returns a barrier with which new clients wait until this node has applied the latest managed users and rules.
     pub fn barrier(&self) -> AccessBarrier {
         AccessBarrier {
             log: self.log.clone(),

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 /// Maximum number of recorded names. Users, rules, queues and streams can take the other entries of the metadata log.
 const MAX_ENTRIES: usize = 5_000;
 
-/// Tenants that have managed users, or that a restore has found in queues.
+/// Stored list of the tenants that have managed users, or whose data was found in the queues of a restored backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 pub struct TenantRecord {
     pub names: BTreeSet<String>,
@@ -22,7 +22,7 @@ impl TenantRecord {
         self.names.is_empty()
     }
 
-    /// Adds tenants that a restore has found.
+    /// Adds tenants whose data was found in a restored backup.
     pub fn add(&mut self, names: BTreeSet<String>) {
         self.names.extend(names);
         *self = std::mem::take(self).truncated_to_limit();
@@ -66,7 +66,7 @@ impl TenantRecord {
         if self.names.len() + self.users.len() > MAX_ENTRIES {
             tracing::warn!(
                 limit = MAX_ENTRIES,
-                "cannot record all tenants and their `users`, so only the configuration separates the others; name users USER@TENANT"
+                "too many tenants and `users` entries to record; the unrecorded ones stay isolated only while the configuration lists them: name users USER@TENANT instead"
             );
             self.names = self.names.into_iter().take(MAX_ENTRIES).collect();
             self.users = self

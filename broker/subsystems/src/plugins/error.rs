@@ -9,10 +9,10 @@ use dunlin_config::schema::text_file::{ReadError, SecretError};
 #[derive(Debug, thiserror::Error)]
 pub enum PluginError {
     #[error(
-        "this dunlin was built without plugins, like that of `cargo start`; on a 64-bit system, you get all features with `cargo install --locked --path broker/server`"
+        "this dunlin was built without plugins, as `cargo start` does; on a 64-bit system, you get all features with `cargo install --locked --path broker/server`"
     )]
     NotBuilt,
-    /// Name after `builtin:`, and advice.
+    /// No built-in plugin has the name that follows `builtin:`. Contains that name and advice for the operator.
     #[error("no built-in plugin is named {0:?}; {1}")]
     UnknownBuiltin(String, String),
     /// Kind and name of the section that has the problem, such as `connector` and `kafka`.
@@ -45,9 +45,9 @@ pub enum PluginError {
     Inspect(dunlin_plugins::LoadError),
     #[error("the manifest doesn't declare these grants: {0}; add them")]
     UndeclaredGrants(String),
-    #[error("it is a connector; configure it in [[connectors]]")]
+    #[error("this plugin is a connector; configure it in [[connectors]]")]
     IsConnector,
-    #[error("{0} is no connector, its class is {1}; configure it in [[plugins]]")]
+    #[error("{0} is not a connector, its class is {1}; configure it in [[plugins]]")]
     NotConnector(PathBuf, &'static str),
     #[cfg(feature = "plugins")]
     #[error("{0} is set, but the plugin reports: {1}")]

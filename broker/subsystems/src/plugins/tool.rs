@@ -165,7 +165,7 @@ fn load(
                 crypto: true,
                 broker: true,
                 http: vec!["https://example.org".to_owned()],
-                // Test cases only reach their recorded servers.
+                // The allowed host doesn't matter, because test cases only talk to their recorded servers.
                 tcp: vec!["example.org:*".to_owned()],
             },
             ..PluginSettings::new(file)

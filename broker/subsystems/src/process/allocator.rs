@@ -44,7 +44,7 @@ pub(crate) fn release_unused() {
 /// Returns memory to the system that has been unused for a while. Without this call, the allocator only does so during
 /// larger allocations, so an idle broker would keep the memory of its largest messages.
 pub(crate) fn release_expired() {
-    // SAFETY: See `release_unused`.
+    // SAFETY: `mi_collect` takes no pointer, and can be called by any thread at any time.
     unsafe { libmimalloc_sys::mi_collect(false) };
 }
 

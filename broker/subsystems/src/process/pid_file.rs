@@ -12,7 +12,7 @@ impl PidFile {
     /// broker can run without the file.
     pub fn write(path: &Path) -> Option<Self> {
         if let Err(error) = write(path) {
-            tracing::warn!(path = %path.display(), %error, "cannot write pid_file");
+            tracing::warn!(path = %path.display(), %error, "cannot write pid_file, continuing without it");
             return None;
         }
         Some(PidFile(path.to_owned()))

@@ -30,7 +30,7 @@ const REPAIR_WAIT: Duration = Duration::from_secs(20);
 /// moves the intact pages out of such files meanwhile.
 const SWEEP_WAIT: Duration = Duration::from_secs(3);
 
-/// Input of the scrub's thread.
+/// Settings and requests that the broker sends to the scrub thread.
 pub(super) struct ScrubControl {
     pub settings: ScrubConfig,
     /// Number of passes that operators have requested.
@@ -179,7 +179,7 @@ impl Passes {
         Continue(())
     }
 
-    /// Adds the results for files that their owner has checked and repaired.
+    /// Adds the results for files that another component has checked and repaired itself, such as the cluster metadata.
     async fn add(&mut self, checked: ScrubPass) -> ControlFlow<()> {
         for file in checked.repaired {
             self.repairer.progress.lock().add_repaired(file);
@@ -215,9 +215,9 @@ impl Passes {
         self.is_requested || is_scheduled
     }
 
-    /// Waits for new orders, but at most for `time` or one tick. Then continues the open repairs.
+    /// Waits for new settings or requests, but at most for `time` or [`TICK`]. Then continues the unfinished repairs.
     async fn wait(&mut self, time: Duration) {
-        // The caller checks both the time and the orders.
+        // Ignore the result, because the caller checks both the time and the new settings or requests.
         let _ = timeout(time.min(TICK), self.orders.changed()).await;
         self.repairer.follow_up().await;
     }

@@ -14,7 +14,8 @@ use super::progress::Progress;
 use crate::ports::{ClusterFiles, LocalReplica};
 use crate::storage::Storage;
 
-/// Limits for the growing pause before a repair is repeated. Each attempt can transfer the file.
+/// First pause before a failed repair is repeated. It grows up to `MAX_RETRY_PAUSE`, because each attempt can transfer
+/// the whole file.
 const MIN_RETRY_PAUSE: Duration = Duration::from_secs(1);
 const MAX_RETRY_PAUSE: Duration = Duration::from_secs(120);
 
@@ -128,7 +129,7 @@ impl Repairer {
             if repair == RepairState::Failed && self.own.insert(segment, true) == Some(false) {
                 tracing::error!(
                     file = segment_name(segment),
-                    "a damaged file has no intact copy, keeping all that is readable or in memory: check the disk"
+                    "a damaged file has no intact copy, keeping the data that is still readable or in memory: check the disk"
                 );
             }
         }

@@ -38,7 +38,7 @@ pub(super) fn resume(storage: &Storage, grace: Duration) -> Clock {
             tracing::warn!(
                 seconds = pause.as_secs(),
                 grace_seconds = grace.as_secs(),
-                "the broker was down for a long time, or the system clock is wrong; correct a wrong clock within clock_grace, or this time expires sessions, messages and bans"
+                "the broker was down for a long time, or the system clock is wrong; correct a wrong clock within clock_grace, or the downtime counts towards the expiry of sessions, messages and bans"
             );
             downtime::postpone(disk, pause, start, grace);
             Duration::ZERO
@@ -47,7 +47,7 @@ pub(super) fn resume(storage: &Storage, grace: Duration) -> Clock {
         Pause::Unknown => {
             tracing::warn!(
                 seconds = start.clock_change_since(last) / 1000,
-                "the system clock was changed while the broker was down; the downtime expires nothing"
+                "the system clock was changed while the broker was down; the downtime does not count towards expiry times"
             );
             Duration::ZERO
         }

@@ -121,12 +121,12 @@ pub(super) fn save_damaged_files(
     for segment in segments {
         let original = store.path().join(segment_name(segment));
         let kept = directory.join(segment_name(segment));
-        // A link needs no space, but not every file system has links.
+        // Prefer a hard link, which needs no space. Copy the file if the file system has no hard links.
         if original.exists() && fs::hard_link(&original, &kept).is_err() {
             replace_file(&kept, SegmentImage::read(store, segment)?.bytes())?;
         }
     }
-    // This also syncs the links.
+    // Writing the report syncs the directory, which also makes the hard links durable.
     replace_file(&directory.join("report.txt"), report.as_bytes())?;
     Ok(directory)
 }

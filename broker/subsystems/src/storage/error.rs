@@ -27,6 +27,6 @@ pub enum StorageError {
     ReplicaDirectory(DirectoryError),
     #[error("cannot read the replica in {0}: {1}")]
     Replica(PathBuf, OpenError),
-    #[error("the parent node has exited")]
+    #[error("the node that started this failover instance has exited")]
     ParentExited,
 }

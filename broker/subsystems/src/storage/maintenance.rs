@@ -16,8 +16,8 @@ const OPTIONS_INTERVAL: Duration = Duration::from_secs(1);
 /// Minimum interval between log lines about failed reads.
 const ERROR_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Runs until the sender of `keep_running` is dropped and the store is closed.
-/// `options` returns the current options of the pager.
+/// Moves queued messages between memory and disk, and compacts the store. Runs until the sender of `keep_running` is
+/// dropped and the store is closed. `options` returns the current options of the pager.
 pub fn run(
     disk: &DiskStore,
     mut pager: Pager,

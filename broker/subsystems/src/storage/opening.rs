@@ -132,7 +132,7 @@ fn repair_unattended(directory: &Directory) -> io::Result<()> {
 
 fn note_loss(directory: &Directory, description: &str) {
     if let Err(error) = damaged::record_loss(directory.path(), description) {
-        tracing::warn!(%error, "cannot record the loss in data_dir, so no alarm may report it");
+        tracing::warn!(%error, "cannot record the data loss in data_dir, so the alarm about it may be missing");
     }
 }
 

@@ -4,7 +4,8 @@ use std::path::PathBuf;
 
 use dunlin_config::LoadedConfig;
 
-/// The reserve of a node's data directory.
+/// Disk space that is set aside in a node's data directory, so that stored messages can still be delivered when the
+/// disk is full.
 pub struct Reserve {
     /// `None` in a failover instance, which uses the reserve of its node.
     data_dir: Option<PathBuf>,
@@ -21,7 +22,7 @@ impl Reserve {
         }
     }
 
-    /// Completes the reserve if the disk has room for it.
+    /// Allocates the missing part of the reserved disk space, if the disk has room for it.
     pub fn fill(&mut self) {
         if let Some(data_dir) = &self.data_dir
             && let Err(error) = dunlin_log::fill_reserve(data_dir, self.min_free_bytes)

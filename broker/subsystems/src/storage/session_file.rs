@@ -29,7 +29,7 @@ const LOG_BYTES_PER_BYTE: u64 = 16;
 /// Approximate number of bytes that a file system writes to replace a file, besides its content.
 const REPLACEMENT_BYTES: u64 = 16 << 10;
 
-/// Keeps the file up to date, until the sender of `keep_running` is dropped.
+/// Keeps `sessions.copy` up to date, until the sender of `keep_running` is dropped.
 pub fn keep_updated(store: &DiskStore, data_dir: &Path, keep_running: &Receiver<()>) {
     let mut budget = BURST_BYTES;
     let mut pause = MIN_PAUSE;
@@ -58,7 +58,7 @@ pub fn keep_updated(store: &DiskStore, data_dir: &Path, keep_running: &Receiver<
             return;
         }
         is_stopping = keep_running.recv_timeout(pause) != Err(RecvTimeoutError::Timeout);
-        // A last update of a large file would delay the stop.
+        // Skip the final update if the file is large, because it would delay the shutdown.
         if is_stopping && pause > MIN_PAUSE {
             return;
         }

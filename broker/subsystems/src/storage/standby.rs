@@ -30,7 +30,7 @@ pub fn follow(
     loop {
         match preload.advance(&directory) {
             Ok(()) => report_loaded.take().map_or((), |report| report()),
-            // The replica has just moved.
+            // The replica's directory was just moved for the takeover, so this error is expected.
             Err(_) if !replica.exists() => {}
             Err(error) if failures == MAX_FAILURES => {
                 return Err(StorageError::Replica(replica.into(), error));

@@ -91,7 +91,7 @@ impl Collector {
             .map_or("", |authority| authority.as_str())
     }
 
-    /// Returns the body for a request in its JSON form.
+    /// Encodes an OTLP request, given as JSON, in the format that the collector expects: JSON or Protocol Buffers.
     pub fn encode(&self, request: &Value) -> Bytes {
         match self.protocol {
             OtlpProtocol::Json => request.to_string().into(),

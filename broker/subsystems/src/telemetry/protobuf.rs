@@ -7,7 +7,8 @@ const FIXED_64: u8 = 1;
 const WITH_LENGTH: u8 = 2;
 const FIXED_32: u8 = 5;
 
-/// Names in JSON, numbers and types of the fields of a message in `opentelemetry/proto`. All numbers are below 16.
+/// JSON name, field number and type of each field of a message in `opentelemetry/proto`. All field numbers are below
+/// 16.
 type Fields = &'static [(&'static str, u8, Kind)];
 
 enum Kind {
@@ -52,7 +53,7 @@ const VALUE: Fields = &[
     ("intValue", 3, Kind::Integer),
 ];
 
-/// Converts an `ExportTraceServiceRequest`.
+/// Encodes an `ExportTraceServiceRequest`, given in its JSON form, as Protocol Buffers.
 pub fn encode_request(request: &Value) -> Vec<u8> {
     encode(REQUEST, request)
 }
@@ -65,7 +66,7 @@ pub fn partial_success(response: &[u8]) -> (u64, String) {
     (rejected, String::from_utf8_lossy(message).into_owned())
 }
 
-/// Reads an integer in JSON, where those with 64 bits can be strings.
+/// Reads a JSON integer. OTLP may encode 64-bit integers as strings.
 pub fn integer(value: &Value) -> u64 {
     let from_text = || value.as_str()?.parse().ok();
     value.as_u64().or_else(from_text).unwrap_or(0)

@@ -26,13 +26,15 @@ const TOPIC_BYTES: usize = size_of::<TopicEntry>() + 192;
 #[derive(Default)]
 pub struct TopicTable {
     topics: BTreeMap<Rc<str>, Box<TopicEntry>>,
-    /// Names of all topics, and of those with earlier values, by `TopicEntry::last_use`.
+    /// Names of all topics, ordered by `TopicEntry::last_use`.
     by_use: BTreeMap<u64, Rc<str>>,
+    /// Names of the topics that have earlier values, ordered by `TopicEntry::last_use`.
     with_earlier_values: BTreeMap<u64, Rc<str>>,
     uses: u64,
     budget_bytes: usize,
-    /// Memory use of the topics with their latest values, and of all earlier values.
+    /// Memory use of the topics with their latest values, without earlier values.
     topic_bytes: usize,
+    /// Memory use of the earlier values of all topics.
     earlier_bytes: usize,
     has_evicted: bool,
 }

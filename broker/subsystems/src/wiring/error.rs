@@ -26,7 +26,7 @@ pub enum ListenerError {
     Reopen(Box<Self>, Box<Self>),
     #[error(transparent)]
     File(#[from] FileError),
-    #[error("{0}: not part of the configuration")]
+    #[error("{0}: this password or ACL file is not part of the configuration")]
     UnknownFile(PathBuf),
     #[error("cannot read the password and ACL files: {0}")]
     ReadFiles(JoinError),

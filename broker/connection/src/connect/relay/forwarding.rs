@@ -28,7 +28,7 @@ pub(super) struct Forwarding {
     pub unsent: Vec<u8>,
     /// Number of bytes that were written to `remote`.
     pub forwarded_bytes: u64,
-    /// Set if the session is persistent.
+    /// Lets the session move to this node during the relay. Only set for persistent sessions.
     pub registration: Option<MoveRegistration>,
 }
 
@@ -81,7 +81,7 @@ impl Forwarding {
             boundaries: PacketBoundaries::default(),
             forwarded_bytes: self.forwarded_bytes,
         };
-        // Can be cancelled at each step without losing a byte.
+        // This future can be cancelled at any `await` without losing bytes.
         let downstream = async {
             loop {
                 ignore_closed_by_client(
@@ -227,8 +227,8 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Upstream<'_, R, W> {
         self.to_remote.flush().await
     }
 
-    /// Never returns if the client has stopped sending. The other node then handles its last packets and closes the
-    /// stream.
+    /// If `read_bytes` is 0 (end of the client's stream), shuts down the stream to the other node and never returns.
+    /// That node then handles the client's last packets and closes the stream.
     async fn shut_down_at_eof(&mut self, read_bytes: usize) -> io::Result<()> {
         if read_bytes > 0 {
             return Ok(());

@@ -28,11 +28,11 @@ pub(super) struct RelayedClient {
     pub version: Version,
 }
 
-/// Stream of a relayed client that fails before it returns bytes from an address that the client may not use.
+/// Wrapper of a relayed client's stream. Reading fails once the client has moved to an address that it may not use.
 pub(super) struct CheckedStream<'a> {
     connection: &'a mut ConnectingClient,
     client: RelayedClient,
-    /// Set once the client has moved to another IP address.
+    /// Timer for periodic ban checks. Set once the client has moved to another IP address.
     ban_checks: Option<Interval>,
     sent: PacketBoundaries,
     failure: Option<Failure>,
@@ -144,7 +144,8 @@ impl AsyncWrite for CheckedStream<'_> {
         let stream = Pin::new(&mut self.connection.stream);
         let count = ready!(stream.poll_write(context, bytes))?;
         self.sent.advance(&bytes[..count]);
-        // The check follows the write, so that CONNACK precedes a DISCONNECT and pipelined packets wait for the check.
+        // Check the address only after the write, so that CONNACK precedes a DISCONNECT. Pipelined packets still wait
+        // for the check.
         self.check(context)?;
         Poll::Ready(Ok(count))
     }

@@ -19,7 +19,7 @@ const MIN_LANES: usize = 512;
 
 #[derive(Default)]
 pub(super) struct Lanes {
-    /// Bounded by [`Lanes::shares_used`].
+    /// Lane (range of skipped messages) of each ordering key. [`Lanes::shares_used`] is used to bound their number.
     by_key: HashMap<KeyHash, Lane, RandomState>,
     /// All keys of `by_key`, by the start of their lane.
     by_start: BTreeSet<(u64, KeyHash)>,
@@ -31,11 +31,11 @@ pub(super) struct Lanes {
 
 /// Skipped messages of one key.
 struct Lane {
-    /// Positions that include all of these messages.
+    /// Range of backlog positions that contains all skipped messages of the key.
     positions: Range<u64>,
     /// Filters that match the first message. Without any, the lane is *parked*.
     takers: Vec<FilterId>,
-    /// Whether a filter matches a later message.
+    /// Whether a consumer's filter matches a skipped message behind the first one of this key.
     has_follower: bool,
 }
 
@@ -116,7 +116,7 @@ impl Lanes {
         }
     }
 
-    /// Adds the filter `new` as a taker to all lanes that have the filter `known` as a taker.
+    /// Lets the filter `new` take the first message of all lanes whose first message the filter `known` may take.
     pub fn copy_taker(&mut self, known: FilterId, new: FilterId) {
         for lane in self
             .by_key
@@ -137,7 +137,7 @@ impl Lanes {
         self.free.remove(&filter);
     }
 
-    /// Makes all `filters` takers of the lanes in which a wanted message waits behind the first message.
+    /// Lets all `filters` check the lanes again in which a wanted message waits behind the first message.
     pub fn unpark(&mut self, filters: &[FilterId]) {
         let lanes = self.by_key.iter().filter(|(_, lane)| lane.has_follower);
         let parked = lanes.filter(|(_, lane)| lane.takers.len() < filters.len());

@@ -15,7 +15,7 @@ const MAX_BATCH_BYTES: usize = 64 << 10;
 
 struct Search {
     positions: Range<u64>,
-    /// Filters that have seen all earlier messages, and may therefore take these.
+    /// Filters that have searched the backlog up to `positions`, and may therefore take messages in this range.
     eligible: Vec<FilterId>,
     /// Filters whose cursors will move past this part. A filter is removed if it matches a message without a key that stays
     /// in the backlog.
@@ -25,7 +25,7 @@ struct Search {
     keys: BTreeMap<KeyHash, KeyState>,
 }
 
-/// State of a key within a part.
+/// State of an ordering key within the searched part of the backlog.
 #[derive(Clone, Copy)]
 enum KeyState {
     /// No message of the key was skipped so far, and this many bytes were taken.
@@ -119,7 +119,7 @@ impl Lookahead {
 
         let takers = self.matching_filters(search, message);
         let batch_bytes = bytes + cost_of(message);
-        // Later messages only wait in the schedule, so they must leave room for other keys.
+        // Limit the messages after a key's first one: they only wait in memory, and must leave room for other keys.
         let has_turn = bytes == 0 || batch_bytes <= MAX_BATCH_BYTES.min(self.demand.room / 8);
         if has_turn && !self.lanes.is_busy(key) {
             let is_taken = self.take(search, &takers, message);
