@@ -1,5 +1,5 @@
-//! Checks that can refuse a connecting client regardless of its credentials: bans, memory pressure, a changed address and
-//! connection limits.
+//! Checks that can refuse a connecting client regardless of its credentials: bans, memory pressure, a changed address
+//! and connection limits.
 
 use std::task::{Context, Poll, Waker};
 
@@ -30,7 +30,8 @@ impl ConnectingClient {
         self.check_bans_of(negotiated, &negotiated.client_id, user.as_deref())
     }
 
-    /// Like [`Self::check_bans`], but skips the client ID and the user name if their tenant is only known after the login.
+    /// Like [`Self::check_bans`], but skips the client ID and the user name if their tenant is only known after the
+    /// login.
     pub(super) fn check_bans_before_login(
         &self,
         access: &AccessPolicy,
@@ -80,8 +81,8 @@ impl ConnectingClient {
         }
     }
 
-    /// Returns whether a client may own an offline session with queued messages. Only that client can free their memory, by
-    /// receiving them.
+    /// Returns whether a client may own an offline session with queued messages. Only that client can free their
+    /// memory, by receiving them.
     fn would_free_memory(&self, client_id: &str, user: Option<&str>) -> bool {
         let named = user.and_then(tenant::split_user);
         let of_tenant = named.map(|(name, _)| tenant::client_id(name, client_id));

@@ -47,7 +47,7 @@ pub enum PluginError {
     UndeclaredGrants(String),
     #[error("this plugin is a connector; configure it in [[connectors]]")]
     IsConnector,
-    #[error("{0} is not a connector, its class is {1}; configure it in [[plugins]]")]
+    #[error("{0} is no connector, its class is {1}; configure it in [[plugins]]")]
     NotConnector(PathBuf, &'static str),
     #[cfg(feature = "plugins")]
     #[error("{0} is set, but the plugin reports: {1}")]
