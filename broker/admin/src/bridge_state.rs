@@ -91,7 +91,7 @@ impl BridgeState {
             bytes_limit: limits.total_bytes(),
             when_full: limits.when_full,
             queues_qos_0: limits.upgrades_qos_0,
-            queue_dropped: router.dropped_for(&client_id),
+            queue_dropped: router.dropped_message_count(&client_id),
             ..BridgeState::default()
         };
         let Some(session) = router.session(&client_id) else {
@@ -99,7 +99,7 @@ impl BridgeState {
         };
         let QueueUsage { total, backlog } = session.usage();
         let (messages, bytes) = (total.messages, total.bytes);
-        state.is_disk_full = limits.closes(backlog);
+        state.is_disk_full = limits.is_backlog_full(backlog);
         state.verdict = router
             .verdict(&session, Qos::AtLeastOnce)
             .map(|(verdict, _)| verdict);

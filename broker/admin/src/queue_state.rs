@@ -76,7 +76,9 @@ impl ClientQueueState {
             0 => percent(self.bytes, self.limits.bytes),
             _ => percent(self.bytes, self.limits.total_bytes()),
         };
-        if self.limits.closes(self.backlog) || self.drops.as_ref().is_some_and(is_for_disk_budget) {
+        if self.limits.is_backlog_full(self.backlog)
+            || self.drops.as_ref().is_some_and(is_for_disk_budget)
+        {
             (100, "limits.disk")
         } else if by_bytes > by_messages {
             (by_bytes.round() as usize, "limits.queued_bytes")

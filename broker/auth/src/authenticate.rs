@@ -29,7 +29,7 @@ pub trait Authenticator: Send + Sync {
 
     /// Returns whether the user of a connected client has certainly been deleted. Called periodically, and only for
     /// clients whose grant requests a [`Recheck`](crate::Recheck). The request has no credentials.
-    fn has_removed<'a>(&'a self, request: &'a ConnectRequest) -> BoxFuture<'a, bool> {
+    fn has_removed_user<'a>(&'a self, request: &'a ConnectRequest) -> BoxFuture<'a, bool> {
         let _ = request;
         Box::pin(async { false })
     }

@@ -9,7 +9,7 @@ use crate::Grant;
 /// and the plugin host extends it to `SECONDS PLUGIN`.
 const ATTRIBUTE: &str = "$recheck";
 
-/// Request of a plugin to be [asked again](crate::Authenticator::has_removed) about a user that it has accepted.
+/// Request of a plugin to be [asked again](crate::Authenticator::has_removed_user) about a user that it has accepted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recheck {
     /// Name of the plugin to ask. The plugin is referred to by name, because a reload may replace it.

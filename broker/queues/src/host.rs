@@ -30,7 +30,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Time for which a queue still takes a topic that was removed from its definition, so that shared subscriptions receive the
 /// topic again before the queue stops.
-pub const HANDBACK_TIME: Duration = Duration::from_millis(250);
+pub const TOPIC_REMOVAL_DELAY: Duration = Duration::from_millis(250);
 
 /// Backoff factor after a failed move to another node. The feed runs this many times as long as the move had stopped it,
 /// before it stops for the next attempt.
@@ -363,7 +363,7 @@ impl<P: Placement> Host<P> {
                 .flatten()
                 .filter(|topic| topics.contains(topic));
             self.announce(kept.collect());
-            sleep(HANDBACK_TIME).await;
+            sleep(TOPIC_REMOVAL_DELAY).await;
         }
         if !self.session.set_filters(topics).await {
             tracing::error!(
@@ -470,7 +470,7 @@ impl<P: Placement> Host<P> {
             Engine::Queue(queue) => queue.describe(&mut status),
             Engine::Stream(stream) => stream.describe(&mut status),
         }
-        status.totals.dropped += router.dropped_for(&session.client_id);
+        status.totals.dropped += router.dropped_message_count(&session.client_id);
         status
     }
 }

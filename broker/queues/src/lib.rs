@@ -45,7 +45,7 @@ pub use definition::{
 pub use dunlin_journal::Cursor;
 pub use failures::FailedDelivery;
 pub use feeds::{Feeds, HistoryReader};
-pub use host::HANDBACK_TIME;
+pub use host::TOPIC_REMOVAL_DELAY;
 pub use link::{Answer, Consumer, Item, Link, Offer, Opened, Outcome, Request, packet_id_of_lease};
 pub use management::{ConsumerStatus, DeadLetter, FeedStatus, ManageError, Selection, Totals};
 pub use memory::MAX_READS;

@@ -234,7 +234,7 @@ impl Queue {
         status.dead_letters = dead.queue_len() as u64;
         status.consumers = schedule.describe_consumers();
         status.totals = schedule.totals;
-        status.totals.dropped = router.dropped_for(&dead.client_id);
+        status.totals.dropped = router.dropped_message_count(&dead.client_id);
     }
 
     /// Applies `change` to the queue's state, and wakes [`Queue::run`].

@@ -156,7 +156,7 @@ fn set_confirmed<P>(context: &HostContext<P>, id: &FeedId, topics: Option<Vec<Su
             None => all.remove(id),
         };
         let queues = all.iter().filter(|(id, _)| id.kind() == FeedKind::Queue);
-        context.router.replace_groups(
+        context.router.set_declared_queue_filters(
             queues
                 .map(|(id, topics)| (id.name().into(), topics.clone()))
                 .collect(),

@@ -38,7 +38,7 @@ pub enum SubscriberProgress {
 
 /// Inputs of the decision about a message for which a resource is short.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Case {
+pub struct ShortageCase {
     pub shortage: Shortage,
     /// Whether the publisher expects the message to be kept, because its QoS is above 0.
     pub is_promised: bool,
@@ -69,7 +69,7 @@ pub enum Verdict {
 
 /// Decides whether a message is accepted, delayed, refused or dropped when a resource is short. Callers first drop
 /// expired messages, which may end the shortage.
-pub fn decide(case: Case) -> Verdict {
+pub fn decide(case: ShortageCase) -> Verdict {
     let refusal = if case.can_be_refused {
         Verdict::Refuse
     } else {
@@ -107,11 +107,11 @@ pub fn decide(case: Case) -> Verdict {
     }
 }
 
-impl Case {
+impl ShortageCase {
     /// Returns the inputs of [`decide`] for a message from a connected client. Assumes that the subscriber is stalled,
     /// and that its queue uses `drop_new` and can't keep the message on disk.
     pub fn of_client(shortage: Shortage, is_promised: bool) -> Self {
-        Case {
+        ShortageCase {
             shortage,
             is_promised,
             can_wait: true,
@@ -210,7 +210,7 @@ mod tests {
                 let expected = Vec::from_iter(table.iter().filter(applies).map(|row| row.verdicts));
                 let policies = [WhenFull::DropNew, WhenFull::DropOldest, WhenFull::Refuse];
                 let verdicts = policies.map(|when_full| {
-                    decide(Case {
+                    decide(ShortageCase {
                         shortage,
                         is_promised: flags[0],
                         can_wait: flags[1],

@@ -36,7 +36,7 @@ impl MemoryPressure {
     ];
 
     /// Returns the memory use above which the pressure is [`MemoryPressure::High`].
-    pub(crate) fn high_from(limit: u64) -> u64 {
+    pub(crate) fn high_pressure_bytes(limit: u64) -> u64 {
         limit / 100 * 85
     }
 
@@ -93,7 +93,7 @@ impl MemoryBudget {
         match stage {
             MemoryPressure::Normal => 0,
             MemoryPressure::Elevated => limit / 100 * 75,
-            MemoryPressure::High => MemoryPressure::high_from(limit),
+            MemoryPressure::High => MemoryPressure::high_pressure_bytes(limit),
             MemoryPressure::Over => limit,
             MemoryPressure::Exhausted => limit.max(self.restored).saturating_add(limit / 8),
         }

@@ -58,7 +58,7 @@ impl Paging {
     }
 
     /// Sets whether a declared queue, or one for another node, is full because of the disk budget.
-    pub fn set_closed(&self, session: &Session, is_closed: bool) {
+    pub fn set_full_for_disk_budget(&self, session: &Session, is_closed: bool) {
         session.set_full(FullReason::DiskBudget, is_closed);
     }
 

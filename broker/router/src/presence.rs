@@ -18,7 +18,7 @@ use crate::presence::seen::SeenEvents;
 #[derive(Default)]
 pub(crate) struct PresenceState {
     /// Retained states of the connections that this node has reported as online.
-    // Locked while a disconnect is reported, so that `end_orphan` on another thread doesn't report the client as
+    // Locked while a disconnect is reported, so that `report_orphan_offline` on another thread doesn't report the client as
     // offline too.
     pub online: Mutex<HashMap<Arc<str>, Message>>,
     /// Recently handled connect and disconnect events, to detect duplicates in a cluster. Locked until an event is

@@ -129,7 +129,7 @@ impl Tenants {
     /// Extends the lifetime of the usage reports from the session stores that `is_kept` selects, because these stores
     /// wait for their next owner. Their sessions and messages keep counting towards quotas, but their connections
     /// don't.
-    pub fn keep_reports(&self, is_kept: impl Fn(u16) -> bool, now: Monotonic) {
+    pub fn extend_usage_reports(&self, is_kept: impl Fn(u16) -> bool, now: Monotonic) {
         for (_, account) in self.all() {
             account.change_reports(|reports| {
                 for (_, report) in reports.iter_mut().filter(|(store, _)| is_kept(**store)) {

@@ -136,7 +136,7 @@ impl Outbound {
     }
 
     /// Replaces the message that was sent last by `stub`, to free its memory. Returns the number of freed bytes, which
-    /// still count against the send quota until [`Outbound::release_forgotten`] is called.
+    /// still count against the send quota until [`Outbound::restore_send_quota_bytes`] is called.
     pub(crate) fn replace_last_message(&mut self, stub: Message) -> u32 {
         let last = self.inflight.messages.back_mut();
         let Some(delivery) = last.and_then(|last| last.delivery.as_mut()) else {
@@ -151,7 +151,7 @@ impl Outbound {
     }
 
     /// Gives the bytes that [`Outbound::replace_last_message`] has freed back to the send quota.
-    pub(crate) fn release_forgotten(&mut self, bytes: u32) {
+    pub(crate) fn restore_send_quota_bytes(&mut self, bytes: u32) {
         self.maximum_bytes = self.maximum_bytes.saturating_add_unsigned(bytes);
     }
 

@@ -232,14 +232,14 @@ impl Server {
 
     /// Frees the message that was just sent with QoS 1, and keeps `stub` in its place. The message must be
     /// [abandoned](Self::abandon) unless the client acknowledges it. Returns the number of freed bytes, which still
-    /// count against the send quota until they are [released](Self::release_forgotten).
-    pub fn forget_last_content(&mut self, stub: Message) -> u32 {
+    /// count against the send quota until they are [released](Self::restore_send_quota_bytes).
+    pub fn replace_last_with_stub(&mut self, stub: Message) -> u32 {
         self.outbound.replace_last_message(stub)
     }
 
-    /// Gives the bytes that [`Server::forget_last_content`] has returned back to the send quota.
-    pub fn release_forgotten(&mut self, bytes: u32) {
-        self.outbound.release_forgotten(bytes);
+    /// Gives the bytes that [`Server::replace_last_with_stub`] has returned back to the send quota.
+    pub fn restore_send_quota_bytes(&mut self, bytes: u32) {
+        self.outbound.restore_send_quota_bytes(bytes);
     }
 
     /// Returns the memory that the unacknowledged messages need.

@@ -11,7 +11,7 @@ use triomphe::ThinArc;
 use crate::Identifiers;
 
 /// Subscription Identifier with which a bridge, webhook or connector requests timestamps on its messages.
-pub const REQUEST: NonZeroU32 = NonZeroU32::new(2).unwrap();
+pub const REQUEST_IDENTIFIER: NonZeroU32 = NonZeroU32::new(2).unwrap();
 
 /// Number of bits of the time in each identifier. The two bits above them tell the parts apart.
 const PART_BITS: u32 = 26;
@@ -49,7 +49,7 @@ mod tests {
 
     #[test]
     fn the_stored_encoding_never_changes() {
-        assert_eq!(REQUEST.get(), 2);
+        assert_eq!(REQUEST_IDENTIFIER.get(), 2);
         assert_eq!(numbers(0x19b_1234_5678), [0x0800_66c4, 0x0634_5678]);
     }
 

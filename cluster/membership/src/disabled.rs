@@ -71,7 +71,7 @@ impl Cluster {
         supervise(feeds, router, SingleNode).await;
     }
 
-    pub fn follow_clients(
+    pub fn move_sessions_here(
         &self,
         _: &Config,
         _: &Rc<RefCell<Dispatch>>,
@@ -79,7 +79,7 @@ impl Cluster {
     ) {
     }
 
-    pub async fn hurry_moves(&self) -> bool {
+    pub async fn expedite_moves(&self) -> bool {
         false
     }
 

@@ -99,7 +99,7 @@ pub use metadata::handle::ProposeError;
 pub use metadata::saved_log::SavedLog;
 pub use metadata::view::ClusterView;
 pub use mirrored_file::{MirroredFile, PORT_FILE};
-pub use moving::planning::{BRIDGE_DELAY, follow_clients, hurry_moves};
+pub use moving::planning::{BRIDGE_DELAY, expedite_moves, move_sessions_here};
 pub use moving::requests::{MOVE_LISTENER, serve_move};
 pub use names::{name_of_node, with_node_names};
 pub use node::Node;

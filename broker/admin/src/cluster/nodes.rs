@@ -167,7 +167,7 @@ async fn shed(call: &Call) -> Answer<Shed> {
     if !admin.cluster.has_live_peers() {
         return Err(reply::conflict(NO_OTHER_NODE));
     }
-    let can_move = admin.cluster.hurry_moves().await;
+    let can_move = admin.cluster.expedite_moves().await;
     let mut clients = drain::drainable_sessions(&admin.router);
     // Skip clients whose persistent session cannot move, because their new node would only relay them back here.
     clients.retain(|session| !session.is_persistent() || can_move && session.is_stored());

@@ -48,7 +48,7 @@ async fn list(call: &Call) -> Answer<DeadLetters> {
         message: stored::preview(&letter.message),
         id: letter.id,
         reason: letter.reason,
-        worker: letter.worker,
+        worker: letter.consumer,
         deliveries: letter.deliveries,
         failed_at: letter.failed_ms,
     });

@@ -5,7 +5,7 @@ use std::time::Duration;
 use dunlin_api::feeds::{Declared, Patch, QueueDefinition, StreamDefinition, Unconfirmed};
 use dunlin_config::AdminRole;
 use dunlin_queues::FeedKind::{self, Queue, Stream};
-use dunlin_queues::{FeedId, HANDBACK_TIME};
+use dunlin_queues::{FeedId, TOPIC_REMOVAL_DELAY};
 use dunlin_subsystems::managed_access::deletions;
 use dunlin_subsystems::managed_access::document::Document;
 use dunlin_subsystems::managed_access::edit::Edit;
@@ -113,7 +113,7 @@ async fn apply(call: &Call, id: &FeedId, edit: &Edit) -> Answer<Declared> {
     let transition = Transition::new(&base, id, edit)?;
     if transition.removes_topics() {
         // The node that runs the queue or stream doesn't report when it has unsubscribed, so wait for a fixed time.
-        sleep(2 * HANDBACK_TIME).await;
+        sleep(2 * TOPIC_REMOVAL_DELAY).await;
     }
     let was_declared = base.feeds.contains(id);
     let has_messages = stored != Some(0);

@@ -8,7 +8,7 @@ impl AccessPolicy {
     ///
     /// A decision doesn't record which plugin made it, so if there are several ACL plugins, they are asked again. If
     /// none of them fails this time, all are named.
-    pub fn failed_plugin(&self, principal: &Principal, request: &AccessRequest<'_>) -> String {
+    pub fn failed_plugin_name(&self, principal: &Principal, request: &AccessRequest<'_>) -> String {
         let plugins = self
             .authorizers
             .iter()
@@ -24,7 +24,7 @@ impl AccessPolicy {
     }
 
     /// Names the ACL and filter plugins, which run for a client's messages, such as "plugins acl, json".
-    pub fn inline_plugins(&self) -> String {
+    pub fn message_plugin_names(&self) -> String {
         let filters = self.filters.iter().map(|filter| filter.name());
         match *self.acl_plugins().chain(filters).collect::<Vec<_>>() {
             [] => "plugins".into(),

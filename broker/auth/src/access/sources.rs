@@ -81,7 +81,7 @@ impl AccessPolicy {
 
     /// Returns whether access rules exist for `short_name` (`USER`), but not for `full_name` (`USER@TENANT`) of a
     /// tenant's user.
-    pub fn has_rules_only_for(&self, short_name: &str, full_name: &str) -> bool {
+    pub fn has_rules_only_for_short_name(&self, short_name: &str, full_name: &str) -> bool {
         let rules = self.sources.combined_rules.as_deref().or(self.acl_file());
         rules.is_some_and(|rules| rules.names_user(short_name) && !rules.names_user(full_name))
     }

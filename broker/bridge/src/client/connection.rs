@@ -218,7 +218,9 @@ impl Connection {
     ) {
         let mut properties = PropertiesBuf::new();
         // Can't fail: the property is valid and short.
-        let _ = properties.push(Property::SubscriptionIdentifier(timestamp::REQUEST.get()));
+        let _ = properties.push(Property::SubscriptionIdentifier(
+            timestamp::REQUEST_IDENTIFIER.get(),
+        ));
         self.subscribe_with(now, topics, BrokerSide::Local, retained, &properties);
     }
 

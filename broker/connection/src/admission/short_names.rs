@@ -29,7 +29,7 @@ impl ShortNames {
         if full_name == user {
             return;
         }
-        if access.has_rules_only_for(user, &full_name) {
+        if access.has_rules_only_for_short_name(user, &full_name) {
             self.warn("rule", user, &full_name);
         }
         let is_banned = |name: &str| bans.reason(|| BanTarget::User(name.into()), now).is_some();

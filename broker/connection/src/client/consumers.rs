@@ -36,7 +36,7 @@ pub(crate) struct Sent {
     pub consumer: u64,
     /// Offset of the message in its stream, or the number with which it is settled in its queue.
     pub number: u64,
-    /// Bytes that the message counts against the send quota, as returned by [`Server::forget_last_content`].
+    /// Bytes that the message counts against the send quota, as returned by [`Server::replace_last_with_stub`].
     pub bytes: u32,
 }
 
@@ -61,7 +61,7 @@ impl Consumers {
         };
         let sent = self.inflight[at];
         self.inflight.remove(at);
-        mqtt.release_forgotten(sent.bytes);
+        mqtt.restore_send_quota_bytes(sent.bytes);
         for other in self
             .list
             .iter_mut()
@@ -136,7 +136,7 @@ impl Consumers {
             matches!(reason, CloseReason::Disconnected(packet) if !packet.reason.is_error());
         for sent in &self.inflight {
             mqtt.abandon(sent.packet_id);
-            mqtt.release_forgotten(sent.bytes);
+            mqtt.restore_send_quota_bytes(sent.bytes);
             if !is_orderly
                 && let Some(consumer) = self
                     .list

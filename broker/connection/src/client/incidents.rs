@@ -115,7 +115,7 @@ impl Client {
             format!(
                 "{} needed more than {} ms per second for this client (limits.plugin_time), so its \
                  messages wait for those of other clients",
-                self.permissions.access.inline_plugins(),
+                self.permissions.access.message_plugin_names(),
                 self.listener.limits.load().plugin_time.as_millis()
             )
         });

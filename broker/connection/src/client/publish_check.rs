@@ -16,7 +16,7 @@ use dunlin_auth::{
     PublishFilter,
 };
 use dunlin_codec::{Publish, Qos};
-use dunlin_router::admission::{Case, Shortage, Verdict, decide};
+use dunlin_router::admission::{Shortage, ShortageCase, Verdict, decide};
 use dunlin_session::{MessageLimit, ServerOptions};
 use dunlin_topic::{TopicName, tenant};
 
@@ -55,9 +55,9 @@ impl PublishTerms<'_> {
         // acknowledgement. Some disk space is reserved for them.
         if self.is_storage_low {
             let is_promised = publish.retain || publish.qos != Qos::AtMostOnce;
-            let case = Case {
+            let case = ShortageCase {
                 can_be_refused: self.kind != ClientKind::Node,
-                ..Case::of_client(Shortage::DiskSpace, is_promised)
+                ..ShortageCase::of_client(Shortage::DiskSpace, is_promised)
             };
             if decide(case) == Verdict::Refuse {
                 return Err(PublishRefusal::StorageFull);

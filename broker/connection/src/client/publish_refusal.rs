@@ -184,7 +184,8 @@ impl PublishRefusal {
         let text: &str = match (self, self.cause()) {
             (PublishRefusal::PluginFailed, _) => {
                 let plugin = TopicName::new_bounded(topic, usize::MAX).map(|topic| {
-                    access.failed_plugin(principal, &AccessRequest::new(Action::Publish, topic))
+                    access
+                        .failed_plugin_name(principal, &AccessRequest::new(Action::Publish, topic))
                 });
                 &format!("{} failed", plugin.as_deref().unwrap_or("a plugin"))
             }

@@ -226,7 +226,7 @@ impl ConnectingClient {
             worker
                 .dispatch
                 .borrow_mut()
-                .end_orphan(&session.client_id, true);
+                .report_orphan_offline(&session.client_id, true);
         }
         wait_for_earlier_connections(&worker.router, session).await;
         let Some(source) = presence else {

@@ -42,7 +42,7 @@ impl UserCheck {
             let (plugin, request) = (access.auth_plugin(&self.recheck.plugin), request());
             Box::pin(async move {
                 match plugin {
-                    Some(plugin) => plugin.has_removed(&request).await,
+                    Some(plugin) => plugin.has_removed_user(&request).await,
                     // The plugin is no longer configured. That is no reason to disconnect the client.
                     None => false,
                 }

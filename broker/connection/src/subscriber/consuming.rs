@@ -149,7 +149,7 @@ fn send_pending(
             }
             Some(SendOutcome::Sent) => {
                 // If the connection ends, the queue or stream delivers the message again, so the session needs no copy.
-                let bytes = client.mqtt.forget_last_content(annotator.stub());
+                let bytes = client.mqtt.replace_last_with_stub(annotator.stub());
                 inflight.push_back(Sent {
                     packet_id: client.mqtt.last_packet_id(),
                     consumer: consumer.number,

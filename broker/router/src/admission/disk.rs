@@ -2,7 +2,7 @@
 
 /// Kind of owner of stored messages. Within a group, the largest owner is limited first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Group {
+pub enum OwnerGroup {
     /// Stream messages of tenants, as far as they exceed the tenant's quota.
     OverQuota,
     /// Clients, bridges and other nodes. Their share is a third of the space that `LimitedFeeds` and `Tenants` don't
@@ -22,11 +22,11 @@ pub enum Group {
 pub struct GroupSizes([u64; 5]);
 
 impl GroupSizes {
-    pub fn get(&self, group: Group) -> u64 {
+    pub fn get(&self, group: OwnerGroup) -> u64 {
         self.0[group as usize]
     }
 
-    pub fn add(&mut self, group: Group, bytes: u64) {
+    pub fn add(&mut self, group: OwnerGroup, bytes: u64) {
         self.0[group as usize] += bytes;
     }
 
@@ -37,15 +37,20 @@ impl GroupSizes {
 
 /// Returns the group of owners to limit when the disk budget is used up, because it exceeds its share. Returns `None`
 /// if only tenants within their quotas use the budget.
-pub fn group_over_share(sizes: GroupSizes, limit: u64) -> Option<Group> {
-    let protected = sizes.get(Group::LimitedFeeds) + sizes.get(Group::Tenants);
+pub fn group_over_share(sizes: GroupSizes, limit: u64) -> Option<OwnerGroup> {
+    let protected = sizes.get(OwnerGroup::LimitedFeeds) + sizes.get(OwnerGroup::Tenants);
     let share_of_sessions = limit.saturating_sub(protected) / 3;
-    let order = if sizes.get(Group::Sessions) > share_of_sessions {
-        [Group::Sessions, Group::Feeds]
+    let order = if sizes.get(OwnerGroup::Sessions) > share_of_sessions {
+        [OwnerGroup::Sessions, OwnerGroup::Feeds]
     } else {
-        [Group::Feeds, Group::Sessions]
+        [OwnerGroup::Feeds, OwnerGroup::Sessions]
     };
-    let groups = [Group::OverQuota, order[0], order[1], Group::LimitedFeeds];
+    let groups = [
+        OwnerGroup::OverQuota,
+        order[0],
+        order[1],
+        OwnerGroup::LimitedFeeds,
+    ];
     groups.into_iter().find(|group| sizes.get(*group) > 0)
 }
 
@@ -74,7 +79,7 @@ pub fn largest_fitting_limit(mut limits: Vec<u64>, room: u64) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use super::Group::*;
+    use super::OwnerGroup::*;
     use super::*;
 
     #[test]

@@ -95,7 +95,7 @@ impl LargePackets {
             // high: the broker may never have been idle, and a reload may have lowered the limit.
             let lowest = state.lowest_used_bytes.unwrap_or(u64::MAX);
             let idle_bytes = lowest.min(last.limit_bytes / 2);
-            let free_bytes = MemoryPressure::high_from(last.limit_bytes) - idle_bytes;
+            let free_bytes = MemoryPressure::high_pressure_bytes(last.limit_bytes) - idle_bytes;
             let max_packet_bytes = free_bytes / copies;
             if packet_bytes > max_packet_bytes {
                 return Err(MemoryRefusal::TooLarge { max_packet_bytes });
@@ -222,7 +222,8 @@ impl State {
         let other_bytes = self.open_bytes + self.completed_bytes + self.settling_bytes;
         // A packet that can wait for others must not cause the refusal of new sessions.
         let fits = |last: Measurement| {
-            last.used_bytes + other_bytes + bytes <= MemoryPressure::high_from(last.limit_bytes)
+            last.used_bytes + other_bytes + bytes
+                <= MemoryPressure::high_pressure_bytes(last.limit_bytes)
         };
         other_bytes == 0 || self.last.is_none_or(fits)
     }

@@ -1,7 +1,7 @@
 //! Publication of the events and the retained state of a connection. Decision 075 explains the design.
 //!
 //! ```text
-//!  end_orphan ─▶ prepare ─▶ report_online ─▶ report_connect ─▶ save ─▶ ... ─▶ report_disconnect ─▶ publish_disconnect ─▶ publish_state
+//!  report_orphan_offline ─▶ prepare ─▶ report_online ─▶ report_connect ─▶ save ─▶ ... ─▶ report_disconnect ─▶ publish_disconnect ─▶ publish_state
 //!                backup     state            event             backup         due like a will      event                 state
 //! ```
 //!
@@ -173,7 +173,7 @@ impl Dispatch {
 
     /// Reports a client as offline if its state still says "online" because all nodes that knew its connection have
     /// failed. This node must own the client ID. `is_connecting` is set if the caller is the client's next connection.
-    pub fn end_orphan(&mut self, client_id: &Arc<str>, is_connecting: bool) {
+    pub fn report_orphan_offline(&mut self, client_id: &Arc<str>, is_connecting: bool) {
         let router = self.router().clone();
         let online = router.presence.online.lock();
         if !online.contains_key(client_id)

@@ -11,7 +11,7 @@ use super::delivery_options::DeliveryOptions;
 use super::fan_out::FanOut;
 use super::plan::{LocalDelivery, Plan};
 use super::shared::has_remote_member;
-use crate::admission::{Case, Verdict, decide};
+use crate::admission::{ShortageCase, Verdict, decide};
 use crate::ports::{PendingAcks, ReadDecision, ReadRequest};
 use crate::publication::Origin;
 use crate::queues::limits::{QueueLimits, WhenFull};
@@ -307,7 +307,7 @@ fn verdict(
     level: Option<WaitLevel>,
 ) -> Verdict {
     let capacity = &router.queues.capacity;
-    decide(Case {
+    decide(ShortageCase {
         can_wait: level.is_some(),
         can_be_refused: may_refuse(plan),
         ..capacity.full_queue_case(session, limits, plan.message.qos)

@@ -108,12 +108,12 @@ impl QueueLimits {
         let next_bytes = (bytes / messages.max(1)).min(limit / 5).max(1);
         messages >= self.messages
             || bytes.saturating_add(next_bytes) > limit
-            || self.closes(usage.backlog)
+            || self.is_backlog_full(usage.backlog)
     }
 
     /// Returns whether the disk budget has no room for more messages in this backlog.
     #[inline]
-    pub fn closes(&self, backlog: Amount) -> bool {
+    pub fn is_backlog_full(&self, backlog: Amount) -> bool {
         (backlog.messages > 0 || self.backlog_bytes == 0) && backlog.bytes >= self.backlog_bytes
     }
 

@@ -195,7 +195,7 @@ fn is_stored(capacity: &Capacity, session: &Session, delivery: &Delivery) -> boo
 /// the delivery is queued or stored.
 #[inline]
 pub fn add_timestamp_if_requested(session: &Session, delivery: &mut Delivery, capacity: &Capacity) {
-    if delivery.identifiers.as_slice().first() == Some(&timestamp::REQUEST) {
+    if delivery.identifiers.as_slice().first() == Some(&timestamp::REQUEST_IDENTIFIER) {
         add_timestamp(session, delivery, capacity);
     }
 }

@@ -80,13 +80,13 @@ impl Router {
 
     /// Refuses messages above QoS 0 that match a filter and go to other nodes, for `duration`. Called because a queue
     /// on another node is full.
-    pub fn refuse_remotely(&self, filter: TopicFilter<'_>, duration: Duration) {
+    pub fn refuse_for_full_remote_queue(&self, filter: TopicFilter<'_>, duration: Duration) {
         self.queues
             .refused
             .add(filter, self.now().monotonic + duration);
     }
 
-    /// Returns the filters that other nodes must [refuse](Router::refuse_remotely), because a queue on this node is
+    /// Returns the filters that other nodes must [refuse](Router::refuse_for_full_remote_queue), because a queue on this node is
     /// full.
     pub fn refused_filters(&self) -> Vec<Box<str>> {
         self.queues.capacity.refused_filters()

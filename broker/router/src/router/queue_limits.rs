@@ -61,7 +61,7 @@ impl Router {
 
     /// Returns the number of messages that didn't fit into the queue of the bridge, webhook, connector, declared queue
     /// or stream with this client ID.
-    pub fn dropped_for(&self, client_id: &str) -> u64 {
+    pub fn dropped_message_count(&self, client_id: &str) -> u64 {
         self.queues.capacity.own_drops.get(client_id)
     }
 }

@@ -90,7 +90,7 @@ impl Router {
 
     /// Sets the filters of the declared queues. A shared subscription no longer gets a message from this node if a
     /// declared queue of the same name takes that message.
-    pub fn replace_groups(&self, queues: QueueFilters) {
+    pub fn set_declared_queue_filters(&self, queues: QueueFilters) {
         self.subscriptions.replaced.set(queues);
     }
 

@@ -353,7 +353,7 @@ impl Inbox {
         let queued = self.len_with_reserved();
         let is_full =
             queued + messages > limits.messages || self.limited_bytes(limits) >= limits.bytes;
-        queued > 0 && is_full || limits.closes(self.deferred())
+        queued > 0 && is_full || limits.is_backlog_full(self.deferred())
     }
 
     /// Returns the bytes that count towards [`QueueLimits::bytes`].

@@ -181,7 +181,7 @@ impl Session {
             inbox.must_defer(delivery.memory_bytes(), max_bytes)
         });
         if is_deferred {
-            if limits.closes(inbox.deferred()) || inbox.reserved >= MAX_DEFERRED {
+            if limits.is_backlog_full(inbox.deferred()) || inbox.reserved >= MAX_DEFERRED {
                 self.activate_back_pressure();
                 return (PushOutcome::Full, false);
             }

@@ -380,7 +380,7 @@ async fn check_stored_timestamps(cluster_version: u16, time: impl Fn(&Delivery) 
                     retain_as_published: false,
                     retain_handling: RetainHandling::SendAtSubscribe,
                 },
-                identifier: Some(timestamp::REQUEST),
+                identifier: Some(timestamp::REQUEST_IDENTIFIER),
                 unchecked: false,
             };
             let counters = broker.metrics.register_thread();
@@ -401,7 +401,10 @@ async fn check_stored_timestamps(cluster_version: u16, time: impl Fn(&Delivery) 
         assert_eq!(queue.len(), count, "{client_id}");
         for delivery in queue {
             if client_id == "client" {
-                assert_eq!(delivery.identifiers, Identifiers::One(timestamp::REQUEST));
+                assert_eq!(
+                    delivery.identifiers,
+                    Identifiers::One(timestamp::REQUEST_IDENTIFIER)
+                );
             } else {
                 assert!((earliest..=latest).contains(&time(&delivery).unwrap()));
             }

@@ -86,7 +86,7 @@ async fn become_ready(
     wait_until_access_applied(parts).await;
     // Bridges, queues and streams must be subscribed before clients can publish, or they would miss messages.
     start_feeds(core)?;
-    spawn_local(deletions::keep_finishing(
+    spawn_local(deletions::retry_pending_deletions(
         parts.access.clone(),
         core.feeds.clone(),
     ));

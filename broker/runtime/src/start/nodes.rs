@@ -37,7 +37,7 @@ pub fn serve_nodes(parts: &Parts, config: &Config, startup: &Rc<Startup>) {
         parts.core.feeds.feeds.clone(),
     );
     cluster.serve_nodes(router, dispatch, &parts.node_connectors, config, accept);
-    cluster.follow_clients(config, dispatch, {
+    cluster.move_sessions_here(config, dispatch, {
         let router = router.clone();
         let listeners = parts.listeners.clone();
         move |session| listeners.borrow().apply_read_permissions(&router, session)

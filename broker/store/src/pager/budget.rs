@@ -13,7 +13,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_router::admission::Shortage;
-use dunlin_router::admission::disk::{Group, GroupSizes, group_over_share, promised_to_tenants};
+use dunlin_router::admission::disk::{
+    GroupSizes, OwnerGroup, group_over_share, promised_to_tenants,
+};
 use dunlin_router::{Session, WhenFull};
 
 use super::Pager;
@@ -37,11 +39,11 @@ const MAX_DROPS: usize = 8192;
 
 /// Groups that can lose messages. If the largest owner can't drop any, each group in this order drops at most as many
 /// bytes as it has grown since the last check.
-const GROUPS_IN_DROP_ORDER: [Group; 4] = [
-    Group::OverQuota,
-    Group::Sessions,
-    Group::Feeds,
-    Group::LimitedFeeds,
+const GROUPS_IN_DROP_ORDER: [OwnerGroup; 4] = [
+    OwnerGroup::OverQuota,
+    OwnerGroup::Sessions,
+    OwnerGroup::Feeds,
+    OwnerGroup::LimitedFeeds,
 ];
 
 impl Pager {
@@ -86,7 +88,7 @@ impl Pager {
         let sessions = u32::try_from(self.router.total_sessions()).unwrap_or(u32::MAX);
         let interval = MIN_INTERVAL.max(INTERVAL_PER_SESSION * sessions);
         let mut owners = Owners::find(&self.store, &self.router, &self.paging, space);
-        let mut closed = queues_over_limit(&owners, Group::Feeds, unpromised);
+        let mut closed = queues_over_limit(&owners, OwnerGroup::Feeds, unpromised);
         if is_full {
             self.budget.next_at = now + interval;
             closed.extend(self.handle_full_budget(&mut owners, space));
@@ -153,10 +155,10 @@ impl Pager {
 
         // If the largest owner can't drop messages, the owners that are within their shares are limited too.
         let is_stuck = used > space.limit && !can_drop;
-        let is_limited = |other: Group| is_stuck || group == Some(other);
+        let is_limited = |other: OwnerGroup| is_stuck || group == Some(other);
         let mut max_session_bytes = None;
-        if is_limited(Group::Sessions)
-            && let Some(first) = owners.of(Group::Sessions).next()
+        if is_limited(OwnerGroup::Sessions)
+            && let Some(first) = owners.of(OwnerGroup::Sessions).next()
         {
             // A full backlog may still accept some messages, which must not raise the size at which it counts as full.
             let earlier = before.and_then(|before| before.max_session_bytes);
@@ -177,7 +179,7 @@ impl Pager {
             largest: largest.map(|owner| (owner.session.id, owner.bytes)),
             max_session_bytes,
         });
-        let feeds = [Group::Feeds, Group::LimitedFeeds].into_iter();
+        let feeds = [OwnerGroup::Feeds, OwnerGroup::LimitedFeeds].into_iter();
         let limited = feeds.filter(|group| is_limited(*group));
         limited
             .flat_map(|other| largest_queues(owners, other, is_stuck))
@@ -189,7 +191,7 @@ impl Pager {
     fn shorten_group(
         &mut self,
         owners: &mut Owners,
-        group: Group,
+        group: OwnerGroup,
         ceiling: u64,
         mut max_bytes: u64,
     ) -> bool {
@@ -287,11 +289,11 @@ impl Pager {
                 .binary_search_by_key(&session.id, |other| other.id)
                 .is_err()
             {
-                self.paging.set_closed(session, false);
+                self.paging.set_full_for_disk_budget(session, false);
             }
         }
         for session in &closed {
-            self.paging.set_closed(session, true);
+            self.paging.set_full_for_disk_budget(session, true);
         }
         self.budget.closed = closed;
     }
@@ -325,7 +327,7 @@ fn droppable_sizes(owners: &Owners) -> GroupSizes {
 }
 
 /// Returns the queues of a group that are at least as large as the average one, if together they reach `max_bytes`.
-fn queues_over_limit(owners: &Owners, group: Group, max_bytes: u64) -> Vec<Arc<Session>> {
+fn queues_over_limit(owners: &Owners, group: OwnerGroup, max_bytes: u64) -> Vec<Arc<Session>> {
     let used = owners
         .queues
         .iter()
@@ -341,7 +343,7 @@ fn queues_over_limit(owners: &Owners, group: Group, max_bytes: u64) -> Vec<Arc<S
 
 /// Returns the queues that are about as large as the largest owner of a group, or with `are_all_full` all that have a
 /// backlog.
-fn largest_queues(owners: &Owners, group: Group, are_all_full: bool) -> Vec<Arc<Session>> {
+fn largest_queues(owners: &Owners, group: OwnerGroup, are_all_full: bool) -> Vec<Arc<Session>> {
     let largest = owners.of(group).next().map_or(0, |owner| owner.bytes);
     let min_bytes = if are_all_full {
         1

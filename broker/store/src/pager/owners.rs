@@ -1,11 +1,11 @@
-//! Finds out who owns the backlogs, and to which [`Group`] each owner belongs.
+//! Finds out who owns the backlogs, and to which [`OwnerGroup`] each owner belongs.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use dunlin_router::admission::disk::{
-    Group, GroupSizes, largest_fitting_limit, promised_to_tenants,
+    GroupSizes, OwnerGroup, largest_fitting_limit, promised_to_tenants,
 };
 use dunlin_router::{
     DEAD_LETTERS_CLIENT_ID_PREFIX, NODE_CLIENT_ID_PREFIX, Paging, QUEUE_CLIENT_ID_PREFIX, Router,
@@ -21,7 +21,7 @@ pub(super) struct Owner {
     pub session: Arc<Session>,
     /// `None` for the whole backlog.
     pub part: Option<TenantFilter>,
-    pub group: Group,
+    pub group: OwnerGroup,
     /// Size of the messages. One that several backlogs share counts for each.
     pub bytes: u64,
     pub when_full: WhenFull,
@@ -36,7 +36,7 @@ pub(super) struct Owners {
     pub sizes: GroupSizes,
     /// Queues that can be marked as full, each with its group and size: declared queues including their dead letters,
     /// and queues for other nodes while space is promised to tenants.
-    pub queues: Vec<(Arc<Session>, Group, u64)>,
+    pub queues: Vec<(Arc<Session>, OwnerGroup, u64)>,
 }
 
 /// State of a tenant that has a quota.
@@ -73,9 +73,9 @@ impl Owners {
             paging.set_protected(&session, is_protected);
             let bytes = session.backlog_bytes();
             if is_protected {
-                owners.sizes.add(Group::Tenants, bytes);
+                owners.sizes.add(OwnerGroup::Tenants, bytes);
             } else {
-                owners.add(router, &session, None, Group::Sessions, bytes);
+                owners.add(router, &session, None, OwnerGroup::Sessions, bytes);
             }
         }
         feeds.sort_unstable_by_key(|session| session.id);
@@ -94,9 +94,9 @@ impl Owners {
         if owners
             .list
             .iter()
-            .any(|owner| owner.group == Group::Sessions)
+            .any(|owner| owner.group == OwnerGroup::Sessions)
         {
-            owners.sizes.add(Group::Sessions, rest.max(1));
+            owners.sizes.add(OwnerGroup::Sessions, rest.max(1));
         }
         owners
             .list
@@ -104,7 +104,7 @@ impl Owners {
         owners
     }
 
-    pub fn of(&self, group: Group) -> impl Iterator<Item = &Owner> {
+    pub fn of(&self, group: OwnerGroup) -> impl Iterator<Item = &Owner> {
         self.list.iter().filter(move |owner| owner.group == group)
     }
 
@@ -113,7 +113,7 @@ impl Owners {
         router: &Router,
         session: &Arc<Session>,
         part: Option<TenantFilter>,
-        group: Group,
+        group: OwnerGroup,
         bytes: u64,
     ) {
         if bytes > 0 {
@@ -151,9 +151,9 @@ impl Owners {
         }
         drop(journal);
         let rest = session.backlog_bytes().saturating_sub(protected);
-        self.sizes.add(Group::Tenants, protected);
-        self.add(router, session, None, Group::Sessions, rest);
-        self.queues.push((session.clone(), Group::Feeds, rest));
+        self.sizes.add(OwnerGroup::Tenants, protected);
+        self.add(router, session, None, OwnerGroup::Sessions, rest);
+        self.queues.push((session.clone(), OwnerGroup::Feeds, rest));
     }
 
     fn add_feeds(
@@ -182,9 +182,9 @@ impl Owners {
         let mut queue_bytes = BTreeMap::<String, u64>::new();
         let group_of = |session: &Session| {
             if limit_of(session) <= fitting {
-                Group::LimitedFeeds
+                OwnerGroup::LimitedFeeds
             } else {
-                Group::Feeds
+                OwnerGroup::Feeds
             }
         };
         for session in feeds {
@@ -207,7 +207,7 @@ impl Owners {
         store: &DiskStore,
         router: &Router,
         session: &Arc<Session>,
-        group: Group,
+        group: OwnerGroup,
         quota_statuses: &mut BTreeMap<Box<str>, QuotaStatus>,
     ) -> u64 {
         let is_stream = session.client_id.starts_with(STREAM_CLIENT_ID_PREFIX);
@@ -231,13 +231,13 @@ impl Owners {
             status.excess -= excess;
             if excess > 0 {
                 self.sizes
-                    .add(Group::OverQuota, index.disk_bytes_of(excess).max(1));
+                    .add(OwnerGroup::OverQuota, index.disk_bytes_of(excess).max(1));
                 over_quota.push((name.clone(), excess));
                 rest -= excess;
             }
             if status.is_protected {
                 self.sizes
-                    .add(Group::Tenants, index.disk_bytes_of(bytes - excess));
+                    .add(OwnerGroup::Tenants, index.disk_bytes_of(bytes - excess));
                 spared.push(name.clone());
                 rest -= bytes - excess;
             }
@@ -249,7 +249,7 @@ impl Owners {
                 router,
                 session,
                 Some(TenantFilter::Tenant(name)),
-                Group::OverQuota,
+                OwnerGroup::OverQuota,
                 excess,
             );
         }

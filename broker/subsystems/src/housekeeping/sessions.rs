@@ -45,7 +45,7 @@ pub async fn end_orphans(router: Arc<Router>, dispatch: Rc<RefCell<Dispatch>>) {
     while let Some(clients) = scan.next_page(&router) {
         clients
             .iter()
-            .for_each(|it| dispatch.borrow_mut().end_orphan(it, false));
+            .for_each(|it| dispatch.borrow_mut().report_orphan_offline(it, false));
         dispatch.borrow_mut().flush();
         router.wait_for_commit(router.last_recorded()).await;
         yield_now().await;

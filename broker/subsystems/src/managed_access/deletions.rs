@@ -51,7 +51,7 @@ pub async fn finish(
 }
 
 /// Finishes the deletions whose requests have failed or were interrupted. Each node runs this until it stops.
-pub async fn keep_finishing(store: Rc<AccessStore>, declarations: Rc<Declarations>) {
+pub async fn retry_pending_deletions(store: Rc<AccessStore>, declarations: Rc<Declarations>) {
     while store.is_writable() {
         let document = store.document();
         if document.deleted_feeds.is_empty() {

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use dunlin_config::Config;
-use dunlin_node::{follow_clients, hurry_moves};
+use dunlin_node::{expedite_moves, move_sessions_here};
 use dunlin_router::{Dispatch, Session};
 use tokio::task::spawn_local;
 
@@ -13,7 +13,7 @@ use super::membership::Cluster;
 
 impl Cluster {
     /// Starts to move persistent sessions to this node. `prepare` must apply the node's access rules to a new session.
-    pub fn follow_clients(
+    pub fn move_sessions_here(
         &self,
         config: &Config,
         dispatch: &Rc<RefCell<Dispatch>>,
@@ -21,7 +21,7 @@ impl Cluster {
     ) {
         if let Some(node) = self.node() {
             let stay = Some(config.cluster.move_after).filter(|time| !time.is_zero());
-            spawn_local(follow_clients(
+            spawn_local(move_sessions_here(
                 node.clone(),
                 dispatch.clone(),
                 move || stay,
@@ -32,9 +32,9 @@ impl Cluster {
 
     /// For one minute, makes all nodes move sessions to the node of their client without the usual delay. Returns
     /// `false` if sessions cannot move.
-    pub async fn hurry_moves(&self) -> bool {
+    pub async fn expedite_moves(&self) -> bool {
         match self.node() {
-            Some(node) => hurry_moves(node).await,
+            Some(node) => expedite_moves(node).await,
             None => false,
         }
     }

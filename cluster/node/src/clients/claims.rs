@@ -37,7 +37,7 @@ use crate::clients::members::LiveMembers;
 use crate::clients::queued::QueuedClients;
 use crate::clients::report::ClientIdReport;
 use crate::clients::requests::{
-    ClaimError, ClaimOutcome, ClaimRequest, ClaimRequests, Contest, RequestGuard,
+    ClaimError, ClaimOutcome, ClaimRequest, ClaimRequests, ConflictPolicy, RequestGuard,
 };
 use crate::frames::clients::ClaimFrame;
 use crate::frames::encode;
@@ -212,7 +212,7 @@ impl Claims {
     pub async fn claim(
         &self,
         client_id: &str,
-        contest: Contest,
+        contest: ConflictPolicy,
     ) -> Result<ClaimOutcome, ClaimError> {
         let coordinator = || self.coordinator_of(client_id);
         let claim = |request| ClaimFrame::Claim {
@@ -238,7 +238,8 @@ impl Claims {
             request,
             client_id: client_id.to_owned(),
         };
-        self.request(None, Contest::Insist, || node, end).await
+        self.request(None, ConflictPolicy::Insist, || node, end)
+            .await
     }
 
     /// Sends a request about a client ID and waits for the response. Repeats the request
@@ -247,7 +248,7 @@ impl Claims {
     async fn request(
         &self,
         claimed: Option<&str>,
-        contest: Contest,
+        contest: ConflictPolicy,
         target: impl Fn() -> NodeId,
         frame: impl Fn(u64) -> ClaimFrame,
     ) -> Result<ClaimOutcome, ClaimError> {

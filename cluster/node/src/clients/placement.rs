@@ -8,7 +8,7 @@ use dunlin_meta::{ClientHash, Command, Generation, NodeId, PersistentSession, St
 use crate::clients::attaching::ClaimGuard;
 use crate::clients::claims::Claims;
 use crate::clients::moves::SessionMoves;
-use crate::clients::requests::{ClaimError, ClaimOutcome, Contest};
+use crate::clients::requests::{ClaimError, ClaimOutcome, ConflictPolicy};
 use crate::clients::session_directory::SessionDirectory;
 use crate::metadata::handle::MetadataHandle;
 
@@ -124,11 +124,11 @@ impl SessionPlacer {
             // that owns the ID on another node is newer than the decision to relay the client, so the claim must not
             // close that connection.
             let contest = if is_relayed && sessions.session(client).is_none() {
-                Contest::GiveUp
+                ConflictPolicy::GiveUp
             } else if may_be_foreign && !is_relayed && self.claims.is_version_4() {
-                Contest::Follow
+                ConflictPolicy::Follow
             } else {
-                Contest::Insist
+                ConflictPolicy::Insist
             };
             let claimed = match self.claims.claim(client_id, contest).await? {
                 ClaimOutcome::Granted(claimed) => claimed,

@@ -25,13 +25,13 @@ pub(crate) struct ClaimRequest {
     /// ID of the list of live nodes for which the request was sent, see
     /// [`LiveMembers`](crate::clients::members::LiveMembers).
     pub members_id: u64,
-    pub contest: Contest,
+    pub contest: ConflictPolicy,
     pub reply: oneshot::Sender<ClaimOutcome>,
 }
 
 /// Behaviour of a request that would close a connection on another node.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Contest {
+pub(crate) enum ConflictPolicy {
     /// Confirms that its client still waits, so that the other connection is closed.
     Insist,
     /// Fails with [`ClaimError::Superseded`].

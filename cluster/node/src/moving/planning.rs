@@ -27,9 +27,9 @@ pub const BRIDGE_DELAY: Duration = Duration::from_secs(3);
 
 /// Moves persistent sessions to this node: the sessions of clients that this node has relayed for the time that `stay`
 /// returns, and this node's share of the sessions of removed nodes. If `stay` returns `None`, sessions only follow
-/// their clients after [`hurry_moves`] or the removal of a node. `prepare` must apply this node's access rules to a new
+/// their clients after [`expedite_moves`] or the removal of a node. `prepare` must apply this node's access rules to a new
 /// session. Never returns. Must run on the thread of [`serve_peers`](crate::serve_peers).
-pub async fn follow_clients(
+pub async fn move_sessions_here(
     node: Arc<Node>,
     dispatch: Rc<RefCell<Dispatch>>,
     stay: impl Fn() -> Option<Duration>,
@@ -74,7 +74,7 @@ pub async fn follow_clients(
 
 /// Makes all nodes move sessions to their clients at once for a minute, because clients are about to change their nodes.
 /// Returns `false` if sessions cannot move at the moment.
-pub async fn hurry_moves(node: &Node) -> bool {
+pub async fn expedite_moves(node: &Node) -> bool {
     let owners = node.moves().stores().owners;
     for owner in owners.iter().filter(|it| **it != node.id()) {
         let call = async {

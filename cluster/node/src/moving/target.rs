@@ -22,7 +22,7 @@ use super::flush::Flusher;
 use super::settling::{assign, forget_copies};
 use super::stream::{MoveError, MoveStream, STEP_TIMEOUT};
 use crate::clients::moves::MoveGuard;
-use crate::clients::requests::Contest;
+use crate::clients::requests::ConflictPolicy;
 use crate::frames::moves::{HeldSession, HoldRequest, MoveFrame, RelayPosition, read_entries};
 use crate::node::Node;
 
@@ -159,7 +159,7 @@ impl Target {
         let claim = self
             .node
             .claims()
-            .claim(&offer.guard.client_id, Contest::Insist);
+            .claim(&offer.guard.client_id, ConflictPolicy::Insist);
         let _claim = if connection.is_some() {
             timeout(STEP_TIMEOUT, claim).await.ok()
         } else {

@@ -126,7 +126,7 @@ impl MessageHandler {
                 for filter in &filters {
                     let filter = TopicFilter::new_bounded(filter, usize::MAX);
                     let filter = filter.map_err(|_| DecodeError("invalid topic filter"))?;
-                    (self.incoming.router()).refuse_remotely(filter, PAUSE_DURATION);
+                    (self.incoming.router()).refuse_for_full_remote_queue(filter, PAUSE_DURATION);
                 }
             }
             MessageFrame::Usage { store, tenants } => {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use dunlin_router::{Dispatch, OnlineScan, Router};
 use tokio::time::{sleep, timeout};
 
-use crate::clients::requests::{ClaimOutcome, Contest};
+use crate::clients::requests::{ClaimOutcome, ConflictPolicy};
 use crate::node::Node;
 
 /// Pause after each page of presence states that is scanned. It makes the CPU load independent of the number of
@@ -33,12 +33,14 @@ pub(super) async fn end_orphans(
                 // event.
                 let claim = timeout(
                     CLAIM_TIMEOUT,
-                    node.claims().claim(client_id, Contest::GiveUp),
+                    node.claims().claim(client_id, ConflictPolicy::GiveUp),
                 );
                 if let Ok(Ok(ClaimOutcome::Granted(_guard))) = claim.await
                     && !node.moves().is_moving(client_id)
                 {
-                    dispatch.borrow_mut().end_orphan(client_id, false);
+                    dispatch
+                        .borrow_mut()
+                        .report_orphan_offline(client_id, false);
                 }
                 node.release_if_unused(client_id);
             }

@@ -62,5 +62,6 @@ async fn keep_reports_of_absent_stores(node: &Node, router: &Router, own: StoreI
     let absent =
         stores.filter(|store| *store != own && live.iter().all(|(_, other)| other != store));
     let absent = Vec::from_iter(absent.map(|store| store.get()));
-    (router.tenants()).keep_reports(|store| absent.contains(&store), router.now().monotonic);
+    (router.tenants())
+        .extend_usage_reports(|store| absent.contains(&store), router.now().monotonic);
 }

@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dunlin_node::follow_clients;
+use dunlin_node::move_sessions_here;
 use dunlin_router::{Session, is_feed_client_id};
 
 use super::broker::Broker;
@@ -24,7 +24,7 @@ pub async fn take_sessions(broker: Rc<Broker>) {
             .get()
             .then(|| Duration::from_millis(MOVE_AFTER_CHOICES_MS[pick]))
     };
-    follow_clients(node, dispatch, stay, move |session| {
+    move_sessions_here(node, dispatch, stay, move |session| {
         prepare(&broker, session)
     })
     .await;

@@ -23,10 +23,10 @@ const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 const CLIENTS: [(&str, Role, bool); 7] = [
     ("publisher-1", Role::Publisher(Qos::AtLeastOnce), true),
     ("publisher-2", Role::Publisher(Qos::ExactlyOnce), true),
-    ("worker-0", Role::Worker { is_faulty: false }, false),
-    ("worker-1", Role::Worker { is_faulty: false }, true),
-    ("worker-2", Role::Worker { is_faulty: true }, false),
-    ("worker-3", Role::Worker { is_faulty: true }, true),
+    ("worker-0", Role::Consumer { is_faulty: false }, false),
+    ("worker-1", Role::Consumer { is_faulty: false }, true),
+    ("worker-2", Role::Consumer { is_faulty: true }, false),
+    ("worker-3", Role::Consumer { is_faulty: true }, true),
     ("reader", Role::Reader, true),
 ];
 
@@ -42,7 +42,7 @@ const LARGE_JOB_BYTES: usize = 10_000;
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Role {
     Publisher(Qos),
-    Worker { is_faulty: bool },
+    Consumer { is_faulty: bool },
     Reader,
     SlowReader,
 }
@@ -106,11 +106,11 @@ impl FeedClient {
         }
         match (self.role, world.rng.below(24)) {
             (Role::Publisher(qos), 1..6) => self.publish(world, qos),
-            (Role::Worker { is_faulty: true }, 1..4) if self.unanswered.is_empty() => {
+            (Role::Consumer { is_faulty: true }, 1..4) if self.unanswered.is_empty() => {
                 let millis = world.rng.pick(&[100, 1_500, 5_000]);
                 self.hangs_until = world.cluster.now + Duration::from_millis(millis);
             }
-            (Role::Worker { is_faulty: true }, 4..8) if !self.unanswered.is_empty() => {
+            (Role::Consumer { is_faulty: true }, 4..8) if !self.unanswered.is_empty() => {
                 world.checker.counts.add("workers crashed with jobs");
                 self.close(world);
             }
@@ -143,7 +143,7 @@ impl FeedClient {
                 event,
             )?;
             match (event, self.role) {
-                (ClientEvent::Connected, Role::Worker { .. }) => {
+                (ClientEvent::Connected, Role::Consumer { .. }) => {
                     subscribe(world, *node, client, "$queue/jobs")
                 }
                 (ClientEvent::Connected, Role::Reader | Role::SlowReader) => {

@@ -175,7 +175,7 @@ impl Authenticator for AuthPlugin {
         Box::pin(self.ask(request, None, 0))
     }
 
-    fn has_removed<'a>(&'a self, request: &'a ConnectRequest) -> BoxFuture<'a, bool> {
+    fn has_removed_user<'a>(&'a self, request: &'a ConnectRequest) -> BoxFuture<'a, bool> {
         Box::pin(async {
             let _permit = self.recheck_permits.acquire().await;
             matches!(

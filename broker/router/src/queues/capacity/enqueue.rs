@@ -9,7 +9,7 @@ use dunlin_metrics::WorkerCounters;
 use dunlin_session::{Delivery, SessionId};
 
 use super::Capacity;
-use crate::admission::{Case, SubscriberProgress, Verdict, decide};
+use crate::admission::{ShortageCase, SubscriberProgress, Verdict, decide};
 use crate::queues::limits::{QueueLimits, WhenFull};
 use crate::sessions::queue::PushOutcome;
 use crate::sessions::session::{QueueOwner, Session};
@@ -119,7 +119,7 @@ impl Capacity {
             return outcome;
         }
         // The message can no longer wait or be refused: that was decided when it was planned.
-        let mut case = Case {
+        let mut case = ShortageCase {
             can_wait: false,
             can_be_refused: false,
             ..self.full_queue_case(session, limits, qos)

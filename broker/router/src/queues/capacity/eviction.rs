@@ -28,7 +28,7 @@ impl Capacity {
     ) -> bool {
         // Dropping messages from memory doesn't help if the disk budget is the limit. A stream drops nothing here,
         // because its expired messages keep their offsets.
-        if limits.closes(session.deferred()) || session.owner() == QueueOwner::Stream {
+        if limits.is_backlog_full(session.deferred()) || session.owner() == QueueOwner::Stream {
             return false;
         }
         let drops_qos_0 = qos != Qos::AtMostOnce && session.owner() != QueueOwner::DeclaredQueue;

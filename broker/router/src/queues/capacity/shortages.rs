@@ -6,7 +6,7 @@ use dunlin_codec::Qos;
 use dunlin_session::Delivery;
 
 use super::Capacity;
-use crate::admission::{Case, Shortage, SubscriberProgress, Verdict, decide};
+use crate::admission::{Shortage, ShortageCase, SubscriberProgress, Verdict, decide};
 use crate::memory::MemoryPressure;
 use crate::queues::limits::QueueLimits;
 use crate::sessions::session::{FullReason, QueueOwner, Session};
@@ -32,13 +32,18 @@ impl Capacity {
     }
 
     /// Returns the inputs of [`decide`] for a client's message to a session whose queue is full.
-    pub fn full_queue_case(&self, session: &Session, limits: &QueueLimits, qos: Qos) -> Case {
-        Case {
+    pub fn full_queue_case(
+        &self,
+        session: &Session,
+        limits: &QueueLimits,
+        qos: Qos,
+    ) -> ShortageCase {
+        ShortageCase {
             pace: SubscriberProgress::of(self.overflow.makes_progress(session)),
             when_full: limits.when_full,
             // The queue's own limit and its share of the disk budget lead to the same verdicts, so `Shortage::Queue`
             // stands for both.
-            ..Case::of_client(Shortage::Queue, qos != Qos::AtMostOnce)
+            ..ShortageCase::of_client(Shortage::Queue, qos != Qos::AtMostOnce)
         }
     }
 
@@ -46,7 +51,7 @@ impl Capacity {
     pub fn shortage_of(&self, session: &Session) -> Shortage {
         let is_closed = match session.full_reason() {
             Some(reason) => reason == FullReason::DiskBudget,
-            None => self.limits_of(session).closes(session.deferred()),
+            None => self.limits_of(session).is_backlog_full(session.deferred()),
         };
         if is_closed {
             Shortage::DiskBudget
@@ -71,9 +76,9 @@ impl Capacity {
         } else {
             return None;
         };
-        let case = Case {
+        let case = ShortageCase {
             can_be_stored: true,
-            ..Case::of_client(shortage, false)
+            ..ShortageCase::of_client(shortage, false)
         };
         (decide(case) != Verdict::Accept).then_some(shortage)
     }
@@ -95,14 +100,14 @@ impl Capacity {
                 && messages < KEEPING_UP_THRESHOLD.0
                 && bytes < KEEPING_UP_THRESHOLD.1
         };
-        let case = Case {
+        let case = ShortageCase {
             can_be_refused: !is_from_node,
             can_be_stored: self.may_defer(session, delivery.qos),
             pace: SubscriberProgress::of(
                 self.pressure.get() < MemoryPressure::Exhausted && keeps_up(),
             ),
             when_full: self.limits_of(session).when_full,
-            ..Case::of_client(Shortage::Memory, delivery.qos != Qos::AtMostOnce)
+            ..ShortageCase::of_client(Shortage::Memory, delivery.qos != Qos::AtMostOnce)
         };
         decide(case) == Verdict::Accept
     }

@@ -6,7 +6,7 @@ use super::Claims;
 use crate::clients::attaching::{Eviction, EvictionRequest};
 use crate::clients::coordinator::{Claim, Replies};
 use crate::clients::members::LiveMembers;
-use crate::clients::requests::{ClaimOutcome, ClaimRequest, Contest};
+use crate::clients::requests::{ClaimOutcome, ClaimRequest, ConflictPolicy};
 use crate::frames::clients::ClaimFrame;
 
 impl Claims {
@@ -120,7 +120,7 @@ impl Claims {
             && self.coordinator.lock().has_reported(node, members.id)
     }
 
-    /// Handles a `Contested` response according to the `Contest` of the pending request: repeats the request, drops it,
+    /// Handles a `Contested` response according to the `ConflictPolicy` of the pending request: repeats the request, drops it,
     /// or asks for the node of the owner. Sends nothing if the client has stopped waiting.
     fn handle_contested(
         &self,
@@ -137,11 +137,11 @@ impl Claims {
         let pending = requests
             .get(request)
             .filter(|it| it.client_id.as_deref() == claimed);
-        if pending.is_some_and(|it| it.contest == Contest::GiveUp) {
+        if pending.is_some_and(|it| it.contest == ConflictPolicy::GiveUp) {
             requests.remove(request);
             return Replies::new();
         }
-        if pending.is_some_and(|it| it.contest == Contest::Follow) {
+        if pending.is_some_and(|it| it.contest == ConflictPolicy::Follow) {
             return vec![(to, ClaimFrame::Follow { request, client_id })];
         }
         let insist = pending.map(|pending| ClaimFrame::Insist {

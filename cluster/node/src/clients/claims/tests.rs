@@ -53,19 +53,32 @@ async fn a_client_id_has_one_owner_with_any_coordinator() {
     let clients = async {
         for client in 0..20 {
             let client_id = format!("client {client}");
-            nodes[0].0.claim(&client_id, Contest::Insist).await.unwrap();
+            nodes[0]
+                .0
+                .claim(&client_id, ConflictPolicy::Insist)
+                .await
+                .unwrap();
             // A second claim of the same client ID by the same node needs no takeover.
-            nodes[0].0.claim(&client_id, Contest::Insist).await.unwrap();
+            nodes[0]
+                .0
+                .claim(&client_id, ConflictPolicy::Insist)
+                .await
+                .unwrap();
             let ends = async {
                 let eviction: Eviction = evicted.recv().await.unwrap();
                 assert_eq!(&*eviction.client_id, client_id);
                 nodes[0].0.confirm_eviction(&eviction, true);
             };
-            let (claimed, ()) = tokio::join!(nodes[1].0.claim(&client_id, Contest::Insist), ends);
+            let (claimed, ()) =
+                tokio::join!(nodes[1].0.claim(&client_id, ConflictPolicy::Insist), ends);
             claimed.unwrap();
             nodes[1].0.release(&client_id, || false);
             tokio::time::sleep(Duration::from_millis(5)).await;
-            nodes[2].0.claim(&client_id, Contest::Insist).await.unwrap();
+            nodes[2]
+                .0
+                .claim(&client_id, ConflictPolicy::Insist)
+                .await
+                .unwrap();
         }
     };
     tokio::select! {
@@ -130,7 +143,7 @@ async fn a_claim_is_repeated_after_members_change() {
             _ => None,
         })
     };
-    let mut claim = std::pin::pin!(claims.claim(&client_id, Contest::Insist));
+    let mut claim = std::pin::pin!(claims.claim(&client_id, ConflictPolicy::Insist));
     let (moment, is_takeover) = (Duration::from_millis(10), false);
     assert!(timeout(moment, &mut claim).await.is_err());
     let request = asked().unwrap();
@@ -195,7 +208,7 @@ async fn delayed_requests_of_a_client_that_gave_up_do_not_end_its_newer_connecti
     let (first, second) = (&nodes[0].0, &nodes[1].0);
     let soon = Duration::from_millis(10);
     assert!(
-        timeout(soon, first.claim(&client_id, Contest::Insist))
+        timeout(soon, first.claim(&client_id, ConflictPolicy::Insist))
             .await
             .is_err()
     );
@@ -204,7 +217,7 @@ async fn delayed_requests_of_a_client_that_gave_up_do_not_end_its_newer_connecti
     let delayed = nodes[0].1.take();
     assert_eq!(delayed.len(), 2);
 
-    with_network(&nodes, second.claim(&client_id, Contest::Insist))
+    with_network(&nodes, second.claim(&client_id, ConflictPolicy::Insist))
         .await
         .unwrap();
     for (to, frame) in delayed {
@@ -219,7 +232,7 @@ async fn delayed_requests_of_a_client_that_gave_up_do_not_end_its_newer_connecti
 async fn a_client_is_sent_to_the_node_that_has_its_queued_messages() {
     let (nodes, client_id, mut evicted) = three_nodes();
     let (first, second) = (&nodes[0].0, &nodes[1].0);
-    with_network(&nodes, first.claim(&client_id, Contest::Insist))
+    with_network(&nodes, first.claim(&client_id, ConflictPolicy::Insist))
         .await
         .unwrap();
     let publisher = SessionId::new(1, 1);
@@ -229,7 +242,7 @@ async fn a_client_is_sent_to_the_node_that_has_its_queued_messages() {
 
     let mut move_to_second = async |may_keep| {
         let ends = async { first.confirm_eviction(&evicted.recv().await.unwrap(), may_keep) };
-        let both = async { tokio::join!(second.claim(&client_id, Contest::Insist), ends) };
+        let both = async { tokio::join!(second.claim(&client_id, ConflictPolicy::Insist), ends) };
         with_network(&nodes, both).await.0.unwrap()
     };
     assert!(matches!(move_to_second(true).await, ClaimOutcome::KeptBy(by) if by == node(1)));
@@ -292,7 +305,12 @@ fn the_client_id_of_a_session_that_is_being_ended_is_not_reported() {
 #[tokio::test(start_paused = true)]
 async fn a_claim_that_gives_up_leaves_the_owner_connected() {
     let (nodes, client_id, mut evicted) = three_nodes();
-    let claim = |at: usize| with_network(&nodes, nodes[at].0.claim(&client_id, Contest::GiveUp));
+    let claim = |at: usize| {
+        with_network(
+            &nodes,
+            nodes[at].0.claim(&client_id, ConflictPolicy::GiveUp),
+        )
+    };
     assert!(claim(0).await.is_ok());
     assert_eq!(claim(1).await.err(), Some(ClaimError::Superseded));
     assert!(evicted.try_recv().is_err());
@@ -322,7 +340,7 @@ async fn a_late_response_to_a_yield_does_not_give_up_a_claim_that_is_being_grant
         client_id: client_id.clone(),
     };
     claims.receive(coordinator, request);
-    let mut claim = std::pin::pin!(claims.claim(&client_id, Contest::Insist));
+    let mut claim = std::pin::pin!(claims.claim(&client_id, ConflictPolicy::Insist));
     assert!(timeout(Duration::ZERO, &mut claim).await.is_err());
     claims.confirm_eviction(&evicted.recv().await.unwrap(), true);
     let (_, response) = transport.take().pop().unwrap();

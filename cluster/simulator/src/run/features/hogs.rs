@@ -188,7 +188,7 @@ fn budget_conditions(process: &Process) -> [(&'static str, bool); 5] {
         ),
         (
             "samples with a shortened stream",
-            router.dropped_for("$stream.log") > 0,
+            router.dropped_message_count("$stream.log") > 0,
         ),
         (
             "samples with a shortened session",
