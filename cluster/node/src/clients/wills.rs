@@ -16,7 +16,6 @@ mod content;
 mod own;
 #[cfg(test)]
 mod tests;
-mod version_1;
 
 use std::sync::Arc;
 
@@ -33,11 +32,8 @@ use crate::clients::wills::backups::Backups;
 pub(crate) use crate::clients::wills::content::{Content, Kind};
 pub(crate) use crate::clients::wills::own::{DueWill, WillEvent};
 use crate::clients::wills::own::{Milestone, OwnWills};
-use crate::clients::wills::version_1::UnconfirmedBackups;
 use crate::frames::clients::{NodeEpoch, WillFrame, WillId};
 
-/// Cluster version from which backup nodes confirm wills.
-const CONFIRMED_SINCE_VERSION: u16 = 2;
 /// Cluster version from which backups contain the identity of the client and the later backup nodes.
 const COMPLETE_BACKUPS_SINCE_VERSION: u16 = 4;
 /// Cluster version from which a will gets a further backup node if its node has no link to the others.
@@ -45,7 +41,6 @@ const EXTRA_BACKUPS_SINCE_VERSION: u16 = 5;
 
 pub(crate) struct Wills {
     state: Mutex<WillState>,
-    version_1: UnconfirmedBackups,
 }
 
 struct WillState {
@@ -63,14 +58,13 @@ impl Wills {
         attaching: Arc<AttachingClients>,
         events: mpsc::UnboundedSender<WillEvent>,
     ) -> Self {
-        let nodes = BackupNodes::new(me, transport.clone());
+        let nodes = BackupNodes::new(me, transport);
         Wills {
             state: Mutex::new(WillState {
                 own: OwnWills::new(nodes, attaching, events),
                 backups: Backups::default(),
                 is_stopping: false,
             }),
-            version_1: UnconfirmedBackups::new(me, transport),
         }
     }
 
@@ -82,9 +76,6 @@ impl Wills {
         identity: Option<Arc<str>>,
     ) -> Option<Arc<PendingAcks>> {
         let own = &mut self.state.lock().own;
-        if !own.nodes.are_confirming {
-            self.version_1.set(client_id, will.clone());
-        }
         own.discard(client_id);
         if let Some(will) = will {
             own.add(client_id, Content::Will(will), identity);
@@ -112,10 +103,7 @@ impl Wills {
 
     /// Removes the will of a client without publishing it. Does nothing if the will is already due.
     pub fn discard(&self, client_id: &Arc<str>) {
-        let own = &mut self.state.lock().own;
-        if own.discard(client_id) {
-            self.version_1.set(client_id, None);
-        }
+        self.state.lock().own.discard(client_id);
     }
 
     /// Returns confirmations that are complete once no node can publish a will of the client's ended connections any
@@ -184,12 +172,8 @@ impl Wills {
     }
 
     /// Records that a will is published and durable, and removes it from its backup nodes.
-    pub fn published(&self, id: WillId, client_id: &Arc<str>) {
-        let own = &mut self.state.lock().own;
-        own.start_removal(id);
-        if !own.has_will_not_yet_due(client_id) {
-            self.version_1.set(client_id, None);
-        }
+    pub fn published(&self, id: WillId) {
+        self.state.lock().own.start_removal(id);
     }
 
     /// Returns whether wills of ended connections are still being published or removed from their backup nodes.
@@ -212,7 +196,6 @@ impl Wills {
     /// Handles that the metadata log has marked this process as up.
     pub fn set_up(&self, epoch: Epoch) {
         self.state.lock().own.nodes.set_own_epoch(Some(epoch));
-        self.version_1.set_epoch(epoch);
     }
 
     /// Forgets all wills, because the metadata log has marked this process as down. Other nodes publish them.
@@ -220,7 +203,6 @@ impl Wills {
         let mut state = self.state.lock();
         state.own.clear();
         state.backups = Backups::default();
-        self.version_1.clear();
     }
 
     /// Handles that another node is up. `is_independent` is `false` if it shares its machine with a node.
@@ -228,31 +210,11 @@ impl Wills {
         let own = &mut self.state.lock().own;
         own.nodes.insert(node, is_independent);
         own.update_backups();
-        // A node that comes up has missed changes of wills while it was down.
-        self.version_1.peer_connected(node.node);
     }
 
-    /// Handles the end of another node's epoch, and adopts the wills that this node must now publish. `members` are the
-    /// nodes that remain up, or none if this process is not up.
-    pub fn node_down(&self, node: NodeEpoch, members: &[NodeId]) {
-        self.node_removed(node.node);
-        let own = &mut self.state.lock().own;
-        for (client_id, will) in self.version_1.node_down(node.node, node.epoch, members) {
-            if let Some(id) = own.next_id() {
-                own.adopt(
-                    id,
-                    client_id.into(),
-                    Content::Will(will),
-                    None,
-                    Some(Vec::new()),
-                );
-            }
-        }
-    }
-
-    /// Stops using another node for backups. Of the wills with confirmed backups, adopts those for which this node is
-    /// now the first in line.
-    pub fn node_removed(&self, node: NodeId) {
+    /// Handles that another node is down or was removed. Stops using it for backups, and adopts the wills for which this
+    /// node is now the first backup node.
+    pub fn node_down(&self, node: NodeId) {
         let WillState { own, backups, .. } = &mut *self.state.lock();
         own.nodes.remove(node);
         own.update_backups();
@@ -267,12 +229,7 @@ impl Wills {
         }
     }
 
-    /// Updates the list of nodes that are up, after [`Wills::node_up`] or [`Wills::node_down`].
-    pub fn set_members(&self, members: Vec<NodeId>) {
-        self.version_1.set_members(members);
-    }
-
-    /// Switches to confirmed backups once the cluster version allows them.
+    /// Enables the features that this cluster version allows.
     pub fn set_version(&self, version: u16) {
         let own = &mut self.state.lock().own;
         own.nodes.allow_extra_backups = version >= EXTRA_BACKUPS_SINCE_VERSION;
@@ -281,11 +238,6 @@ impl Wills {
             own.update_backups();
             own.renew_backups();
         }
-        if version >= CONFIRMED_SINCE_VERSION && !own.nodes.are_confirming {
-            own.nodes.are_confirming = true;
-            own.update_backups();
-            self.version_1.remove_all();
-        }
     }
 
     /// Handles that the link to a node has come up.
@@ -293,7 +245,6 @@ impl Wills {
         let own = &mut self.state.lock().own;
         own.nodes.set_connected(node, true);
         own.update_backups();
-        self.version_1.peer_connected(node);
     }
 
     /// Handles that the link to a node has ended.
@@ -306,7 +257,6 @@ impl Wills {
     /// Repeats requests that backup nodes have not confirmed. Call it at each tick of the metadata thread.
     pub fn retry(&self) {
         self.state.lock().own.retry();
-        self.version_1.retry_unsent();
     }
 
     pub fn receive(&self, from: NodeId, frame: WillFrame) {
@@ -348,7 +298,8 @@ impl Wills {
                 return own.handle_backup_confirmation(id, NodeEpoch { node: from, epoch });
             }
             WillFrame::Forgotten { id } => return own.handle_removal_confirmation(id, from),
-            frame => return self.version_1.receive(from, frame),
+            // Only older nodes in a cluster of version 1 send these frames.
+            WillFrame::Will { .. } | WillFrame::Removed { .. } | WillFrame::Reset { .. } => return,
         };
         if let Some(response) = response {
             // If the response is lost, the other node repeats its request.

@@ -114,21 +114,12 @@ impl Effects {
                 proposals.down();
             }
             Change::Down { node, epoch } => {
-                // An earlier process of this node may have published the wills of the failed node,
-                // so this process must not publish them.
-                let backup_nodes = if proposals.is_up {
-                    let others = live_peers(state, self.me).chain([self.me]);
-                    others.filter(|other| *other != node).collect()
-                } else {
-                    Vec::new()
-                };
-                self.wills
-                    .node_down(NodeEpoch { node, epoch }, &backup_nodes);
+                self.wills.node_down(node);
                 self.peers.set_down(node, state);
             }
             Change::Removed { node } if node != self.me => {
                 // A snapshot reports the removal of a node without the end of its epoch.
-                self.wills.node_removed(node);
+                self.wills.node_down(node);
                 self.peers.remove(node, state);
             }
             Change::Route {
@@ -200,7 +191,6 @@ impl Effects {
     fn update_members(&self, state: &ClusterState, is_up: bool) {
         self.directory.update_members(state);
         let mut members = LiveMembers::from_state(state);
-        self.wills.set_members(members.nodes.clone());
         if !is_up {
             // The log may still list an earlier process of this node as up. This process must not report or grant
             // client IDs in the name of that process, or clients could connect before the wills of that process are

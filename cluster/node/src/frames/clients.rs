@@ -87,17 +87,15 @@ wire_enum! {
 /// Frame between nodes about the wills of their clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum WillFrame {
-    /// Sets the will of a client on the sender, in a cluster of version 1. `epoch` identifies the period since the
-    /// sender came up.
+    /// Sets the will of a client in a cluster of version 1. This release neither sends nor handles it.
     Will {
         epoch: Epoch,
         client_id: String,
         will: WillContent,
     },
-    /// Removes a will that was set by `Will`.
+    /// Removes a will that was set by `Will`. This release neither sends nor handles it.
     Removed { client_id: String },
-    /// Removes all wills that the sender has set by `Will` in this epoch. The sender then sends the current wills for
-    /// which the receiver is the backup node.
+    /// Removes all wills that the sender has set by `Will`. This release neither sends nor handles it.
     Reset { epoch: Epoch },
     /// Requests that the receiver keep a backup of a will.
     Store { request: StoreWill },

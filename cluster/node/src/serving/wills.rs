@@ -166,7 +166,7 @@ impl WillPublisher {
                 }
                 _ => claims.keep_client_id_while_queued(&will.client_id, will.publisher),
             }
-            self.node.wills().published(will.id, &will.client_id);
+            self.node.wills().published(will.id);
         }
     }
 

@@ -21,9 +21,6 @@ pub(super) struct BackupNodes {
     /// Epoch of this process, or `None` while it is not up.
     own_epoch: Option<Epoch>,
     peers: BTreeMap<NodeId, Candidate>,
-    /// Whether the cluster version lets all nodes confirm backups of wills. While it doesn't, this type chooses no
-    /// backup nodes.
-    pub are_confirming: bool,
     /// Whether all nodes can read [`WillFrame::StoreForAdoption`].
     pub are_version_4: bool,
     /// Whether a will may get a backup node without its earlier backup nodes learning of it. A node that has adopted a
@@ -45,7 +42,6 @@ impl BackupNodes {
             transport,
             own_epoch: None,
             peers: BTreeMap::new(),
-            are_confirming: false,
             are_version_4: false,
             allow_extra_backups: false,
         }
@@ -115,7 +111,7 @@ impl BackupNodes {
             2
         };
         let are_enough = chosen.len() >= wanted && !self.needs_extra_backup(chosen);
-        if !self.are_confirming || are_enough {
+        if are_enough {
             return None;
         }
         let unused = self.peers.iter();

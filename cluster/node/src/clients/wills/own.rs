@@ -96,15 +96,10 @@ impl OwnWills {
     }
 
     /// Returns the ID for a new will, or `None` while this node is not up.
-    pub fn next_id(&mut self) -> Option<WillId> {
+    fn next_id(&mut self) -> Option<WillId> {
         self.last_number += 1;
         let (owner, number) = (self.nodes.me()?, self.last_number);
         Some(WillId { owner, number })
-    }
-
-    /// Returns whether a client has a will that is not due yet.
-    pub fn has_will_not_yet_due(&self, client_id: &str) -> bool {
-        self.connected[Kind::Will as usize].contains_key(client_id)
     }
 
     /// Returns whether a client has a will of this kind that is due.
@@ -136,14 +131,13 @@ impl OwnWills {
         }
     }
 
-    /// Starts to remove a client's will that is not due yet. Returns whether the client had one.
-    pub fn discard(&mut self, client_id: &Arc<str>) -> bool {
+    /// Starts to remove a client's will that is not due yet.
+    pub fn discard(&mut self, client_id: &Arc<str>) {
         let removed = self.connected[Kind::Will as usize].remove(client_id);
         if let Some(Some(id)) = removed {
             self.hold_client_id(id);
             self.start_removal(id);
         }
-        removed.is_some()
     }
 
     /// Passes a client's will to the task that publishes it, unless a backup node has become responsible for it.

@@ -58,7 +58,6 @@ impl Cluster {
             wills.set_up(EPOCH);
             let others = (0..size).filter(|other| *other != index);
             others.for_each(|other| wills.node_up(node(other), true));
-            wills.set_members((0..size).map(|index| node(index).node).collect());
             TestNode {
                 wills,
                 attaching,
@@ -103,9 +102,9 @@ impl Cluster {
     fn mark_down(&mut self, index: usize) {
         self.0[index].is_up = false;
         self.0[index].wills.set_down();
-        let up = || (0..self.0.len()).filter(|it| self.0[*it].is_up);
-        let members: Vec<_> = up().map(|it| node(it).node).collect();
-        up().for_each(|it| self.0[it].wills.node_down(node(index), &members));
+        for other in self.0.iter().filter(|other| other.is_up) {
+            other.wills.node_down(node(index).node);
+        }
     }
 
     /// Returns the wills that have become due, each with the node that must publish it.
@@ -167,7 +166,7 @@ fn the_client_id_is_held_until_a_published_will_has_left_its_backup_nodes() {
         .connected(&meter(), None, None)
         .expect("the will comes first");
     let (_, id) = cluster.take_one_due();
-    cluster.first().published(id, &meter());
+    cluster.first().published(id);
     assert!(!next_connack.is_complete());
     assert!(cluster.0[0].attaching.has("meter"));
     cluster.settle();
@@ -199,7 +198,7 @@ fn a_node_that_is_marked_as_down_leaves_its_wills_to_one_other_node() {
     let (backup, id) = cluster.take_one_due();
     assert_ne!(backup, 0);
     assert!(cluster.0[backup].attaching.has("meter"));
-    cluster.0[backup].wills.published(id, &meter());
+    cluster.0[backup].wills.published(id);
     cluster.settle();
     cluster.expect_no_backups();
 }
@@ -236,12 +235,8 @@ fn a_backup_node_that_is_down_is_replaced() {
 fn wills_have_one_backup_before_and_after_an_update_of_the_cluster() {
     for version in [1, 2] {
         let mut cluster = Cluster::new(3, 1);
-        assert!(
-            cluster
-                .first()
-                .connected(&meter(), Some(will()), None)
-                .is_none()
-        );
+        let confirmation = cluster.first().connected(&meter(), Some(will()), None);
+        assert!(confirmation.is_some());
         cluster.settle();
         cluster
             .0
@@ -278,7 +273,7 @@ fn a_published_will_leaves_the_backups_that_its_adoption_has_added() {
     let (adopter, id) = cluster.take_one_due();
     cluster.settle();
     assert!(cluster.0[adopter].wills.is_confirmed(id));
-    cluster.0[adopter].wills.published(id, &meter());
+    cluster.0[adopter].wills.published(id);
     cluster.settle();
     cluster.expect_no_backups();
 }
@@ -332,7 +327,7 @@ fn an_adopted_will_leaves_backup_nodes_that_its_adopter_does_not_know() {
         }
         cluster.mark_down(0);
         let (adopter, id) = cluster.take_one_due();
-        cluster.0[adopter].wills.published(id, &meter());
+        cluster.0[adopter].wills.published(id);
         cluster.settle();
         assert!(!cluster.0[adopter].wills.has_unfinished());
         for other in (1..7).filter(|other| *other != reachable) {

@@ -17,7 +17,7 @@ use crate::clients::session_directory::SessionDirectory;
 use crate::clients::stored_sessions::StoredSessions;
 use crate::clients::wills::Wills;
 use crate::control::service::NodeState;
-use crate::frames::clients::{WillContent, WillFrame};
+use crate::frames::clients::{NodeEpoch, StoreWill, WillContent, WillFrame, WillId};
 use crate::frames::control::BulkFrame;
 use crate::frames::encode;
 use crate::messages::interests::InterestTable;
@@ -429,7 +429,9 @@ fn wills_of_nodes_that_failed_earlier_are_not_published() {
         let (due, mut published) = unbounded_channel();
         let attaching = member.effects.claims.attaching.clone();
         let wills = Wills::new(id(1), member.transport.clone(), attaching, due);
-        wills.set_up(member.proposals.epoch);
+        if is_up {
+            wills.set_up(member.proposals.epoch);
+        }
         let (node, epoch) = (
             id(2),
             member
@@ -439,20 +441,22 @@ fn wills_of_nodes_that_failed_earlier_are_not_published() {
                 .expect("a member")
                 .epoch,
         );
-        for client in 0..20 {
-            let will = WillFrame::Will {
-                epoch,
-                client_id: client.to_string(),
-                will: WillContent {
-                    flags: 0,
-                    expiry: 0,
-                    topic: "gone".into(),
-                    forwarded: Vec::new(),
-                    payload: Vec::new(),
-                },
-            };
-            wills.receive(node, will);
-        }
+        let owner = NodeEpoch { node, epoch };
+        wills.node_up(owner, true);
+        let request = StoreWill {
+            id: WillId { owner, number: 1 },
+            receiver_epoch: member.proposals.epoch,
+            earlier_backups: Vec::new(),
+            client_id: "meter".into(),
+            will: WillContent {
+                flags: 0,
+                expiry: 0,
+                topic: "gone".into(),
+                forwarded: Vec::new(),
+                payload: Vec::new(),
+            },
+        };
+        wills.receive(node, WillFrame::Store { request });
         member.effects.wills = Arc::new(wills);
         command(member, 3, Command::Down { node, epoch });
         assert_eq!(published.try_recv().is_ok(), is_up);
