@@ -2,11 +2,11 @@
 
 pub mod arrival;
 pub mod attach;
+pub mod backlog_copy;
 pub mod departure;
 pub mod detach;
 pub mod downtime;
 pub mod ending;
-pub mod feed_copy;
 pub(crate) mod presence;
 pub mod purge;
 pub mod removed_store;

@@ -20,9 +20,9 @@
 //!
 //! `planning.rs` decides which sessions move, `target.rs` and `source.rs` are the two sides, and `flush.rs` is the step
 //! that all nodes perform. Declared queues and streams can be larger than memory, so they are not merged. Instead,
-//! `feeds.rs` transfers them in parts.
+//! `backlogs.rs` transfers them in parts.
 
-mod feeds;
+mod backlogs;
 mod flush;
 pub(crate) mod planning;
 pub(crate) mod requests;

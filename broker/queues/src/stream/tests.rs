@@ -12,7 +12,7 @@ use dunlin_journal::{
 use dunlin_log::{MemoryDisk, Options};
 use dunlin_metrics::Registry;
 use dunlin_router::ports::{Store, Urgency};
-use dunlin_router::{FeedExport, FeedImport, Router, Settings};
+use dunlin_router::{BacklogExport, BacklogImport, Router, Settings};
 use dunlin_session::{Delivery, Identifiers, MessageParts, SessionId};
 use dunlin_store::DiskStore;
 use dunlin_time::Clock;
@@ -134,8 +134,8 @@ async fn a_move_leaves_gaps_for_damaged_messages() {
 
     let (copy, target) = open();
     target.log().commit_all().unwrap();
-    let mut export = FeedExport::new(original.router(), original.session()).await;
-    let import = FeedImport::new(copy.session().router(), copy.session().session())
+    let mut export = BacklogExport::new(original.router(), original.session()).await;
+    let import = BacklogImport::new(copy.session().router(), copy.session().session())
         .await
         .unwrap();
     while let Some(part) = export.previous().await.unwrap() {

@@ -51,12 +51,12 @@ pub(crate) enum MoveFrame {
     /// Messages that precede those of the previous part, encoded by [`put_entry`].
     Part {
         entries: Vec<u8>,
-        /// See [`FeedPart::first_offset`](dunlin_router::FeedPart::first_offset).
+        /// See [`BacklogPart::first_offset`](dunlin_router::BacklogPart::first_offset).
         first_offset: u64,
     },
     /// Lists the damaged messages that are missing from the `Part` that follows this frame.
     Damaged {
-        /// See [`FeedPart::damaged`](dunlin_router::FeedPart::damaged).
+        /// See [`BacklogPart::damaged`](dunlin_router::BacklogPart::damaged).
         numbers: Vec<u64>,
     },
 }

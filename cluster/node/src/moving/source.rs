@@ -12,10 +12,12 @@ use dunlin_connection::{BRIDGE_CLIENT_ID_PREFIX, ParkedConnection, is_reserved_c
 use dunlin_journal::{Change, FormatVersion};
 use dunlin_meta::{ClientHash, StoreId};
 use dunlin_metrics::Counter;
-use dunlin_router::{DepartingSession, Dispatch, FeedExport, Router, Session, is_feed_client_id};
+use dunlin_router::{
+    BacklogExport, DepartingSession, Dispatch, Router, Session, is_feed_client_id,
+};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::feeds::send_part;
+use super::backlogs::send_part;
 use super::settling::{assign, forget_copies};
 use super::stream::{MoveError, MoveStream, STEP_TIMEOUT};
 use crate::clients::moves::MoveGuard;
@@ -47,7 +49,7 @@ struct Source<'a> {
     held: Vec<Held>,
     queued_bytes: usize,
     /// Messages of the declared queues and streams, by their position in `held`.
-    feeds: BTreeMap<u64, FeedExport>,
+    feeds: BTreeMap<u64, BacklogExport>,
     /// Whether the target may assign the sessions to itself.
     has_exported: bool,
 }
@@ -294,7 +296,7 @@ impl Source<'_> {
         let mut queues = Vec::new();
         for (Held { departing, .. }, position) in self.held.iter_mut().zip(0..) {
             if is_feed_client_id(&departing.session().client_id) {
-                let export = FeedExport::new(&self.router, departing.session());
+                let export = BacklogExport::new(&self.router, departing.session());
                 (self.feeds).insert(position, timeout(STEP_TIMEOUT, export).await?);
             } else if departing.session().revocation().is_none() {
                 // A revoked session is not exported, because the target may have checked its sessions for revocations
@@ -358,7 +360,7 @@ impl Source<'_> {
                 self.has_exported,
                 "a session is only deleted after its export"
             );
-            let damaged = self.feeds.get(&position).map_or(0, FeedExport::damaged);
+            let damaged = self.feeds.get(&position).map_or(0, BacklogExport::damaged);
             if damaged > 0 {
                 let client_id = &*held.guard.client_id;
                 tracing::error!(

@@ -17,7 +17,7 @@ use dunlin_time::WallTime;
 use tokio::task::spawn_local;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::feeds;
+use super::backlogs;
 use super::flush::Flusher;
 use super::settling::{assign, forget_copies};
 use super::stream::{MoveError, MoveStream, STEP_TIMEOUT};
@@ -339,7 +339,7 @@ impl Batch<'_> {
             let session = copy.arriving.session();
             if is_feed_client_id(&session.client_id) {
                 let has_room = || self.target.has_room();
-                feeds::fetch(router, (*position, session), &mut self.source, has_room).await?;
+                backlogs::fetch(router, (*position, session), &mut self.source, has_room).await?;
             } else if copy.has_queue {
                 copy.arriving.merge().await;
             } else {

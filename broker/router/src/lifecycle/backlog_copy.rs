@@ -24,7 +24,7 @@ const PART_BYTES: usize = 4 << 20;
 const READ_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Successive messages of a queue or stream.
-pub struct FeedPart {
+pub struct BacklogPart {
     /// The messages, oldest first.
     pub deliveries: Vec<Delivery>,
     /// Offset that the oldest message of the whole copy must get, based on the parts that were read so far.
@@ -34,7 +34,7 @@ pub struct FeedPart {
 }
 
 /// Reads the messages that a session had at one moment, without removing them.
-pub struct FeedExport {
+pub struct BacklogExport {
     router: Arc<Router>,
     unread: QueueSnapshot,
     /// Number of the newest message, plus one.
@@ -47,20 +47,20 @@ pub struct FeedExport {
 }
 
 /// Writer that adds the parts of a queue or stream to its copy on this node.
-pub struct FeedImport {
+pub struct BacklogImport {
     router: Arc<Router>,
     session: Arc<Session>,
     /// Provenance of the messages that the copy has got from their publishers, and that the original may have too.
     collected: HashSet<Box<[u8]>>,
 }
 
-impl FeedExport {
+impl BacklogExport {
     /// Takes the current messages of a session without consumers. Commit the store before reading them.
     pub async fn new(router: &Arc<Router>, session: &Arc<Session>) -> Self {
         loop {
             if let Some(unread) = router.store.snapshot_queue(session.id) {
                 let end = unread.first_offset + unread.parts.iter().map(message_count).sum::<u64>();
-                return FeedExport {
+                return BacklogExport {
                     end,
                     unread_end: end,
                     has_gaps: router.record_format().has_gaps(),
@@ -83,7 +83,7 @@ impl FeedExport {
     ///
     /// # Errors
     /// The disk has failed.
-    pub async fn previous(&mut self) -> io::Result<Option<FeedPart>> {
+    pub async fn previous(&mut self) -> io::Result<Option<BacklogPart>> {
         if self.unread.parts.is_empty() {
             return Ok(None);
         }
@@ -118,7 +118,7 @@ impl FeedExport {
             first_offset = self.end;
             damaged.clear();
         }
-        Ok(Some(FeedPart {
+        Ok(Some(BacklogPart {
             deliveries,
             first_offset,
             damaged,
@@ -138,13 +138,13 @@ impl FeedExport {
     }
 }
 
-impl FeedImport {
-    /// Begins to fill a copy. Call it when no message of the [`FeedExport`] can arrive from its publisher any more.
+impl BacklogImport {
+    /// Begins to fill a copy. Call it when no message of the [`BacklogExport`] can arrive from its publisher any more.
     ///
     /// # Errors
     /// The messages of the copy cannot be read.
     pub async fn new(router: &Arc<Router>, session: &Arc<Session>) -> io::Result<Self> {
-        let mut own = FeedExport::new(router, session).await;
+        let mut own = BacklogExport::new(router, session).await;
         let mut collected = HashSet::new();
         router.commit_now(router.last_recorded()).await;
         while let Some(part) = own.previous().await? {
@@ -154,7 +154,7 @@ impl FeedImport {
                 .map(|delivery| delivery.message.provenance());
             collected.extend(ids.filter(|id| !id.is_empty()).map(Box::from));
         }
-        Ok(FeedImport {
+        Ok(BacklogImport {
             router: router.clone(),
             session: session.clone(),
             collected,
@@ -165,7 +165,7 @@ impl FeedImport {
     ///
     /// # Errors
     /// The disk budget is used up, or the gaps can't be recorded.
-    pub fn prepend(&self, mut part: FeedPart) -> io::Result<()> {
+    pub fn prepend(&self, mut part: BacklogPart) -> io::Result<()> {
         let router = &self.router;
         let session = &self.session;
         if router

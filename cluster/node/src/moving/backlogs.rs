@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_meta::DecodeError;
-use dunlin_router::{FeedExport, FeedImport, FeedPart, MovedEntry, Router, Session};
+use dunlin_router::{BacklogExport, BacklogImport, BacklogPart, MovedEntry, Router, Session};
 use tokio::time::timeout;
 
 use super::stream::{MoveError, MoveStream};
@@ -19,7 +19,7 @@ const MAX_OFFSET: u64 = u64::MAX / 2;
 /// Answers a [`MoveFrame::Fetch`], except for its `Done`.
 pub(super) async fn send_part(
     router: &Router,
-    export: &mut FeedExport,
+    export: &mut BacklogExport,
     stream: &mut MoveStream,
 ) -> Result<(), MoveError> {
     let Some(part) = timeout(PART_TIMEOUT, export.previous()).await?? else {
@@ -47,7 +47,7 @@ pub(super) async fn fetch(
     source: &mut MoveStream,
     has_room: impl Fn() -> bool,
 ) -> Result<(), MoveError> {
-    let import = timeout(PART_TIMEOUT, FeedImport::new(router, copy)).await??;
+    let import = timeout(PART_TIMEOUT, BacklogImport::new(router, copy)).await??;
     while has_room() {
         source.send(MoveFrame::Fetch { session: position }).await?;
         let mut frame = source.receive(PART_TIMEOUT).await?;
@@ -67,7 +67,7 @@ pub(super) async fn fetch(
         check_offsets(first_offset, &damaged)?;
         source.expect(MoveFrame::Done {}, PART_TIMEOUT).await?;
         let deliveries = entries.iter().filter_map(MovedEntry::delivery).cloned();
-        import.prepend(FeedPart {
+        import.prepend(BacklogPart {
             deliveries: deliveries.collect(),
             first_offset,
             damaged,
