@@ -161,6 +161,7 @@ impl Reservation {
 
     /// Admits the packet if it is its turn and it fits. Otherwise, `waker` is woken when that may have changed.
     ///
+    /// # Errors
     /// The packet still doesn't fit after `MAX_IDLE_MEASUREMENTS` measurements.
     pub fn poll(&mut self, waker: &Waker) -> Result<(), MemoryRefusal> {
         let Some(ticket) = self.ticket else {
@@ -175,7 +176,8 @@ impl Reservation {
             state.wake_all();
         } else if let Some(waiter) = state.waiting.get_mut(&ticket) {
             let is_overdue = waiter.idle_measurements >= MAX_IDLE_MEASUREMENTS;
-            if is_overdue && next != Some(ticket) && state.refusal_pause == 0 {
+            let is_limited = state.last.is_some();
+            if is_overdue && is_limited && next != Some(ticket) && state.refusal_pause == 0 {
                 state.refusal_pause = REFUSAL_PAUSE;
                 return Err(MemoryRefusal::InUse);
             }
@@ -295,6 +297,20 @@ mod tests {
         for _ in 0..3 {
             assert!(is_admitted(&mut packets.reserve(5000, false).unwrap()));
         }
+    }
+
+    #[test]
+    fn no_overdue_packet_is_refused_after_the_limit_is_removed() {
+        let packets = with_use(800);
+        let [mut first, mut second] =
+            [100, 100].map(|bytes| packets.reserve(bytes, false).unwrap());
+        for _ in 0..MAX_IDLE_MEASUREMENTS {
+            measure(&packets, 800, false);
+        }
+        packets.remove_limit();
+        assert!(!is_admitted(&mut second));
+        assert!(is_admitted(&mut first));
+        assert!(is_admitted(&mut second));
     }
 
     #[test]
