@@ -1,7 +1,9 @@
 //! Messages in the queue of a session.
 
+use std::num::NonZeroU32;
+
 use dunlin_codec::{PacketId, Qos};
-use dunlin_session::{Delivery, Identifiers, MessageId};
+use dunlin_session::{Delivery, Identifiers, Message, MessageId};
 
 /// A message in the queue of a session.
 #[derive(Clone, Debug)]
@@ -41,6 +43,21 @@ impl QueueEntry {
             qos: delivery.qos,
             retain: delivery.retain,
             shared: delivery.group.is_some(),
+        }
+    }
+
+    /// Returns the delivery of this entry's message. It is marked as unchecked, because the access rules may have changed
+    /// since the message was queued.
+    pub fn to_delivery(&self, message: Message) -> Delivery {
+        Delivery {
+            message,
+            identifiers: self.identifiers.clone(),
+            // Placeholder for the shared subscription, which the router fills in.
+            group: self.shared.then_some(NonZeroU32::MAX),
+            qos: self.qos,
+            retain: self.retain,
+            unchecked: true,
+            stored: true,
         }
     }
 

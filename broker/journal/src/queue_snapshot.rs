@@ -1,6 +1,6 @@
 //! List of the places where the messages of a session are, for a copy that reads them part by part.
 
-use dunlin_session::{Message, SessionId};
+use dunlin_session::{Delivery, SessionId};
 
 use crate::backlog_files::FilePin;
 use crate::{Page, PageList, QueueEntry, StoreState};
@@ -12,6 +12,8 @@ pub struct QueueSnapshot {
     pub first_offset: u64,
     /// The messages, oldest first.
     pub parts: Vec<QueuePart>,
+    /// Index of the first part that belongs to the backlog.
+    pub backlog_start: usize,
     _pin: FilePin,
 }
 
@@ -19,7 +21,7 @@ pub struct QueueSnapshot {
 #[derive(Debug)]
 pub enum QueuePart {
     /// A message in memory, or `None` if it is damaged.
-    Memory(Option<Message>),
+    Memory(Option<Delivery>),
     Page(Page),
 }
 
@@ -39,7 +41,8 @@ impl PinnedQueue {
     pub fn of(state: &mut StoreState, session: SessionId) -> Option<Self> {
         let record = state.sessions.get(&session)?;
         let in_memory = |entry: &QueueEntry| {
-            QueuePart::Memory(entry.message.and_then(|id| state.message(id)).cloned())
+            let message = entry.message.and_then(|id| state.message(id));
+            QueuePart::Memory(message.map(|message| entry.to_delivery(message.clone())))
         };
         let offsets = record
             .progress
@@ -64,11 +67,13 @@ impl PinnedQueue {
         self.pin
             .narrow(pages.clone().map(|page| page.file).collect());
         let mut parts = self.queue;
+        let backlog_start = parts.len();
         parts.extend(pages.cloned().map(QueuePart::Page));
         parts.extend(self.tail);
         QueueSnapshot {
             first_offset: self.first_offset,
             parts,
+            backlog_start,
             _pin: self.pin,
         }
     }

@@ -127,6 +127,7 @@ pub use sessions::control::{ANY_CONNECTION, Control};
 pub use sessions::detached::DetachedSession;
 pub use sessions::disconnects::DisconnectRecord;
 pub use sessions::mount_points::MountPoints;
+pub use sessions::moving::BacklogTransfer;
 pub use sessions::queue::{PushOutcome, TakeOutcome};
 pub use sessions::session::{
     BRIDGE_CLIENT_ID_PREFIX, DEAD_LETTERS_CLIENT_ID_PREFIX, NODE_CLIENT_ID_PREFIX,

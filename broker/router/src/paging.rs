@@ -9,7 +9,7 @@ use dunlin_session::Delivery;
 
 use crate::admission::Shortage;
 use crate::memory::MemoryPressure;
-use crate::orphaned_backlogs::{OrphanedBacklog, matching_group};
+use crate::orphaned_backlogs::{OrphanedBacklog, is_for_groups, matching_group};
 use crate::publish::dispatch::Dispatch;
 use crate::queues::backlogs::{Erasure, QueueMemory};
 use crate::queues::capacity::Capacity;
@@ -241,6 +241,10 @@ impl Paging {
         removal: Change<'static>,
     ) {
         let groups = self.current_groups(backlog);
+        if backlog.is_copy {
+            // The other messages aren't lost, so they must not be counted as dropped.
+            deliveries.retain(|delivery| is_for_groups(delivery, &groups));
+        }
         set_groups(&mut deliveries, &groups);
         let dispatch = self
             .dispatch

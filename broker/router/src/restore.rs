@@ -13,6 +13,7 @@ use crate::sessions::client_info::ClientInfo;
 use crate::sessions::detached::DetachedSession;
 use crate::sessions::directory::{DirectoryEntry, SessionOwner};
 use crate::sessions::memory_limit::filter_bytes;
+use crate::sessions::moving::BacklogTransfer;
 use crate::sessions::session::Session;
 use crate::sessions::table::SessionTable;
 use crate::subscriptions::subscribe::Subscriptions;
@@ -45,17 +46,22 @@ pub struct RestoredSession {
 
 impl RestoredSession {
     /// Adds the session with its subscriptions to the tables of this node. `worker` is the worker thread that receives
-    /// messages for the session until its client connects.
+    /// messages for the session until its client connects. `transfer` is set if the session is moving to this node.
     pub(crate) fn insert_into(
         self,
         sessions: &SessionTable,
         subscriptions: &Subscriptions,
         worker: u16,
+        transfer: Option<BacklogTransfer>,
         now: Now,
         counters: &WorkerCounters,
     ) {
         let session = Arc::new(Session::new(self.id, self.client_id, worker, true));
         session.charge_to(&sessions.tenants);
+        if transfer.is_some() {
+            // This must precede the subscriptions, because it decides where the first message goes.
+            session.set_moving(transfer);
+        }
         if let Some(identity) = self.identity {
             session.set_client_info(ClientInfo {
                 user: identity.user.as_deref().map(Into::into),

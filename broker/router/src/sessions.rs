@@ -15,6 +15,7 @@ pub mod inbox;
 pub mod leftovers;
 pub mod memory_limit;
 pub mod mount_points;
+pub mod moving;
 pub mod owner;
 pub mod page;
 pub mod queue;

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use dunlin_journal::{
     Amount, Arrivals, Change, EncodedDeliveries, Excerpt, FormatVersion, History, HistoryPart,
-    Page, PinnedQueue, Progress, QueueEntry, QueueSnapshot, QueuedDelivery, SessionRecord,
-    StreamName,
+    Page, PageEntry, PinnedQueue, Progress, QueueEntry, QueueSnapshot, QueuedDelivery,
+    SessionRecord, StreamName,
 };
 use dunlin_log::{
     CommitError, CommitStage, Disk, Log, LogStats, OpenError, Options, Position, RecoveryProgress,
@@ -19,7 +19,7 @@ use dunlin_log::{
 use dunlin_metrics::HistogramSnapshot;
 use dunlin_router::ports::{Commit, Durability, Store, StoreError, Urgency};
 use dunlin_router::{Downtime, Session};
-use dunlin_session::{Delivery, Message, Provenance, SessionId};
+use dunlin_session::{Delivery, Provenance, SessionId};
 use dunlin_time::ClockReading;
 use parking_lot::Mutex;
 
@@ -28,6 +28,7 @@ use crate::damage::Damage;
 use crate::history::MAX_EXCERPT_BYTES;
 use crate::journal::{Journal, SharedJournal};
 use crate::page_cache::PageCache;
+use crate::page_reader::PageReader;
 use crate::pager_signal::PagerSignal;
 use crate::pin::{Pins, SegmentPin};
 use crate::preload::Preload;
@@ -394,9 +395,17 @@ impl Store for DiskStore {
         Some(pinned.map(PinnedQueue::into_snapshot).unwrap_or_default())
     }
 
-    fn read_page(&self, page: &Page) -> io::Result<Option<Vec<Option<Message>>>> {
+    fn read_page(&self, page: &Page) -> io::Result<Option<Vec<Option<Delivery>>>> {
         // The caller's `QueueSnapshot` prevents the removal of the file, so a missing message means damage.
-        history::read_page(&self.damage, page, || true)
+        let entries = PageReader::default().read_or_repair(&self.damage, page, || true)?;
+        let delivery = |paged: PageEntry| paged.entry.to_delivery(paged.message);
+        Ok(entries
+            .map(|entries| Vec::from_iter(entries.into_iter().map(|entry| entry.map(delivery)))))
+    }
+
+    fn free_backlog_bytes(&self) -> u64 {
+        let space = self.backlog_space();
+        space.full_at().saturating_sub(space.used)
     }
 
     fn prepend(&self, session: SessionId, deliveries: Vec<Delivery>) -> Amount {

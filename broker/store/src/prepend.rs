@@ -1,4 +1,4 @@
-//! Writes messages in front of a backlog, for a queue or stream that moves here or frees memory.
+//! Writes messages in front of a backlog, for a session that moves here, or a declared queue that frees memory.
 
 use dunlin_codec::Qos;
 use dunlin_journal::{

@@ -4,7 +4,6 @@
 mod tests;
 
 use std::collections::HashSet;
-use std::num::NonZeroU32;
 use std::sync::mpsc::{SyncSender, sync_channel};
 
 use dunlin_journal::{
@@ -14,7 +13,7 @@ use dunlin_journal::{
 use dunlin_metrics::{Counter, WorkerCounters};
 use dunlin_router::ports::{Store, Urgency};
 use dunlin_router::{RestoredSession, Router, is_feed_client_id};
-use dunlin_session::{Delivery, Message, SessionId, SessionState};
+use dunlin_session::{Delivery, SessionId, SessionState};
 use dunlin_time::{ClockReading, Now, WallTime};
 use dunlin_topic::SubscriptionBuf;
 
@@ -250,19 +249,5 @@ const MISSING_MESSAGE: &str = "a verified store lacks a message that is queued o
 fn delivery(state: &StoreState, entry: &QueueEntry) -> Option<Delivery> {
     let message = state.message(entry.message?);
     debug_assert!(message.is_some(), "{MISSING_MESSAGE}");
-    Some(stored_delivery(message?.clone(), entry))
-}
-
-/// Returns the delivery for a queue entry. The access rules may have changed since the message was queued.
-pub(crate) fn stored_delivery(message: Message, entry: &QueueEntry) -> Delivery {
-    Delivery {
-        message,
-        identifiers: entry.identifiers.clone(),
-        // Placeholder for the shared subscription, which the router fills in.
-        group: entry.shared.then_some(NonZeroU32::MAX),
-        qos: entry.qos,
-        retain: entry.retain,
-        unchecked: true,
-        stored: true,
-    }
+    Some(entry.to_delivery(message?.clone()))
 }

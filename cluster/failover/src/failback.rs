@@ -76,6 +76,7 @@ pub(crate) async fn can_fail_back(view: &ClusterView, router: &Router) -> bool {
             if state
                 .sessions()
                 .any(|(_, session)| session.store == member.store)
+                || router.has_orphaned_backlogs()
                 || router.has_messages_for(ORIGINALS_QUEUE)
             {
                 return false;

@@ -19,8 +19,8 @@
 //! lists the copies, so that a store deletes them after a crash.
 //!
 //! `planning.rs` decides which sessions move, `target.rs` and `source.rs` are the two sides, and `flush.rs` is the step
-//! that all nodes perform. Declared queues and streams can be larger than memory, so they are not merged. Instead,
-//! `backlogs.rs` transfers them in parts.
+//! that all nodes perform. Backlogs can be larger than memory, so `backlogs.rs` transfers them by pages, after the
+//! queues. `transfer.rs` decides which ones are loaded instead.
 
 mod backlogs;
 mod flush;
@@ -30,3 +30,4 @@ mod settling;
 mod source;
 mod stream;
 mod target;
+mod transfer;

@@ -219,6 +219,11 @@ impl Node {
         up.map(|link| (link.node, link.store)).collect()
     }
 
+    /// Returns the cluster version that this node has applied.
+    pub(crate) fn cluster_version(&self) -> u16 {
+        self.routing.version()
+    }
+
     /// Sends a frame on the channel for messages to all nodes that are up, if the cluster has version 4. It may be lost.
     pub(crate) fn broadcast_if_version_4(&self, frame: &[u8]) {
         if self.routing.is_version_4() {

@@ -24,6 +24,7 @@ use crate::restore::{RestoredSession, find_group};
 use crate::router::Router;
 use crate::sessions::detached::DetachedSession;
 use crate::sessions::memory_limit::{filter_bytes, will_bytes};
+use crate::sessions::moving::BacklogTransfer;
 use crate::sessions::session::Session;
 
 /// Maximum distance between two serial numbers that are assumed to come from the same thread. Only such numbers show the
@@ -46,7 +47,11 @@ pub struct ArrivingSession {
 impl ArrivingSession {
     /// Creates the copy and announces its subscriptions. Returns `None` if the client has a session on this node, or if a
     /// limit is reached. No connection of the client may attach during this call.
-    pub fn new(record: SessionRecord, dispatch: &Dispatch) -> Option<Self> {
+    pub fn new(
+        record: SessionRecord,
+        transfer: BacklogTransfer,
+        dispatch: &Dispatch,
+    ) -> Option<Self> {
         let router = dispatch.router().clone();
         let parse =
             |(filter, state): &(Box<str>, _)| Some((SubscriptionBuf::new(&**filter).ok()?, *state));
@@ -82,10 +87,9 @@ impl ArrivingSession {
             queue: Vec::new(),
             state: SessionState::default(),
         };
-        router.restore(restored, now, dispatch.counters());
+        router.insert_session(restored, Some(transfer), now, dispatch.counters());
         dispatch.counters().add(Counter::SessionsCreated, 1);
         let (session, _) = router.sessions.hold(&record.client_id)?;
-        session.set_moving(true);
         router
             .sessions
             .memory
@@ -122,12 +126,6 @@ impl ArrivingSession {
         &self.session
     }
 
-    /// Returns whether the session is a member of a shared subscription.
-    pub fn has_shared_subscriptions(&self) -> bool {
-        let mut filters = self.filters.iter();
-        filters.any(|(filter, _)| filter.as_subscription().share.is_some())
-    }
-
     /// Stores the next entries of the original's queue. Their messages must not be in the store yet.
     pub fn import(&mut self, entries: Vec<MovedEntry>) {
         let stored = entries
@@ -150,11 +148,10 @@ impl ArrivingSession {
         self.imported.extend(entries);
     }
 
-    /// Removes the collected messages that the original session has too, and stores the imported messages in front of the
-    /// remaining ones. Call it when no imported message can arrive again. After a commit, the copy can replace the
-    /// original.
+    /// Removes the collected messages in memory that the original session has too, and stores the imported messages in
+    /// front of the remaining ones. Call it when no imported message can arrive again. The copy can replace the original
+    /// once this change and any [imported backlog](crate::BacklogImport) are committed.
     pub async fn merge(&self) {
-        self.router.load_backlog(&self.session).await;
         self.router.queues.deliver_to(self.session.worker());
         let imported = self.imported.iter().filter_map(MovedEntry::delivery);
         let ids: HashSet<_> = imported.clone().filter_map(identity_of).collect();
@@ -222,7 +219,7 @@ impl ArrivingSession {
         }
         self.state = self.record.state(sent);
         self.session.put_back(pending.into_iter());
-        self.session.set_moving(false);
+        self.session.set_moving(None);
     }
 
     /// Lets connections attach to the session. If the client was connected to the original session, the copy waits for
@@ -312,7 +309,7 @@ impl ArrivingSession {
 /// Returns the provenance, which identifies a message in the queues of both the original and the copy. Returns `None` for
 /// a message that can be in only one of them: it belongs to a shared subscription, or has no provenance and so stays on
 /// its node.
-fn identity_of(delivery: &Delivery) -> Option<&[u8]> {
+pub(super) fn identity_of(delivery: &Delivery) -> Option<&[u8]> {
     let provenance = delivery.message.provenance();
     (delivery.group.is_none() && !provenance.is_empty()).then_some(provenance)
 }

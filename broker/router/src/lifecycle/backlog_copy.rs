@@ -1,4 +1,4 @@
-//! Copies the messages of a declared queue or stream to another node, part by part, so that its size doesn't matter.
+//! Copies the backlog of a session, declared queue or stream to another node, part by part, so that its size doesn't matter.
 //!
 //! From its creation, the copy collects new messages in its backlog. The parts are therefore sent from newest to oldest,
 //! and each part is written in front of the messages that the copy already has.
@@ -10,12 +10,14 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dunlin_journal::{Change, Page, ProgressChange, QueuePart, QueueSnapshot};
-use dunlin_session::{Delivery, Message};
+use dunlin_session::Delivery;
 
-use crate::feed_session::delivery;
+use super::arrival::identity_of;
+use crate::orphaned_backlogs::is_for_groups;
 use crate::ports::Urgency;
 use crate::router::Router;
 use crate::sessions::session::Session;
+use crate::subscriptions::groups::Group;
 
 /// Size at which a part is complete. Each becomes one file.
 const PART_BYTES: usize = 4 << 20;
@@ -23,7 +25,7 @@ const PART_BYTES: usize = 4 << 20;
 /// Interval between attempts to read a file that is being written or repaired.
 const READ_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Successive messages of a queue or stream.
+/// Successive messages of a backlog.
 pub struct BacklogPart {
     /// The messages, oldest first.
     pub deliveries: Vec<Delivery>,
@@ -33,7 +35,7 @@ pub struct BacklogPart {
     pub damaged: Vec<u64>,
 }
 
-/// Reads the messages that a session had at one moment, without removing them.
+/// Reads the messages that a backlog had at one moment, without removing them.
 pub struct BacklogExport {
     router: Arc<Router>,
     unread: QueueSnapshot,
@@ -43,10 +45,12 @@ pub struct BacklogExport {
     unread_end: u64,
     /// Whether all nodes can record gaps.
     has_gaps: bool,
+    /// Shared subscriptions whose messages are left out.
+    skipped_groups: Vec<Arc<Group>>,
     damaged: u64,
 }
 
-/// Writer that adds the parts of a queue or stream to its copy on this node.
+/// Writer that adds the parts of a backlog to the copy of its session on this node.
 pub struct BacklogImport {
     router: Arc<Router>,
     session: Arc<Session>,
@@ -55,22 +59,34 @@ pub struct BacklogImport {
 }
 
 impl BacklogExport {
-    /// Takes the current messages of a session without consumers. Commit the store before reading them.
+    /// Takes the current backlog of a session without a reader. For a declared queue or stream, this includes its messages
+    /// in memory. Commit the store before reading the messages.
     pub async fn new(router: &Arc<Router>, session: &Arc<Session>) -> Self {
-        loop {
-            if let Some(unread) = router.store.snapshot_queue(session.id) {
-                let end = unread.first_offset + unread.parts.iter().map(message_count).sum::<u64>();
-                return BacklogExport {
-                    end,
-                    unread_end: end,
-                    has_gaps: router.record_format().has_gaps(),
-                    router: router.clone(),
-                    unread,
-                    damaged: 0,
-                };
+        let mut unread = loop {
+            if let Some(snapshot) = router.store.snapshot_queue(session.id) {
+                break snapshot;
             }
             tokio::time::sleep(Duration::from_millis(1)).await;
+        };
+        if !session.owner().is_feed() {
+            unread.parts.drain(..unread.backlog_start);
         }
+        let end = unread.first_offset + unread.parts.iter().map(message_count).sum::<u64>();
+        BacklogExport {
+            router: router.clone(),
+            unread,
+            end,
+            unread_end: end,
+            has_gaps: router.record_format().has_gaps(),
+            skipped_groups: Vec::new(),
+            damaged: 0,
+        }
+    }
+
+    /// Leaves out the messages of these shared subscriptions.
+    pub(super) fn without_groups(mut self, groups: Vec<Arc<Group>>) -> Self {
+        self.skipped_groups = groups;
+        self
     }
 
     /// Returns the number of messages that were left out because they are damaged.
@@ -91,18 +107,21 @@ impl BacklogExport {
         let mut bytes = 0;
         let mut damaged = Vec::new();
         while let Some(part) = self.unread.parts.pop_if(|_| bytes < PART_BYTES) {
-            let messages = match part {
-                QueuePart::Memory(message) => vec![message],
+            let content = match part {
+                QueuePart::Memory(delivery) => vec![delivery],
                 QueuePart::Page(page) => self.read(page).await?,
             };
-            for message in messages.into_iter().rev() {
+            for delivery in content.into_iter().rev() {
                 self.unread_end -= 1;
-                let Some(message) = message else {
+                let Some(delivery) = delivery else {
                     damaged.push(self.unread_end);
                     continue;
                 };
-                bytes += message.memory_bytes();
-                deliveries.push(delivery(message, true));
+                // Skipped messages count too, which limits the time for one part.
+                bytes += delivery.memory_bytes();
+                if !is_for_groups(&delivery, &self.skipped_groups) {
+                    deliveries.push(delivery);
+                }
             }
         }
         deliveries.reverse();
@@ -125,7 +144,7 @@ impl BacklogExport {
         }))
     }
 
-    async fn read(&self, page: Page) -> io::Result<Vec<Option<Message>>> {
+    async fn read(&self, page: Page) -> io::Result<Vec<Option<Delivery>>> {
         loop {
             let store = self.router.store.clone();
             let page = page.clone();
@@ -148,11 +167,8 @@ impl BacklogImport {
         let mut collected = HashSet::new();
         router.commit_now(router.last_recorded()).await;
         while let Some(part) = own.previous().await? {
-            let ids = part
-                .deliveries
-                .iter()
-                .map(|delivery| delivery.message.provenance());
-            collected.extend(ids.filter(|id| !id.is_empty()).map(Box::from));
+            let ids = part.deliveries.iter().filter_map(identity_of);
+            collected.extend(ids.map(Box::from));
         }
         Ok(BacklogImport {
             router: router.clone(),
@@ -180,8 +196,9 @@ impl BacklogImport {
         self.add_gaps(&part.damaged)?;
         // Messages that the copy has already collected are left out. No reader has seen them, so it doesn't matter if
         // their offsets change.
+        let is_collected = |id: &[u8]| self.collected.contains(id);
         part.deliveries
-            .retain(|delivery| !self.collected.contains(delivery.message.provenance()));
+            .retain(|delivery| !identity_of(delivery).is_some_and(is_collected));
         if !part.deliveries.is_empty() {
             session.restore_deferred(router.store.prepend(session.id, part.deliveries));
         }

@@ -5,15 +5,19 @@
 use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use dunlin_codec::PacketId;
 use dunlin_journal::SessionRecord;
 use dunlin_session::{Delivery, MessageId, Outbound};
 use dunlin_topic::SubscriptionBuf;
 
+use super::backlog_copy::BacklogExport;
+use crate::orphaned_backlogs::OrphanGuard;
 use crate::publish::dispatch::Dispatch;
 use crate::router::Router;
 use crate::sessions::detached::DetachedSession;
+use crate::sessions::moving::BacklogTransfer;
 use crate::sessions::session::Session;
 use crate::subscriptions::groups::Group;
 use crate::subscriptions::subscriber::SessionTarget;
@@ -53,6 +57,9 @@ pub struct DepartingSession {
     /// writes.
     detached: Option<Box<DetachedSession>>,
     inflight: Outbound,
+    transfer: BacklogTransfer,
+    /// Keeps the store of a removed node in use until the session's backlog has become an orphaned backlog.
+    _orphan_guard: OrphanGuard,
     /// Shared subscriptions that the session has left for the time of the move.
     left_groups: Vec<(SubscriptionBuf, Arc<Group>, SessionTarget)>,
     /// Provenance of the messages of shared subscriptions that the copy has got.
@@ -63,7 +70,11 @@ pub struct DepartingSession {
 
 impl DepartingSession {
     /// Holds the session of an offline client. Returns `None` if there is no such session in the store.
-    pub fn offline(router: &Arc<Router>, client_id: &str) -> Option<Self> {
+    pub fn offline(
+        router: &Arc<Router>,
+        client_id: &str,
+        transfer: BacklogTransfer,
+    ) -> Option<Self> {
         // A session can't move while its published will waits in the store for confirmation by other nodes, because the
         // will would be published again.
         let is_movable = |session: &Arc<Session>| {
@@ -71,19 +82,27 @@ impl DepartingSession {
         };
         router.session(client_id).filter(is_movable)?;
         let (session, detached) = router.sessions.hold(client_id)?;
-        let mut departing = Self::parked(router, session, detached.state.outbound.clone());
+        let inflight = detached.state.outbound.clone();
+        let mut departing = Self::parked(router, session, inflight, transfer);
         departing.detached = Some(detached);
         Some(departing)
     }
 
     /// Holds a session whose connection neither reads nor writes until the move has ended.
-    pub fn parked(router: &Arc<Router>, session: Arc<Session>, inflight: Outbound) -> Self {
-        session.set_moving(true);
+    pub fn parked(
+        router: &Arc<Router>,
+        session: Arc<Session>,
+        inflight: Outbound,
+        transfer: BacklogTransfer,
+    ) -> Self {
+        session.set_moving(Some(transfer));
         DepartingSession {
             router: router.clone(),
             session,
             detached: None,
             inflight,
+            transfer,
+            _orphan_guard: router.orphaned_backlogs.guard(),
             left_groups: Vec::new(),
             exported_shared: HashSet::new(),
             unmarked: HashMap::new(),
@@ -93,6 +112,11 @@ impl DepartingSession {
     /// Returns the session.
     pub fn session(&self) -> &Arc<Session> {
         &self.session
+    }
+
+    /// Returns how the session's backlog gets to the other node.
+    pub fn transfer(&self) -> BacklogTransfer {
+        self.transfer
     }
 
     /// Returns the state of the session without its queue, or `None` if the session isn't stored.
@@ -142,14 +166,28 @@ impl DepartingSession {
         }
     }
 
-    /// Waits until the session's backlog is in memory. If this is cancelled, the loaded messages stay there.
-    pub async fn load_backlog(&self) {
-        self.router.load_backlog(&self.session).await;
+    /// Waits until the store has loaded the backlog or, for a transfer by pages, has stopped loading it. If the move is
+    /// cancelled, the loaded messages stay in memory.
+    pub async fn prepare_export(&self) {
+        while !self.session.is_ready_for_export() {
+            self.router.read_ahead(&self.session);
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
     }
 
-    /// Returns the inflight and queued messages, oldest first. Commit the store before the copy may replace the session.
+    /// Returns a reader for the current backlog of a session that moves by pages. The reader leaves out the messages of
+    /// the session's shared subscriptions, because their marks in files can't be cleared: if both nodes had these
+    /// messages, the node that deletes its session would pass them on to other members a second time. Instead, they are
+    /// passed on once, after the move.
+    pub async fn export_backlog(&self) -> BacklogExport {
+        let left = self.left_groups.iter().map(|(_, group, _)| group.clone());
+        let export = BacklogExport::new(&self.router, &self.session).await;
+        export.without_groups(left.collect())
+    }
+
+    /// Returns the inflight messages and the queued ones in memory, oldest first. Call
+    /// [`prepare_export`](Self::prepare_export) before, and commit the store before the copy may replace the session.
     pub async fn export(&mut self) -> Vec<MovedEntry> {
-        self.load_backlog().await;
         self.router.queues.deliver_to(self.session.worker());
         let sent = self
             .inflight
@@ -181,7 +219,11 @@ impl DepartingSession {
     }
 
     /// Deletes the session, because the copy has replaced it.
-    pub fn complete(self, dispatch: &mut Dispatch) {
+    pub fn complete(mut self, dispatch: &mut Dispatch) {
+        if self.transfer == BacklogTransfer::ByPages {
+            // The backlog is only passed on to the shared subscriptions that the session is a member of when it ends.
+            self.rejoin_groups();
+        }
         self.session
             .take_matching(|delivery| self.exported_shared.contains(delivery.message.provenance()));
         dispatch.end_copy(&self.session);
@@ -190,7 +232,7 @@ impl DepartingSession {
 
     /// Continues the session on this node. A parked connection may continue afterwards.
     pub async fn cancel(mut self, dispatch: &RefCell<Dispatch>) {
-        self.session.set_moving(false);
+        self.session.set_moving(None);
         self.rejoin_groups();
         let router = &self.router;
         let unmarked = &mut self.unmarked;

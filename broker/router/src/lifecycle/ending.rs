@@ -204,6 +204,8 @@ impl Dispatch {
                 session,
                 ended_at,
                 groups,
+                is_copy,
+                _guard: router.orphaned_backlogs.guard(),
             });
             router.store.load_requested();
         }

@@ -8,7 +8,7 @@ use dunlin_journal::{
     Amount, Arrivals, Change, EncodedDeliveries, Excerpt, FormatVersion, Page, Progress,
     QueueEntry, QueueSnapshot, QueuedDelivery, SessionRecord, StreamName,
 };
-use dunlin_session::{Delivery, Message, SessionId};
+use dunlin_session::{Delivery, SessionId};
 
 /// Durable storage of sessions and messages, on disk or replicated to another node.
 ///
@@ -113,14 +113,19 @@ pub trait Store: Send + Sync + 'static {
     ///
     /// # Errors
     /// The disk has failed.
-    fn read_page(&self, _page: &Page) -> io::Result<Option<Vec<Option<Message>>>> {
+    fn read_page(&self, _page: &Page) -> io::Result<Option<Vec<Option<Delivery>>>> {
         Ok(None)
     }
 
-    /// Writes one or more messages in front of a session's backlog, and returns their size. All messages of the session
-    /// must be in its backlog, and it must have no reader.
+    /// Writes one or more messages in front of a session's backlog, and returns their size. No message may have been
+    /// loaded from the backlog, and the session must have no reader.
     fn prepend(&self, _session: SessionId, _deliveries: Vec<Delivery>) -> Amount {
         Amount::default()
+    }
+
+    /// Returns the bytes by which backlogs can grow before the disk budget is used up.
+    fn free_backlog_bytes(&self) -> u64 {
+        0
     }
 
     /// Changes the stored queue of a session and records the result. No other change comes in between. Returns `false`,

@@ -2,7 +2,6 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use dunlin_session::Provenance;
 
@@ -46,11 +45,19 @@ impl Router {
         }
     }
 
-    /// Waits until the whole queue of a moving session is in memory.
-    pub(crate) async fn load_backlog(&self, session: &Arc<Session>) {
-        while session.deferred().messages > 0 {
-            self.read_ahead(session);
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
+    /// Returns the bytes that the queue of a connected client may currently have in memory before it starts a backlog.
+    pub fn queue_memory_bytes(&self) -> usize {
+        self.queues.capacity.backlogs.memory().connected_bytes
+    }
+
+    /// Returns the bytes by which backlogs can grow before the disk budget is used up.
+    pub fn free_backlog_bytes(&self) -> u64 {
+        self.store.free_backlog_bytes()
+    }
+
+    /// Returns whether the backlog of a session that has ended or is leaving this node may still have messages for other
+    /// members of shared subscriptions.
+    pub fn has_orphaned_backlogs(&self) -> bool {
+        self.orphaned_backlogs.has_unfinished()
     }
 }

@@ -9,6 +9,7 @@ use dunlin_time::Now;
 use super::Router;
 use crate::restore::RestoredSession;
 use crate::sessions::disconnects::DisconnectRecord;
+use crate::sessions::moving::BacklogTransfer;
 use crate::sessions::session::{NODE_CLIENT_ID_PREFIX, Session};
 use crate::will_access::WillAccess;
 
@@ -59,11 +60,29 @@ impl Router {
 
     /// Restores a session. If it has expired, [`Router::run_due_timers`] ends it later.
     pub fn restore(&self, restored: RestoredSession, now: Now, counters: &WorkerCounters) {
+        self.insert_session(restored, None, now, counters);
+    }
+
+    /// Adds a stored session. `transfer` is set if the session is moving to this node.
+    pub(crate) fn insert_session(
+        &self,
+        restored: RestoredSession,
+        transfer: Option<BacklogTransfer>,
+        now: Now,
+        counters: &WorkerCounters,
+    ) {
         // Spreads the sessions over the workers until their clients connect.
         let worker = restored.id.number() % u64::from(self.settings.workers.max(1));
         let sessions = &self.sessions;
         let subscriptions = &self.subscriptions;
-        restored.insert_into(sessions, subscriptions, worker as u16, now, counters);
+        restored.insert_into(
+            sessions,
+            subscriptions,
+            worker as u16,
+            transfer,
+            now,
+            counters,
+        );
     }
 
     /// Completes the restore. Raises the memory limit of sessions if the restored ones exceed it.

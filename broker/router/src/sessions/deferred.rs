@@ -7,6 +7,7 @@
 use dunlin_journal::Amount;
 
 use super::inbox::{Deferred, Inbox};
+use super::moving::BacklogTransfer;
 use crate::queues::limits::clamp_bytes;
 
 impl Inbox {
@@ -54,12 +55,6 @@ impl Inbox {
         deferred.map_or(0, |deferred| deferred.purged)
     }
 
-    pub(super) fn is_moving(&self) -> bool {
-        self.cold_state
-            .as_ref()
-            .is_some_and(|state| state.is_moving)
-    }
-
     /// Returns whether a connected client or the balancer of a shared subscription takes messages from the queue.
     #[inline]
     pub(super) fn has_reader(&self) -> bool {
@@ -77,7 +72,12 @@ impl Inbox {
         // The first message stays in memory unless `max_bytes` is 0, so that a client that keeps up needs no backlog
         // for large messages.
         let is_long = self.bytes + bytes > max_bytes && (self.bytes > 0 || max_bytes == 0);
-        self.deferred().messages > 0 || is_long && !self.is_moving()
+        let starts_backlog = match self.transfer() {
+            None => is_long,
+            Some(BacklogTransfer::InMemory) => false,
+            Some(BacklogTransfer::ByPages) => true,
+        };
+        starts_backlog || self.deferred().messages > 0
     }
 
     /// Reserves space for messages in the backlog.
@@ -137,7 +137,7 @@ impl Inbox {
     }
 
     /// Returns whether the store must work on the backlog: the queue has a reader and fewer than `read_ahead_bytes`
-    /// precede the backlog, the session is moving, or messages are purged.
+    /// precede the backlog, a move needs the backlog in memory, or messages are purged.
     #[inline]
     pub(super) fn needs_load(&self, read_ahead_bytes: usize) -> bool {
         let deferred = self
@@ -146,7 +146,12 @@ impl Inbox {
             .and_then(|state| state.deferred.as_ref());
         deferred.is_some_and(|deferred| {
             let ahead = deferred.ahead_bytes.min(self.bytes);
-            self.is_moving() || deferred.purged > 0 || self.has_reader() && ahead < read_ahead_bytes
+            let needs_messages = match self.transfer() {
+                None => self.has_reader() && ahead < read_ahead_bytes,
+                Some(BacklogTransfer::InMemory) => true,
+                Some(BacklogTransfer::ByPages) => false,
+            };
+            needs_messages || deferred.purged > 0
         })
     }
 }

@@ -10,6 +10,7 @@ use dunlin_session::Delivery;
 use dunlin_time::Monotonic;
 
 use super::control::Control;
+use super::moving::BacklogTransfer;
 use super::traffic::TrafficMeter;
 use crate::queues::limits::QueueLimits;
 use crate::tenants::{TenantAccount, UsageCounter};
@@ -85,8 +86,8 @@ pub(super) struct ColdState {
     /// like that of a connected client.
     pub(super) is_awaiting_client: bool,
     pub(super) deferred: Option<Box<Deferred>>,
-    /// Whether the session is moving between nodes, so that it starts no backlog.
-    pub(super) is_moving: bool,
+    /// How the backlog is transferred. Set only while the session is moving between nodes.
+    pub(super) transfer: Option<BacklogTransfer>,
     /// Whether messages leave the queue although no client is connected: they go to other members of a shared
     /// subscription.
     pub(super) is_draining: bool,
@@ -312,7 +313,7 @@ impl Inbox {
                 && state.congestion.is_none()
                 && state.in_bursts == 0
                 && state.deferred.is_none()
-                && !state.is_moving
+                && state.transfer.is_none()
                 && !state.is_draining
                 && !state.is_awaiting_client
                 && state.refused_qos_0.is_none()

@@ -11,6 +11,7 @@ use parking_lot::MutexGuard;
 
 use super::access;
 use super::inbox::{FREE_BUFFER_BYTES, Inbox, Phase};
+use super::moving::BacklogTransfer;
 use super::session::{NO_EXPIRY, Session};
 use crate::queues::backlogs::QueueMemory;
 use crate::queues::limits::QueueLimits;
@@ -456,7 +457,9 @@ impl Session {
     /// the oldest messages must make room.
     pub(crate) fn begin_load_request(&self, read_ahead_bytes: usize, has_excess: bool) -> bool {
         let mut inbox = self.inbox.lock();
-        if !has_excess && !inbox.needs_load(read_ahead_bytes) {
+        // Dropping messages can load a page, so it waits until a transfer by pages has ended.
+        let must_drop = has_excess && inbox.transfer() != Some(BacklogTransfer::ByPages);
+        if !must_drop && !inbox.needs_load(read_ahead_bytes) {
             return false;
         }
         let Some(deferred) = inbox.deferred_mut() else {
@@ -483,16 +486,5 @@ impl Session {
         if is_draining || inbox.cold_state.is_some() {
             inbox.cold_state().is_draining = is_draining;
         }
-    }
-
-    pub(crate) fn is_moving(&self) -> bool {
-        self.inbox.lock().is_moving()
-    }
-
-    /// Sets whether the session is moving to or from another node. Its whole queue is in memory meanwhile, unless it
-    /// belongs to a declared queue or stream.
-    pub(crate) fn set_moving(&self, is_moving: bool) {
-        let is_moving = is_moving && !self.owner().is_feed();
-        self.inbox.lock().cold_state().is_moving = is_moving;
     }
 }

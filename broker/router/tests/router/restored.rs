@@ -13,9 +13,9 @@ use dunlin_log::{MemoryDisk, Options};
 use dunlin_metrics::{Counter, Registry};
 use dunlin_router::ports::Store;
 use dunlin_router::{
-    ArrivingSession, AttachRequest, Attached, DetachRequest, Dispatch, MovedEntry, Origin,
-    Publication, RestoredSession, Router, Session, Settings, SubscribeRequest, drain_node_queue,
-    group_identifier,
+    ArrivingSession, AttachRequest, Attached, BacklogTransfer, DetachRequest, Dispatch, MovedEntry,
+    Origin, Publication, RestoredSession, Router, Session, Settings, SubscribeRequest,
+    drain_node_queue, group_identifier,
 };
 use dunlin_session::{
     Delivery, Identifiers, Message, MessageParts, Outbound, Provenance, SessionId, SessionState,
@@ -434,7 +434,8 @@ async fn stored_messages_are_not_dropped_to_save_memory() {
 async fn a_connection_that_follows_its_session_keeps_its_stored_will() {
     let broker = Broker::new();
     let record = SessionRecord::new("a".into(), 60, Some(will(0)));
-    let mut arriving = ArrivingSession::new(record, &broker.dispatch.borrow()).unwrap();
+    let mut arriving =
+        ArrivingSession::new(record, BacklogTransfer::InMemory, &broker.dispatch.borrow()).unwrap();
     arriving.adopt_queue().await;
     arriving.open(&mut broker.dispatch.borrow_mut());
     let attached = broker.attach("a").await;
@@ -509,7 +510,8 @@ async fn a_qos_0_message_that_only_the_copy_of_a_session_has_does_not_follow_a_n
     };
     let broker = Broker::new();
     let record = SessionRecord::new("a".into(), 60, None);
-    let mut arriving = ArrivingSession::new(record, &broker.dispatch.borrow()).unwrap();
+    let mut arriving =
+        ArrivingSession::new(record, BacklogTransfer::InMemory, &broker.dispatch.borrow()).unwrap();
     let collected = [1, 2, 3].map(numbered);
     arriving.session().put_back(collected.into_iter());
     arriving.import(vec![MovedEntry::Pending(numbered(2))]);

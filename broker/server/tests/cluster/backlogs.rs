@@ -1,12 +1,12 @@
 //! Backlogs on disk in replicas, failovers and moves.
 
-use dunlin_codec::ReasonCode;
+use dunlin_codec::{Qos, ReasonCode};
 use dunlin_testkit::backlog::{drain, fill, offer};
 use dunlin_testkit::{Daemon, Wait};
 
 use crate::failover::{create_session, expect_even_replicas, follower, instances, resume};
 use crate::load::lock_load;
-use crate::nodes::{cluster_command, three_nodes_with};
+use crate::nodes::{cluster_command, connect_persistent, three_nodes_with};
 
 /// Returns a cluster whose first node has a session with this many queued messages.
 fn with_backlog(messages: u32) -> [Daemon; 3] {
@@ -60,6 +60,64 @@ fn the_backlog_of_a_removed_node_moves_with_its_session() {
     let mut client = resume(&nodes[1], "away");
     drain(&mut client, 0..1500);
     client.ping();
+}
+
+/// Number of messages that exceed a quarter of the memory of [`with_small_memory`], so that no node loads them.
+const BEYOND_MEMORY: u32 = 4500;
+
+fn with_small_memory() -> [Daemon; 3] {
+    let settings =
+        "cluster.name = \"n{node}\"\ncluster.min_copies = 2\nlimits.memory = \"256MiB\"\n";
+    let nodes = three_nodes_with(settings);
+    expect_even_replicas(&nodes);
+    nodes
+}
+
+/// Removes the first node, and publishes further messages until its store is gone. Returns the number of all messages.
+fn remove_while_publishing(nodes: &[Daemon; 3]) -> u32 {
+    let mut publisher = nodes[1].client("publisher");
+    fill(&mut publisher, 0..BEYOND_MEMORY);
+    cluster_command(&nodes[1], &["remove", "n0"]);
+    let mut end = BEYOND_MEMORY;
+    Wait::seconds(90).until("the session has moved", || {
+        fill(&mut publisher, end..end + 1);
+        end += 1;
+        let has_session = |node: &Daemon| node.metric("queued_messages") >= BEYOND_MEMORY.into();
+        nodes[1..].iter().any(has_session)
+            && nodes[1..].iter().all(|node| instances(node).is_empty())
+    });
+    end
+}
+
+#[test]
+fn a_backlog_that_does_not_fit_into_memory_leaves_a_removed_node_in_order() {
+    let _load = lock_load();
+    let nodes = with_small_memory();
+    create_session(&nodes[0], "away");
+    let end = remove_while_publishing(&nodes);
+    let mut client = resume(&nodes[1], "away");
+    drain(&mut client, 0..end);
+    client.ping();
+}
+
+#[test]
+fn a_removed_node_passes_on_the_long_backlog_of_a_member_once() {
+    let _load = lock_load();
+    let nodes = with_small_memory();
+    let (mut member, _) = connect_persistent(&nodes[0], "away");
+    member.subscribe("$share/group/t", Qos::AtLeastOnce);
+    member.disconnect();
+    let end = remove_while_publishing(&nodes);
+    let mut member = resume(&nodes[1], "away");
+    let mut numbers = Vec::from_iter((0..end).map(|_| {
+        let frame = member.receive();
+        let publish = frame.publish();
+        member.puback(publish.packet_id.expect("QoS 1"));
+        u32::from_be_bytes(*publish.payload.first_chunk().expect("a number"))
+    }));
+    member.ping();
+    numbers.sort_unstable();
+    assert!(numbers.into_iter().eq(0..end));
 }
 
 #[test]

@@ -10,7 +10,6 @@ use dunlin_router::{OrphanedBacklog, Session};
 use dunlin_session::Delivery;
 
 use super::{NextStep, Pager, amount_of, take_bytes};
-use crate::restore::stored_delivery;
 
 /// Maximum number of pages that one step loads.
 const MAX_LOADS: usize = 64;
@@ -210,6 +209,6 @@ impl Pager {
 }
 
 pub(super) fn deliveries(entries: impl IntoIterator<Item = PageEntry>) -> Vec<Delivery> {
-    let delivery = |paged: PageEntry| stored_delivery(paged.message, &paged.entry);
+    let delivery = |paged: PageEntry| paged.entry.to_delivery(paged.message);
     entries.into_iter().map(delivery).collect()
 }

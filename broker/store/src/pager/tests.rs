@@ -162,7 +162,7 @@ fn a_snapshot_keeps_the_files_that_the_sweep_replaces() {
     broker.end("a");
     broker.settle();
     let read = |part: &QueuePart| match part {
-        QueuePart::Memory(message) => vec![message.clone()],
+        QueuePart::Memory(delivery) => vec![delivery.clone()],
         QueuePart::Page(page) => broker.store.read_page(page).unwrap().unwrap(),
     };
     assert_eq!(snapshot.parts.iter().flat_map(read).flatten().count(), 100);

@@ -113,7 +113,7 @@ impl Effects {
                 }
                 proposals.down();
             }
-            Change::Down { node, epoch } => {
+            Change::Down { node, .. } => {
                 self.wills.node_down(node);
                 self.peers.set_down(node, state);
             }

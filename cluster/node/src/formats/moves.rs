@@ -33,7 +33,12 @@ fn move_frames_have_fixed_bytes() {
     };
     expect_kinds(&[
         (MoveFrame::Flush { index: 300 }, "32 ac 02"),
-        (MoveFrame::Hold { request }, "33 ac 02 01 07 09 02 01 'b'"),
+        (
+            MoveFrame::Hold {
+                request: request.clone(),
+            },
+            "33 ac 02 01 07 09 02 01 'b'",
+        ),
         (
             MoveFrame::Session { session },
             "34 01 12 ac 02 07 09 01 02 't'",
@@ -65,6 +70,14 @@ fn move_frames_have_fixed_bytes() {
             },
             "44 02 07 05",
         ),
+        (
+            MoveFrame::HoldWithBacklogs {
+                request,
+                free_bytes: 5,
+            },
+            "50 ac 02 01 07 09 02 01 'b' 05",
+        ),
+        (MoveFrame::HasBacklog {}, "51"),
     ]);
 }
 

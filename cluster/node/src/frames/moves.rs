@@ -23,6 +23,13 @@ pub(crate) enum MoveFrame {
     Hold {
         request: HoldRequest,
     },
+    /// Like `Hold`, and allows the source to send the backlogs of sessions by pages, up to `free_bytes` in total.
+    HoldWithBacklogs {
+        request: HoldRequest,
+        free_bytes: u64,
+    },
+    /// Announces that the target must `Fetch` the backlog of the `Session` that follows this frame.
+    HasBacklog {},
     /// State of a session without its queue.
     Session {
         session: HeldSession,
@@ -43,7 +50,7 @@ pub(crate) enum MoveFrame {
     Done {},
     /// Asks a node to move sessions to the nodes of their clients without the usual delay, for some time.
     Hurry {},
-    /// Asks the source for the next part of a declared queue or stream, as of `Export`. The source responds with a
+    /// Asks the source for the next part of a backlog, as of `Export`. The source responds with a
     /// `Part` unless all parts have been sent.
     Fetch {
         session: u64,
@@ -116,6 +123,8 @@ wire_enum! {
         62 Fetch { session } since 4
         63 Part { entries first_offset } since 4
         68 Damaged { numbers } since 5
+        80 HoldWithBacklogs { request free_bytes } since 5
+        81 HasBacklog {} since 5
     }
 }
 

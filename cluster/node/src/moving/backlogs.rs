@@ -1,4 +1,4 @@
-//! Transfer of the messages of a declared queue or stream. The target fetches them in parts, after the other queues.
+//! Transfer of a backlog by pages. The target fetches it in parts, after the messages that the source has in memory.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -33,7 +33,13 @@ async fn serve(
             MoveFrame::Flush { index } => flush_node(node, &router, index).await?,
             MoveFrame::Hurry {} => node.moves().hurry(),
             MoveFrame::Hold { request } => {
-                return give_sessions(node, dispatch, stream, request).await;
+                return give_sessions(node, dispatch, stream, request, 0).await;
+            }
+            MoveFrame::HoldWithBacklogs {
+                request,
+                free_bytes,
+            } => {
+                return give_sessions(node, dispatch, stream, request, free_bytes).await;
             }
             _ => return Err(MoveError::UnexpectedFrame),
         }

@@ -13,13 +13,14 @@ use dunlin_journal::{Change, FormatVersion};
 use dunlin_meta::{ClientHash, StoreId};
 use dunlin_metrics::Counter;
 use dunlin_router::{
-    BacklogExport, DepartingSession, Dispatch, Router, Session, is_feed_client_id,
+    BacklogExport, BacklogTransfer, DepartingSession, Dispatch, Router, Session, is_feed_client_id,
 };
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::backlogs::send_part;
 use super::settling::{assign, forget_copies};
 use super::stream::{MoveError, MoveStream, STEP_TIMEOUT};
+use super::transfer::BatchSize;
 use crate::clients::moves::MoveGuard;
 use crate::frames::moves::{HeldSession, HoldRequest, MoveFrame, TopicAlias, put_entry};
 use crate::node::Node;
@@ -34,8 +35,6 @@ pub(super) const FORCED_MOVE_DELAY: Duration = Duration::from_secs(10);
 /// Maximum number of messages and bytes in a queue that counts as short. Sessions with longer queues only move out of
 /// the store of a removed node.
 const SHORT_QUEUE: (usize, usize) = (1_000, 1 << 20);
-/// Size of all queues at which no further session is added to a move.
-const MAX_BATCH_BYTES: usize = 8 << 20;
 /// Size at which a frame with queue entries is complete.
 const FRAME_BYTES: usize = 256 << 10;
 /// Maximum time for a connection to handle its last packets, or to close.
@@ -47,9 +46,9 @@ struct Source<'a> {
     store: StoreId,
     began_at: u64,
     held: Vec<Held>,
-    queued_bytes: usize,
-    /// Messages of the declared queues and streams, by their position in `held`.
-    feeds: BTreeMap<u64, BacklogExport>,
+    size: BatchSize,
+    /// Backlogs that move by pages, by the position of their session in `held`.
+    backlogs: BTreeMap<u64, BacklogExport>,
     /// Whether the target may assign the sessions to itself.
     has_exported: bool,
 }
@@ -61,12 +60,13 @@ struct Held {
     guard: MoveGuard,
 }
 
-/// Serves a move from [`MoveFrame::Hold`] to its end.
+/// Serves a move from [`MoveFrame::Hold`] to its end. The target accepts `free_bytes` of sessions' backlogs by pages.
 pub(super) async fn give_sessions(
     node: &Node,
     dispatch: &RefCell<Dispatch>,
     mut stream: MoveStream,
     request: HoldRequest,
+    free_bytes: u64,
 ) -> Result<(), MoveError> {
     let mut source = Source {
         node,
@@ -74,8 +74,8 @@ pub(super) async fn give_sessions(
         store: node.store_id().ok_or(MoveError::Unavailable)?,
         began_at: request.began_at,
         held: Vec::new(),
-        queued_bytes: 0,
-        feeds: BTreeMap::new(),
+        size: BatchSize::new(free_bytes),
+        backlogs: BTreeMap::new(),
         has_exported: false,
     };
     source.hold_connected(&request).await;
@@ -111,8 +111,7 @@ impl Source<'_> {
         let directory = self.node.directory();
         let client = directory.client_hash(client_id)?;
         let session = directory.session(client)?;
-        let has_room = self.queued_bytes < MAX_BATCH_BYTES && self.fits_into_memory(client_id);
-        if !has_room || session.store != self.store || session.generation.0 > self.began_at {
+        if session.store != self.store || session.generation.0 > self.began_at {
             return None;
         }
         Some((
@@ -121,14 +120,6 @@ impl Source<'_> {
                 .moves()
                 .begin(client_id, &self.node.claims().attaching)?,
         ))
-    }
-
-    /// Returns whether the backlog of a session can be loaded for a move. If not, it must be delivered from here first.
-    /// Declared queues and streams are never loaded.
-    fn fits_into_memory(&self, client_id: &str) -> bool {
-        let backlog = self.router.session(client_id).map(|it| it.deferred().bytes);
-        is_feed_client_id(client_id)
-            || backlog.is_none_or(|bytes| bytes <= self.router.settings().node_queue_bytes)
     }
 
     fn add(
@@ -146,8 +137,7 @@ impl Source<'_> {
             "a session is held once"
         );
         debug_assert_eq!(*guard.client_id, *departing.session().client_id);
-        let bytes = departing.session().queued_bytes();
-        self.queued_bytes = self.queued_bytes.saturating_add(bytes);
+        self.size.add(departing.session(), departing.transfer());
         self.held.push(Held {
             client,
             departing,
@@ -180,12 +170,13 @@ impl Source<'_> {
             }
             if session.is_stored()
                 && (has_short_queue(&session) || is_abandoned)
+                && let Some(transfer) = self.size.admit(&self.router, &session)
                 && let Some(begun) = self.begin(&session.client_id)
             {
                 let inflight = std::mem::take(&mut connection.inflight);
                 self.add(
                     begun,
-                    DepartingSession::parked(&self.router, session, inflight),
+                    DepartingSession::parked(&self.router, session, inflight, transfer),
                     Some(connection),
                 );
             }
@@ -205,32 +196,47 @@ impl Source<'_> {
             session.is_stored()
                 && !is_reserved_client_id(&session.client_id)
                 && (!session.is_connected() || may_disconnect(session))
+                && self.size.admit(&self.router, session).is_some()
         };
         let shards = (0..)
             .map_while(|shard| self.router.sessions_in_shard(shard))
             .flatten();
         let limit = if count == 0 { 0 } else { 4 * MAX_SESSIONS };
         let mut sessions: Vec<_> = shards.filter(is_spare).take(limit).collect();
-        sessions.sort_by_cached_key(|session| (session.is_connected(), session.id));
+        // Long queues come last, so that a transfer that fails again and again delays no other session.
+        sessions.sort_by_cached_key(|session| {
+            (
+                !has_short_queue(session),
+                session.is_connected(),
+                session.id,
+            )
+        });
         let begun = sessions
             .iter()
             .filter_map(|it| Some((it, self.begin(&it.client_id)?)));
         let begun: Vec<_> = begun.take(count).collect();
-        let mut batch_bytes = self.queued_bytes;
+        let mut expected = self.size;
         for (session, _) in &begun {
-            if batch_bytes < MAX_BATCH_BYTES && session.is_connected() && may_disconnect(session) {
+            let Some(transfer) = expected.admit(&self.router, session) else {
+                continue;
+            };
+            expected.add(session, transfer);
+            if session.is_connected() && may_disconnect(session) {
                 moves.record_disconnect(&session.client_id);
                 session.disconnect(
                     ReasonCode::UseAnotherServer,
                     "the session moves to another node",
                 );
             }
-            batch_bytes += session.queued_bytes();
         }
         let deadline = Instant::now() + PARK_TIMEOUT;
         for (session, begun) in begun {
-            while self.queued_bytes < MAX_BATCH_BYTES && Instant::now() < deadline {
-                if let Some(departing) = DepartingSession::offline(&self.router, &session.client_id)
+            while let Some(transfer) = self.size.admit(&self.router, session)
+                && Instant::now() < deadline
+            {
+                let client_id = &session.client_id;
+                if let Some(departing) =
+                    DepartingSession::offline(&self.router, client_id, transfer)
                 {
                     self.add(begun, departing, None);
                     break;
@@ -248,14 +254,18 @@ impl Source<'_> {
         is_wanted: impl Fn(&str) -> bool,
     ) {
         for client_id in client_ids.iter().filter(|it| is_wanted(it)) {
-            if !self.fits_into_memory(client_id) {
+            let transfer = match self.router.session(client_id) {
+                Some(session) => self.size.admit(&self.router, &session),
+                None => Some(BacklogTransfer::InMemory),
+            };
+            let Some(transfer) = transfer else {
                 continue;
-            }
+            };
             self.node.moves().stop_bridge(client_id);
             let Some(begun) = self.begin(&client_id.as_str().into()) else {
                 continue;
             };
-            if let Some(departing) = DepartingSession::offline(&self.router, client_id) {
+            if let Some(departing) = DepartingSession::offline(&self.router, client_id, transfer) {
                 self.add(begun, departing, None);
             } else if self.router.session(client_id).is_none() {
                 // The bridge keeps no session, so any node can claim it.
@@ -267,6 +277,13 @@ impl Source<'_> {
     /// Serves the requests of the target up to [`MoveFrame::Finish`].
     async fn send(&mut self, stream: &mut MoveStream) -> Result<(), MoveError> {
         for held in &self.held {
+            let departing = &held.departing;
+            let is_feed = is_feed_client_id(&departing.session().client_id);
+            if departing.transfer() == BacklogTransfer::ByPages && !is_feed {
+                // No message that the copy gets may be loaded here, because duplicates are only searched in backlogs.
+                timeout(STEP_TIMEOUT, departing.prepare_export()).await?;
+                stream.send(MoveFrame::HasBacklog {}).await?;
+            }
             let session = describe(held, &self.router).ok_or(MoveError::Unavailable)?;
             stream.send(MoveFrame::Session { session }).await?;
         }
@@ -280,7 +297,7 @@ impl Source<'_> {
                 MoveFrame::Export {} if !self.has_exported => self.export(stream).await?,
                 MoveFrame::Fetch { session } => {
                     let export = self
-                        .feeds
+                        .backlogs
                         .get_mut(&session)
                         .ok_or(MoveError::UnexpectedFrame)?;
                     send_part(&self.router, export, stream).await?;
@@ -295,13 +312,18 @@ impl Source<'_> {
         self.has_exported = true;
         let mut queues = Vec::new();
         for (Held { departing, .. }, position) in self.held.iter_mut().zip(0..) {
-            if is_feed_client_id(&departing.session().client_id) {
-                let export = BacklogExport::new(&self.router, departing.session());
-                (self.feeds).insert(position, timeout(STEP_TIMEOUT, export).await?);
-            } else if departing.session().revocation().is_none() {
-                // A revoked session is not exported, because the target may have checked its sessions for revocations
-                // before it had the copy.
-                timeout(STEP_TIMEOUT, departing.load_backlog()).await?;
+            let is_feed = is_feed_client_id(&departing.session().client_id);
+            // A revoked session is not exported, because the target may have checked its sessions for revocations before
+            // it had the copy.
+            if !is_feed && departing.session().revocation().is_some() {
+                continue;
+            }
+            timeout(STEP_TIMEOUT, departing.prepare_export()).await?;
+            if departing.transfer() == BacklogTransfer::ByPages {
+                let export = timeout(STEP_TIMEOUT, departing.export_backlog()).await?;
+                self.backlogs.insert(position, export);
+            }
+            if !is_feed {
                 queues.push((position, departing.export().await));
             }
         }
@@ -360,13 +382,16 @@ impl Source<'_> {
                 self.has_exported,
                 "a session is only deleted after its export"
             );
-            let damaged = self.feeds.get(&position).map_or(0, BacklogExport::damaged);
+            let damaged = self
+                .backlogs
+                .get(&position)
+                .map_or(0, BacklogExport::damaged);
             if damaged > 0 {
                 let client_id = &*held.guard.client_id;
                 tracing::error!(
                     client_id,
                     damaged,
-                    "a queue or stream has moved without its damaged messages: check the disk"
+                    "a session, queue or stream has moved without its damaged messages: check the disk"
                 );
                 (dispatch.borrow().counters()).add(Counter::DroppedDamaged, damaged);
             }

@@ -11,7 +11,7 @@ use dunlin_connection::{ConnectionState, OpenRelay, PausedRelay};
 use dunlin_journal::{Change, RecordReader, SessionRecord};
 use dunlin_meta::{ClientHash, Command, DecodeError, NodeId, SessionStore, StoreId};
 use dunlin_router::{
-    ArrivingSession, Dispatch, MemoryPressure, Router, Session, is_feed_client_id,
+    ArrivingSession, BacklogTransfer, Dispatch, MemoryPressure, Router, Session, is_feed_client_id,
 };
 use dunlin_time::WallTime;
 use tokio::task::spawn_local;
@@ -30,6 +30,9 @@ use crate::node::Node;
 const PAUSE_TIMEOUT: Duration = Duration::from_millis(200);
 /// Maximum time for the source to delete moved sessions with their queues. Their clients are disconnected afterwards.
 const DELETION_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// First cluster version with [`MoveFrame::HoldWithBacklogs`].
+const PAGED_SESSIONS_VERSION: u16 = 5;
 
 /// Function that applies the access rules of this node to the copy of a session.
 type Prepare = dyn Fn(&Arc<Session>);
@@ -69,6 +72,7 @@ struct Batch<'a> {
 struct Offer {
     position: u64,
     client: ClientHash,
+    transfer: BacklogTransfer,
     connection: Option<(PausedRelay, ConnectionState)>,
     guard: MoveGuard,
 }
@@ -232,10 +236,25 @@ impl Batch<'_> {
             spare: wanted.spare,
             bridges: wanted.bridges,
         };
-        self.source.send(MoveFrame::Hold { request }).await?;
+        let hold = if node.cluster_version() >= PAGED_SESSIONS_VERSION {
+            let free_bytes = router.free_backlog_bytes();
+            MoveFrame::HoldWithBacklogs {
+                request,
+                free_bytes,
+            }
+        } else {
+            MoveFrame::Hold { request }
+        };
+        self.source.send(hold).await?;
         let mut offers = Vec::new();
         for position in 0.. {
-            let session = match self.source.receive(STEP_TIMEOUT).await? {
+            let mut frame = self.source.receive(STEP_TIMEOUT).await?;
+            let mut transfer = BacklogTransfer::InMemory;
+            if frame == (MoveFrame::HasBacklog {}) {
+                transfer = BacklogTransfer::ByPages;
+                frame = self.source.receive(STEP_TIMEOUT).await?;
+            }
+            let session = match frame {
                 MoveFrame::Session { session } => session,
                 MoveFrame::Done {} => break,
                 _ => return Err(MoveError::UnexpectedFrame),
@@ -265,6 +284,7 @@ impl Batch<'_> {
                     Offer {
                         position,
                         client,
+                        transfer,
                         connection,
                         guard,
                     },
@@ -302,7 +322,8 @@ impl Batch<'_> {
         listed??;
         flushed?;
         for (offer, record) in offers {
-            if let Some(arriving) = ArrivingSession::new(record, &dispatch.borrow()) {
+            if let Some(arriving) = ArrivingSession::new(record, offer.transfer, &dispatch.borrow())
+            {
                 prepare(arriving.session());
                 self.copies.insert(
                     offer.position,
@@ -337,13 +358,15 @@ impl Batch<'_> {
         let mut clients = Vec::new();
         for (position, copy) in &self.copies {
             let session = copy.arriving.session();
-            if is_feed_client_id(&session.client_id) {
+            let is_feed = is_feed_client_id(&session.client_id);
+            if copy.has_queue {
+                copy.arriving.merge().await;
+            } else if !is_feed {
+                continue;
+            }
+            if is_feed || copy.offer.transfer == BacklogTransfer::ByPages {
                 let has_room = || self.target.has_room();
                 backlogs::fetch(router, (*position, session), &mut self.source, has_room).await?;
-            } else if copy.has_queue {
-                copy.arriving.merge().await;
-            } else {
-                continue;
             }
             debug_assert!(
                 self.listed.contains(&copy.offer.client),
@@ -358,9 +381,8 @@ impl Batch<'_> {
     }
 
     fn has_shared_subscriptions(&self) -> bool {
-        self.copies
-            .values()
-            .any(|it| it.arriving.has_shared_subscriptions())
+        let mut sessions = self.copies.values().map(|copy| copy.arriving.session());
+        sessions.any(|session| session.has_shared_subscriptions())
     }
 
     /// Requests the queues of the sessions from the source, and adds them to the copies.

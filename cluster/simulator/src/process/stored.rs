@@ -30,7 +30,9 @@ impl Process {
         let mut messages = Vec::new();
         for part in &snapshot.parts {
             match part {
-                QueuePart::Memory(message) => messages.extend(message.clone()),
+                QueuePart::Memory(delivery) => {
+                    messages.extend(delivery.clone().map(|delivery| delivery.message))
+                }
                 QueuePart::Page(page) => {
                     if copied.replace(page.file) != Some(page.file) {
                         let name = segment_name(page.file);

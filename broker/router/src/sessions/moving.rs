@@ -1,0 +1,58 @@
+//! State of a session's queue while the session moves between nodes.
+
+use super::inbox::Inbox;
+use super::session::Session;
+
+/// Way in which the backlog of a session gets to another node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BacklogTransfer {
+    /// The backlog is loaded, and sent as a part of the queue. Meanwhile, both nodes keep new messages in memory.
+    InMemory,
+    /// The backlog is copied from file to file. Meanwhile, both nodes add new stored messages to their backlogs, and
+    /// load none.
+    ByPages,
+}
+
+impl Inbox {
+    /// Returns how the backlog is transferred, or `None` if the session isn't moving.
+    #[inline]
+    pub(super) fn transfer(&self) -> Option<BacklogTransfer> {
+        self.cold_state.as_ref()?.transfer
+    }
+
+    pub(super) fn is_moving(&self) -> bool {
+        self.transfer().is_some()
+    }
+}
+
+impl Session {
+    pub(crate) fn is_moving(&self) -> bool {
+        self.inbox.lock().is_moving()
+    }
+
+    /// Begins a move to or from another node, or ends it with `None`. Has no effect on a declared queue or stream, which
+    /// keeps its messages in its backlog anyway while it has no consumers.
+    pub(crate) fn set_moving(&self, transfer: Option<BacklogTransfer>) {
+        if !self.owner().is_feed() {
+            self.inbox.lock().cold_state().transfer = transfer;
+        }
+    }
+
+    /// Returns whether the store has loaded all messages that it is going to load during the session's move.
+    pub(crate) fn is_ready_for_export(&self) -> bool {
+        let mut inbox = self.inbox.lock();
+        let transfer = inbox.transfer();
+        match (transfer, inbox.deferred_mut()) {
+            (None, _) | (_, None) => true,
+            (Some(BacklogTransfer::InMemory), Some(_)) => false,
+            (Some(BacklogTransfer::ByPages), Some(backlog)) => {
+                !backlog.is_requested && backlog.purged == 0
+            }
+        }
+    }
+
+    /// Returns whether the session is a member of a shared subscription.
+    pub fn has_shared_subscriptions(&self) -> bool {
+        self.subscriptions.lock().shared().next().is_some()
+    }
+}
