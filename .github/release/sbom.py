@@ -18,11 +18,11 @@ from typing import Any
 from urllib.parse import quote
 
 REPOSITORY = Path(__file__).resolve().parents[2]
-# Rust target, cargo features and Debian package with the C library. They must match `settings` in `make`.
+# Rust target and Debian package with the C library. They must match `settings` in `make`.
 ARCHITECTURES = {
-    "amd64": ("x86_64-unknown-linux-gnu", [], "libc6-dev"),
-    "arm64": ("aarch64-unknown-linux-gnu", [], "libc6-dev-arm64-cross"),
-    "armv7": ("armv7-unknown-linux-gnueabihf", ["--no-default-features", "--features", "cluster"], "libc6-dev-armhf-cross"),
+    "amd64": ("x86_64-unknown-linux-gnu", "libc6-dev"),
+    "arm64": ("aarch64-unknown-linux-gnu", "libc6-dev-arm64-cross"),
+    "armv7": ("armv7-unknown-linux-gnueabihf", "libc6-dev-armhf-cross"),
 }
 # Depth, name, version, directory of a crate in this repository, and licence.
 CRATE = re.compile(r"(\d+)(\S+) v(\S+)( \(.*\))?\|(.*?)(?: \(\*\))?")
@@ -45,11 +45,11 @@ class Bill:
         self.dependencies.setdefault(parent, set()).add(purl)
         return purl
 
-    def add_crates(self, parent: str, package: str, target: str, features: list[str]) -> None:
+    def add_crates(self, parent: str, package: str, target: str) -> None:
         """Adds the crates that are linked into a package, without those that only tests, build scripts and macros use."""
         options = ["--locked", "--edges", "normal,no-proc-macro", "--prefix", "depth", "--format", "{p}|{l}", "--color", "never"]
         ancestors = [parent]
-        for line in run("cargo", "tree", "--package", package, "--target", target, *features, *options).splitlines():
+        for line in run("cargo", "tree", "--package", package, "--target", target, *options).splitlines():
             crate = CRATE.fullmatch(line)
             if not crate:
                 sys.exit(f"unexpected line from cargo tree: {line}")
@@ -63,7 +63,7 @@ class Bill:
 
     def add_plugins(self, parent: str) -> None:
         for plugin in sorted(REPOSITORY.glob("plugins/dist/*.wasm")):
-            self.add_crates(parent, f"dunlin-{plugin.stem}", "wasm32-unknown-unknown", [])
+            self.add_crates(parent, f"dunlin-{plugin.stem}", "wasm32-unknown-unknown")
 
     def add_debian_package(self, parent: str, name: str) -> None:
         version = run("dpkg-query", "--show", "--showformat=${Version}", name)
@@ -90,11 +90,10 @@ class Bill:
 
 
 def bill_of_binary(parent: str, architecture: str) -> Bill:
-    target, features, c_library = ARCHITECTURES[architecture]
+    target, c_library = ARCHITECTURES[architecture]
     bill = Bill()
-    bill.add_crates(parent, "dunlin", target, features)
-    if "--no-default-features" not in features:
-        bill.add_plugins(parent)
+    bill.add_crates(parent, "dunlin", target)
+    bill.add_plugins(parent)
     rust = run("rustc", "--version").split()[1]
     bill.add(parent, "rust-std", rust, f"pkg:generic/rust-std@{rust}")
     bill.add_debian_package(parent, c_library)

@@ -14,6 +14,14 @@ use serde_json::Value;
 
 use crate::{Builtin, PluginClass};
 
+/// Factor for the default time limits that bound computation. On 32-bit systems, Wasmtime interprets
+/// plugins instead of compiling them to machine code.
+const SLOWDOWN: u32 = if cfg!(target_pointer_width = "64") {
+    1
+} else {
+    20
+};
+
 /// Settings of a plugin.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PluginSettings {
@@ -145,10 +153,10 @@ impl Limits {
         let (deadline, instances) = match class {
             PluginClass::Auth => (Duration::from_secs(5), 16),
             PluginClass::Acl | PluginClass::Filter => (
-                Duration::from_millis(1),
+                Duration::from_millis(1) * SLOWDOWN,
                 cpus().clamp(4, Self::INSTANCES_RANGE.1),
             ),
-            PluginClass::Bridge => (Duration::from_millis(50), 1),
+            PluginClass::Bridge => (Duration::from_millis(50) * SLOWDOWN, 1),
             PluginClass::Connector => (Duration::from_secs(60), 2),
         };
         Limits {
@@ -197,10 +205,10 @@ impl Limits {
     }
 
     /// Returns the time limit for creating and for configuring a plugin instance: that of a call,
-    /// but at least 250 ms.
+    /// but at least 250 ms, or more if plugins are interpreted.
     pub(crate) fn setup_timeout(&self) -> Duration {
         const MIN_SETUP_TIMEOUT: Duration = Duration::from_millis(250);
-        self.deadline.max(MIN_SETUP_TIMEOUT)
+        self.deadline.max(MIN_SETUP_TIMEOUT * SLOWDOWN)
     }
 }
 

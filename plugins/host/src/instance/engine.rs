@@ -42,21 +42,24 @@ const FULL_RESERVATION: u64 = 4 << 30;
 /// # Errors
 /// If the system refuses the smaller amount of address space, too.
 pub(crate) fn new_engine() -> Result<Engine, HostError> {
-    match Engine::new(&config(FULL_RESERVATION)) {
-        Ok(engine) => Ok(engine),
-        Err(error) => {
+    let engine = if cfg!(target_pointer_width = "64") {
+        Engine::new(&pooled_config(FULL_RESERVATION)).or_else(|error| {
             warn!(
                 error = error_chain(&error),
                 "cannot reserve 2 TiB of address space for plugins (see ulimit -v), using slower \
                  bounds checks"
             );
-            Engine::new(&config(MAX_MEMORY_BYTES as u64))
-                .map_err(|error| HostError::Engine(error_chain(&error)))
-        }
-    }
+            Engine::new(&pooled_config(MAX_MEMORY_BYTES as u64))
+        })
+    } else {
+        // The pool doesn't fit into a 32-bit address space, so each instance allocates its own
+        // memory. Wasmtime has no compiler for these processors, and uses its interpreter, Pulley.
+        Engine::new(&base_config())
+    };
+    engine.map_err(|error| HostError::Engine(error_chain(&error)))
 }
 
-fn config(reservation: u64) -> Config {
+fn base_config() -> Config {
     let mut config = Config::new();
     config
         // Concurrency support would triple the duration of a call, and the plugin API has no
@@ -64,7 +67,15 @@ fn config(reservation: u64) -> Config {
         .concurrency_support(false)
         .epoch_interruption(true)
         .max_wasm_stack(STACK_BYTES)
-        .wasm_backtrace_max_frames(None)
+        .wasm_backtrace_max_frames(None);
+    config
+}
+
+/// Returns a configuration that takes instances from a pool, with `reservation` bytes of address
+/// space for each.
+fn pooled_config(reservation: u64) -> Config {
+    let mut config = base_config();
+    config
         .memory_reservation(reservation)
         .memory_guard_size(match reservation {
             FULL_RESERVATION => 32 << 20,
@@ -101,7 +112,7 @@ mod tests {
     #[test]
     fn both_reservations_work() {
         for reservation in [FULL_RESERVATION, MAX_MEMORY_BYTES as u64] {
-            Engine::new(&config(reservation)).expect("a valid configuration");
+            Engine::new(&pooled_config(reservation)).expect("a valid configuration");
         }
     }
 }
