@@ -95,6 +95,13 @@ impl Effects {
                 self.peers.set_up(node, epoch, state);
                 let is_independent = state.failover_parent(node).is_none()
                     && state.failover_parent(self.me) != Some(node);
+                // Release 0.1.0, which has only cluster version 1, would never confirm the backup of a will.
+                if state
+                    .member(node)
+                    .is_ok_and(|member| member.node.versions.newest == 1)
+                {
+                    return;
+                }
                 self.wills
                     .node_up(NodeEpoch { node, epoch }, is_independent);
             }
