@@ -73,7 +73,7 @@ impl Record {
 
     fn parse(bytes: &[u8]) -> Result<Record> {
         let record: Record =
-            serde_json::from_slice(bytes).context("is not a valid record of a migration")?;
+            serde_json::from_slice(bytes).context("the file is not a valid migration record")?;
         if record.version != VERSION {
             bail!(
                 "the migration record was written by a later version of Dunlin; use that version"
