@@ -3,7 +3,7 @@
 //! The store keeps such a session as an expired one until its backlog is empty. After a crash, the session is therefore
 //! restored and ended again, unless its client has a new persistent session on this node.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
@@ -15,20 +15,24 @@ use parking_lot::Mutex;
 use crate::subscriptions::groups::Group;
 
 /// Orphaned backlog: an ended session whose stored messages must still go to other members of its shared subscriptions.
-#[derive(Clone)]
 pub struct OrphanedBacklog {
     pub session: SessionId,
     pub ended_at: Monotonic,
     /// Shared subscriptions that the session has left.
     pub(crate) groups: Vec<Arc<Group>>,
     /// Whether the session continues on another node, which has all messages except those of `groups`.
-    pub(crate) is_copy: bool,
+    pub is_copy: bool,
     pub(crate) _guard: OrphanGuard,
 }
 
-/// Makes [`OrphanedBacklogs::has_unfinished`] return `true` until it is dropped.
-#[derive(Clone, Default)]
-pub(crate) struct OrphanGuard(Arc<()>);
+/// Records that a client has an orphaned backlog on this node, or may be about to get one, until it is dropped.
+pub(crate) struct OrphanGuard {
+    guards: Arc<GuardCounts>,
+    client_id: Arc<str>,
+}
+
+/// Number of [`OrphanGuard`]s by client ID. No other lock is taken while it is held.
+type GuardCounts = Mutex<BTreeMap<Arc<str>, usize>>;
 
 /// Backlogs of ended sessions whose messages must still go to other members of shared subscriptions. The store
 /// processes them in round-robin order.
@@ -36,8 +40,8 @@ pub(crate) struct OrphanGuard(Arc<()>);
 pub(crate) struct OrphanedBacklogs {
     // Bounded by the stored sessions with backlogs. No other lock is taken while it is held.
     waiting: Mutex<VecDeque<OrphanedBacklog>>,
-    /// Original of all guards. `waiting` alone would miss the backlog on which the store is working.
-    guard: OrphanGuard,
+    /// Unlike `waiting`, this includes the backlog on which the store is working.
+    guards: Arc<GuardCounts>,
 }
 
 impl OrphanedBacklogs {
@@ -49,13 +53,34 @@ impl OrphanedBacklogs {
         self.waiting.lock().pop_front()
     }
 
-    pub fn guard(&self) -> OrphanGuard {
-        self.guard.clone()
+    pub fn guard(&self, client_id: &Arc<str>) -> OrphanGuard {
+        *self.guards.lock().entry(client_id.clone()).or_default() += 1;
+        OrphanGuard {
+            guards: self.guards.clone(),
+            client_id: client_id.clone(),
+        }
     }
 
-    /// Returns whether any [`OrphanGuard`] exists.
-    pub fn has_unfinished(&self) -> bool {
-        Arc::strong_count(&self.guard.0) > 1
+    /// Returns whether no [`OrphanGuard`] exists.
+    pub fn is_empty(&self) -> bool {
+        self.guards.lock().is_empty()
+    }
+
+    /// Returns whether an [`OrphanGuard`] exists for this client.
+    pub fn contains(&self, client_id: &str) -> bool {
+        self.guards.lock().contains_key(client_id)
+    }
+}
+
+impl Drop for OrphanGuard {
+    fn drop(&mut self) {
+        let mut guards = self.guards.lock();
+        if let Some(count) = guards.get_mut(&self.client_id) {
+            *count -= 1;
+            if *count == 0 {
+                guards.remove(&self.client_id);
+            }
+        }
     }
 }
 

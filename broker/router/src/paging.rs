@@ -9,7 +9,7 @@ use dunlin_session::Delivery;
 
 use crate::admission::Shortage;
 use crate::memory::MemoryPressure;
-use crate::orphaned_backlogs::{OrphanedBacklog, is_for_groups, matching_group};
+use crate::orphaned_backlogs::{OrphanedBacklog, matching_group};
 use crate::publish::dispatch::Dispatch;
 use crate::queues::backlogs::{Erasure, QueueMemory};
 use crate::queues::capacity::Capacity;
@@ -241,15 +241,15 @@ impl Paging {
         removal: Change<'static>,
     ) {
         let groups = self.current_groups(backlog);
-        if backlog.is_copy {
-            // The other messages aren't lost, so they must not be counted as dropped.
-            deliveries.retain(|delivery| is_for_groups(delivery, &groups));
-        }
         set_groups(&mut deliveries, &groups);
         let dispatch = self
             .dispatch
             .get_or_insert_with(|| self.router.dispatch(None, self.counters.clone()));
-        dispatch.redistribute(deliveries, &groups, vec![removal]);
+        if backlog.is_copy {
+            dispatch.redistribute_copy(deliveries, &groups, removal);
+        } else {
+            dispatch.redistribute(deliveries, &groups, vec![removal]);
+        }
         dispatch.flush();
     }
 
@@ -271,6 +271,8 @@ impl Paging {
         self.router.memory_pressure() == MemoryPressure::Normal
             && session.excess(&self.drop_oldest_limits(session)) != Amount::default()
             && self.selector(session).is_none()
+            // A message that is loaded during a transfer by pages would be missed or overtake older ones.
+            && !session.is_moving()
     }
 
     /// Returns the limits beyond which a queue drops its oldest messages, or no limits if it must not drop them now.

@@ -57,10 +57,12 @@ impl RestoredSession {
         counters: &WorkerCounters,
     ) {
         let session = Arc::new(Session::new(self.id, self.client_id, worker, true));
-        session.charge_to(&sessions.tenants);
         if transfer.is_some() {
-            // This must precede the subscriptions, because it decides where the first message goes.
+            // This must precede the subscriptions, because it decides where the first message goes. The tenant isn't
+            // charged yet, because its quota already includes the original session.
             session.set_moving(transfer);
+        } else {
+            session.charge_to(&sessions.tenants);
         }
         if let Some(identity) = self.identity {
             session.set_client_info(ClientInfo {

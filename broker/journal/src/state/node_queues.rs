@@ -24,6 +24,11 @@ impl NodeQueues {
         self.0.get(&session)
     }
 
+    /// Returns the sessions of all queues for other nodes.
+    pub fn sessions(&self) -> impl Iterator<Item = SessionId> + '_ {
+        self.0.keys().copied()
+    }
+
     /// Returns the size of a tenant's messages in the backlogs of all queues for other nodes.
     pub fn bytes_of(&self, tenant: &str) -> u64 {
         let all = self.0.values();

@@ -45,8 +45,8 @@ pub struct ArrivingSession {
 }
 
 impl ArrivingSession {
-    /// Creates the copy and announces its subscriptions. Returns `None` if the client has a session on this node, or if a
-    /// limit is reached. No connection of the client may attach during this call.
+    /// Creates the copy and announces its subscriptions. Returns `None` if the client has a session or an orphaned
+    /// backlog on this node, or if a limit is reached. No connection of the client may attach during this call.
     pub fn new(
         record: SessionRecord,
         transfer: BacklogTransfer,
@@ -66,6 +66,10 @@ impl ArrivingSession {
             .sum::<usize>();
         let bytes = bytes + record.client_id.len() + will_bytes(record.will.as_deref());
         if router.session(&record.client_id).is_some() || !router.sessions.has_room(bytes) {
+            return None;
+        }
+        // After a crash, the store would only keep the newer session of the client, and drop the orphaned backlog.
+        if router.orphaned_backlogs.contains(&record.client_id) {
             return None;
         }
         let id = router.sessions.next_session_id();
@@ -220,6 +224,7 @@ impl ArrivingSession {
         self.state = self.record.state(sent);
         self.session.put_back(pending.into_iter());
         self.session.set_moving(None);
+        self.session.charge_to(self.router.tenants());
     }
 
     /// Lets connections attach to the session. If the client was connected to the original session, the copy waits for

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use dunlin_journal::{Change, Page, ProgressChange, QueuePart, QueueSnapshot};
+use dunlin_journal::{Amount, Change, Page, ProgressChange, QueuePart, QueueSnapshot};
 use dunlin_session::Delivery;
 
 use super::arrival::identity_of;
@@ -200,7 +200,12 @@ impl BacklogImport {
         part.deliveries
             .retain(|delivery| !identity_of(delivery).is_some_and(is_collected));
         if !part.deliveries.is_empty() {
-            session.restore_deferred(router.store.prepend(session.id, part.deliveries));
+            let sizes = part.deliveries.iter().map(Delivery::memory_bytes);
+            let amount: Amount = sizes.map(Amount::one).sum();
+            // The messages are counted first, because the store may drop expired ones as soon as it has them.
+            session.restore_deferred(amount);
+            let stored = router.store.prepend(session.id, part.deliveries);
+            debug_assert_eq!(stored, amount, "pages count the memory of their deliveries");
         }
         if let Some(offsets) = router.progress(session).offsets {
             let session = session.id;

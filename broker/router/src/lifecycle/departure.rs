@@ -98,11 +98,11 @@ impl DepartingSession {
         session.set_moving(Some(transfer));
         DepartingSession {
             router: router.clone(),
+            _orphan_guard: router.orphaned_backlogs.guard(&session.client_id),
             session,
             detached: None,
             inflight,
             transfer,
-            _orphan_guard: router.orphaned_backlogs.guard(),
             left_groups: Vec::new(),
             exported_shared: HashSet::new(),
             unmarked: HashMap::new(),

@@ -198,6 +198,7 @@ impl Dispatch {
         };
         self.redistribute(unacknowledged.into_iter().chain(queue), &groups, removal);
         if has_other_members {
+            let guard = router.orphaned_backlogs.guard(&session.client_id);
             let session = session.id;
             let ended_at = router.now().monotonic;
             router.orphaned_backlogs.add(OrphanedBacklog {
@@ -205,7 +206,7 @@ impl Dispatch {
                 ended_at,
                 groups,
                 is_copy,
-                _guard: router.orphaned_backlogs.guard(),
+                _guard: guard,
             });
             router.store.load_requested();
         }

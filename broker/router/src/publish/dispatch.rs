@@ -424,6 +424,19 @@ impl Dispatch {
             .redistribute(router, deliveries, left_groups, removal);
     }
 
+    /// Redistributes a part of the backlog of a session that continues on another node; see
+    /// [`FanOut::redistribute_copy`].
+    pub(crate) fn redistribute_copy(
+        &mut self,
+        deliveries: Vec<Delivery>,
+        left_groups: &[Arc<Group>],
+        removal: Change<'static>,
+    ) {
+        let router = &self.router;
+        self.fan_out
+            .redistribute_copy(router, deliveries, left_groups, removal);
+    }
+
     /// Moves messages that this thread has put into mailboxes of other threads into the sessions' queues immediately,
     /// and sends messages to other nodes.
     pub(crate) fn flush_mailboxes(&mut self) {

@@ -13,7 +13,7 @@ use dunlin_topic::TopicName;
 
 use super::fan_out::FanOut;
 use super::member_choice::{Choice, MessageLocation};
-use super::shared::{GroupOutcome, has_available_remote_member, has_members};
+use super::shared::{GroupOutcome, has_available_remote_member, has_members, has_remote_member};
 use crate::ports::{LocalMembers, PlanRequest, ShareOutcome, Urgency};
 use crate::publication::Published;
 use crate::router::Router;
@@ -76,6 +76,33 @@ impl FanOut {
         let removals = self.reassign(router, deliveries, left_groups);
         self.record_reassigned(router, removal.into_iter().chain(removals));
         self.reassign_returned(router);
+    }
+
+    /// Like [`FanOut::redistribute`], for a session that continues on another node. Messages of `left_groups` go to other
+    /// nodes if possible, because the members on this node may be about to move too. The other messages aren't counted
+    /// as dropped, because the other node has them.
+    pub fn redistribute_copy(
+        &mut self,
+        router: &Router,
+        deliveries: Vec<Delivery>,
+        left_groups: &[Arc<Group>],
+        removal: Change<'static>,
+    ) {
+        let mut for_local_members = Vec::new();
+        for delivery in deliveries {
+            let mut groups = left_groups.iter();
+            let Some(group) = groups.find(|group| delivery.group == Some(group.number())) else {
+                continue;
+            };
+            if has_remote_member(router, group) {
+                let location = MessageLocation::of(router, &delivery);
+                self.send_to_remote_member(router, group.clone(), &delivery.message, location);
+                self.note_reassigned(&delivery.message);
+            } else {
+                for_local_members.push(delivery);
+            }
+        }
+        self.redistribute(router, for_local_members, left_groups, vec![removal]);
     }
 
     /// Moves a delivery from its current member to `member`, or to a member on another node if that is `None`. Returns

@@ -58,6 +58,6 @@ impl Router {
     /// Returns whether the backlog of a session that has ended or is leaving this node may still have messages for other
     /// members of shared subscriptions.
     pub fn has_orphaned_backlogs(&self) -> bool {
-        self.orphaned_backlogs.has_unfinished()
+        !self.orphaned_backlogs.is_empty()
     }
 }

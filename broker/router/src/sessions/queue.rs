@@ -11,7 +11,6 @@ use parking_lot::MutexGuard;
 
 use super::access;
 use super::inbox::{FREE_BUFFER_BYTES, Inbox, Phase};
-use super::moving::BacklogTransfer;
 use super::session::{NO_EXPIRY, Session};
 use crate::queues::backlogs::QueueMemory;
 use crate::queues::limits::QueueLimits;
@@ -457,9 +456,7 @@ impl Session {
     /// the oldest messages must make room.
     pub(crate) fn begin_load_request(&self, read_ahead_bytes: usize, has_excess: bool) -> bool {
         let mut inbox = self.inbox.lock();
-        // Dropping messages can load a page, so it waits until a transfer by pages has ended.
-        let must_drop = has_excess && inbox.transfer() != Some(BacklogTransfer::ByPages);
-        if !must_drop && !inbox.needs_load(read_ahead_bytes) {
+        if !has_excess && !inbox.needs_load(read_ahead_bytes) {
             return false;
         }
         let Some(deferred) = inbox.deferred_mut() else {

@@ -165,7 +165,10 @@ impl Session {
     pub(crate) fn charge_to(&self, tenants: &Tenants) {
         if let Some(account) = tenants.owner_of(&self.client_id) {
             account.sessions.add(1);
-            self.inbox.lock().cold_state().account = Some(account);
+            let mut inbox = self.inbox.lock();
+            let queued_bytes = inbox.bytes as u64 + inbox.deferred_bytes();
+            account.queued_bytes.add(queued_bytes);
+            inbox.cold_state().account = Some(account);
         }
     }
 

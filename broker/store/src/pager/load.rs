@@ -84,7 +84,7 @@ impl Pager {
                     .record(&[Change::SessionEnded { session }], Urgency::Later);
                 return NextStep::Now;
             }
-            Some((page, tail)) if !self.store.is_busy() && !self.paging.must_wait(&orphan) => {
+            Some((page, tail)) if !self.must_wait(&orphan) => {
                 self.redistribute_first_page(&orphan, page, tail)
             }
             _ => false,
@@ -95,6 +95,22 @@ impl Pager {
         } else {
             NextStep::WhenWoken
         }
+    }
+
+    /// Returns whether the store or the recipients of an orphaned backlog are still busy with earlier messages.
+    fn must_wait(&self, orphan: &OrphanedBacklog) -> bool {
+        if self.store.is_busy() || self.paging.must_wait(orphan) {
+            return true;
+        }
+        // The backlog of a session that has moved goes to other nodes, whose links are slower than the disk.
+        orphan.is_copy && self.is_sending_node_backlog()
+    }
+
+    /// Returns whether a queue for another node has a backlog that is being delivered.
+    fn is_sending_node_backlog(&self) -> bool {
+        let queues = Vec::from_iter(self.store.journal.lock().state.node_queues.sessions());
+        let mut queues = queues.into_iter().filter_map(|id| self.session(id));
+        queues.any(|queue| queue.is_connected() && queue.deferred().messages > 0)
     }
 
     /// Offers the first page of an orphaned backlog, or else a part of its tail, to other members of shared

@@ -47,6 +47,8 @@ struct State {
     wanted_bridges: BTreeSet<Arc<str>>,
     stores: Stores,
     hurries_until: Option<Instant>,
+    /// Time of the last warning about a backlog that can't move.
+    warned_at: Option<Instant>,
 }
 
 /// Information about the cluster's session stores that is needed to move sessions between them.
@@ -116,6 +118,17 @@ impl SessionMoves {
         let stores = &self.state.lock().stores;
         let abandoned = stores.abandoned.iter().find(|(it, _)| *it == store);
         abandoned.map(|(_, since)| since.elapsed())
+    }
+
+    /// Returns whether a warning about a backlog that can't move may be logged now, which is the case once a minute.
+    pub(crate) fn start_backlog_warning(&self) -> bool {
+        const INTERVAL: Duration = Duration::from_secs(60);
+        let warned_at = &mut self.state.lock().warned_at;
+        let is_due = warned_at.is_none_or(|at| at.elapsed() >= INTERVAL);
+        if is_due {
+            *warned_at = Some(Instant::now());
+        }
+        is_due
     }
 
     pub(crate) fn applied(&self) -> &Watermark {

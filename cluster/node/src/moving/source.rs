@@ -122,6 +122,25 @@ impl Source<'_> {
         ))
     }
 
+    /// Returns how the backlog of a session is transferred, or `None` if the session doesn't fit into this move. Logs a
+    /// warning if it doesn't fit even alone.
+    fn admit(&self, session: &Session) -> Option<BacklogTransfer> {
+        let transfer = self.size.admit(&self.router, session);
+        if transfer.is_none() && self.held.is_empty() && self.node.moves().start_backlog_warning() {
+            tracing::warn!(
+                client_id = &*session.client_id,
+                backlog_bytes = session.backlog_bytes(),
+                free_bytes = self.size.target_free_bytes(),
+                has_overlapping_shared_subscriptions =
+                    session.has_overlapping_shared_subscriptions(),
+                "cannot move a session from the store of a removed node, retrying later: its backlog needs more room in \
+                 limits.disk of another node or, with overlapping shared subscriptions, must fit into a quarter of \
+                 limits.memory"
+            );
+        }
+        transfer
+    }
+
     fn add(
         &mut self,
         (client, guard): (ClientHash, MoveGuard),
@@ -168,9 +187,12 @@ impl Source<'_> {
             {
                 continue;
             }
+            // A relay only pauses for some seconds, so a client with a longer backlog stays and shortens it.
+            let max_backlog_bytes = self.router.settings().node_queue_bytes as u64;
+            let is_transfer_quick = session.backlog_bytes() <= max_backlog_bytes;
             if session.is_stored()
-                && (has_short_queue(&session) || is_abandoned)
-                && let Some(transfer) = self.size.admit(&self.router, &session)
+                && (has_short_queue(&session) || is_abandoned && is_transfer_quick)
+                && let Some(transfer) = self.admit(&session)
                 && let Some(begun) = self.begin(&session.client_id)
             {
                 let inflight = std::mem::take(&mut connection.inflight);
@@ -196,14 +218,14 @@ impl Source<'_> {
             session.is_stored()
                 && !is_reserved_client_id(&session.client_id)
                 && (!session.is_connected() || may_disconnect(session))
-                && self.size.admit(&self.router, session).is_some()
+                && self.admit(session).is_some()
         };
         let shards = (0..)
             .map_while(|shard| self.router.sessions_in_shard(shard))
             .flatten();
         let limit = if count == 0 { 0 } else { 4 * MAX_SESSIONS };
         let mut sessions: Vec<_> = shards.filter(is_spare).take(limit).collect();
-        // Long queues come last, so that a transfer that fails again and again delays no other session.
+        // Long queues come last, so that their transfers delay no session with a short one.
         sessions.sort_by_cached_key(|session| {
             (
                 !has_short_queue(session),
@@ -231,7 +253,7 @@ impl Source<'_> {
         }
         let deadline = Instant::now() + PARK_TIMEOUT;
         for (session, begun) in begun {
-            while let Some(transfer) = self.size.admit(&self.router, session)
+            while let Some(transfer) = self.admit(session)
                 && Instant::now() < deadline
             {
                 let client_id = &session.client_id;
@@ -255,7 +277,7 @@ impl Source<'_> {
     ) {
         for client_id in client_ids.iter().filter(|it| is_wanted(it)) {
             let transfer = match self.router.session(client_id) {
-                Some(session) => self.size.admit(&self.router, &session),
+                Some(session) => self.admit(&session),
                 None => Some(BacklogTransfer::InMemory),
             };
             let Some(transfer) = transfer else {
@@ -318,10 +340,14 @@ impl Source<'_> {
             if !is_feed && departing.session().revocation().is_some() {
                 continue;
             }
-            timeout(STEP_TIMEOUT, departing.prepare_export()).await?;
-            if departing.transfer() == BacklogTransfer::ByPages {
-                let export = timeout(STEP_TIMEOUT, departing.export_backlog()).await?;
-                self.backlogs.insert(position, export);
+            match departing.transfer() {
+                BacklogTransfer::InMemory => {
+                    timeout(STEP_TIMEOUT, departing.prepare_export()).await?
+                }
+                BacklogTransfer::ByPages => {
+                    let export = timeout(STEP_TIMEOUT, departing.export_backlog()).await?;
+                    self.backlogs.insert(position, export);
+                }
             }
             if !is_feed {
                 queues.push((position, departing.export().await));
@@ -386,7 +412,8 @@ impl Source<'_> {
                 .backlogs
                 .get(&position)
                 .map_or(0, BacklogExport::damaged);
-            if damaged > 0 {
+            // The backlog of a member is read again to pass it on, which reports the damage.
+            if damaged > 0 && !held.departing.session().has_shared_subscriptions() {
                 let client_id = &*held.guard.client_id;
                 tracing::error!(
                     client_id,

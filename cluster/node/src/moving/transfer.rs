@@ -46,9 +46,18 @@ impl BatchSize {
             memory: router.settings().node_queue_bytes as u64,
             target_disk: self.target_free_bytes,
         };
-        limits.choose(session.backlog_bytes(), || {
-            session.has_shared_subscriptions()
-        })
+        let bytes = session.backlog_bytes();
+        let transfer = limits.choose(bytes, || session.has_shared_subscriptions())?;
+        // A stored message doesn't name its shared subscription, so it could be passed on to the wrong one.
+        if transfer == BacklogTransfer::ByPages && session.has_overlapping_shared_subscriptions() {
+            return None;
+        }
+        Some(transfer)
+    }
+
+    /// Returns the bytes of backlogs that the target still accepts by pages.
+    pub fn target_free_bytes(&self) -> u64 {
+        self.target_free_bytes
     }
 
     /// Counts a session that [`BatchSize::admit`] has accepted.
