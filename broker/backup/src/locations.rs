@@ -12,7 +12,8 @@ const SESSION_BYTES: usize = 18;
 pub struct Locations {
     /// Key with which the cluster hashes client IDs.
     pub key: [u8; 16],
-    /// IDs of stores, by the first 16 bytes of the SHA-256 of the key and the client ID.
+    /// ID of the store with each client's session. The map key is the first 16 bytes of the SHA-256 of
+    /// [`Locations::key`] followed by the client ID.
     pub stores: BTreeMap<[u8; 16], u16>,
 }
 

@@ -49,11 +49,13 @@ pub struct Merge<'a> {
     /// The new store continues the clock of the first one, to which the times of the saved bans refer.
     pub sources: &'a [Source],
     pub locations: &'a Locations,
-    /// Part of the sessions that the new store gets. It gets all retained messages, whichever part this is.
+    /// Subset of the sessions to write to the new store, if a backup is split among several nodes. Retained messages
+    /// are not split: the new store always gets all of them.
     pub part: Part,
     /// Whether to keep the records of deleted retained messages, because nodes with older data may still join.
     pub keeps_tombstones: bool,
-    /// Time in milliseconds since 1970, which determines the next offsets of streams.
+    /// Current time in milliseconds since 1970. A restored stream continues at an offset that is derived from this
+    /// time, so that it doesn't reuse offsets that were assigned after the backup.
     pub now_ms: u64,
 }
 
@@ -70,7 +72,8 @@ pub struct MergeSummary {
     pub damaged: usize,
     /// Tenants that have sessions or retained messages in the sources, even outside the restored [`Part`].
     pub tenants: BTreeSet<String>,
-    /// Tenants with messages in the queues of sessions that belong to no tenant, even outside the restored [`Part`].
+    /// Tenants whose messages are queued in a session outside any tenant, such as a stream of `$tenant/+/events`. All
+    /// sessions of the sources are considered, including those that aren't restored on this node.
     pub tenants_in_queues: BTreeSet<String>,
     /// Whether a declared queue or stream takes messages of tenants.
     pub has_tenant_feeds: bool,
@@ -211,7 +214,8 @@ impl Merge<'_> {
         Ok(summary)
     }
 
-    /// Returns the pages in the backlogs of this part that are in one source, each with the position of its session.
+    /// Returns the backlog pages to copy from the store `self.sources[source]`: those of the sessions that the new
+    /// store gets. Each page comes with the index of its session in `sessions.list`.
     fn needed_pages(&self, sessions: &Sessions<'_>, source: usize) -> Vec<(usize, Page)> {
         let mut needed = Vec::new();
         for (position, session) in sessions.list.iter().enumerate() {
@@ -224,7 +228,8 @@ impl Merge<'_> {
         needed
     }
 
-    /// Returns the messages of each source that are queued for this part, between nodes, or retained.
+    /// Returns, for each source store, the messages to copy to the new store: those that are queued for the restored
+    /// sessions, those in transit between nodes, and the retained messages.
     fn needed_messages(
         &self,
         scans: &[Scan],

@@ -9,7 +9,8 @@ use dunlin_session::SessionId;
 /// File in a data directory that names the restored [`Part`], until the nodes with all parts have formed a cluster.
 pub const PART_FILE: &str = "restored-part";
 
-/// One of several parts of about the same number of sessions. Written as `2/5`.
+/// Subset of a backup's sessions that one node restores, if the backup is split evenly among several nodes. Written as
+/// `2/5` for the second of five subsets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Part {
     number: u16,
@@ -28,7 +29,8 @@ impl Part {
         count: 1,
     };
 
-    /// Returns whether this is the part that has the sessions of bridges, webhooks, connectors, queues and streams.
+    /// Returns whether this is part 1 of a split backup. Besides its share of the client sessions, part 1 gets the
+    /// sessions of all bridges, webhooks, connectors, queues and streams.
     pub fn is_first(self) -> bool {
         self.number == 1
     }
@@ -38,7 +40,8 @@ impl Part {
         self.count
     }
 
-    /// Returns whether a client's session belongs to this part. All sessions of the backup have consecutive IDs.
+    /// Returns whether a session is restored with this part of a split backup. Sessions are assigned round-robin by
+    /// their ID, which gives parts of equal size because the merge numbers the sessions consecutively.
     pub(crate) fn contains(self, session: SessionId, client_id: &str) -> bool {
         // The sessions of bridges, queues and streams are in the first part, because the first node of a cluster starts
         // its bridges at once. The new sessions of the bridges would replace those in other parts.

@@ -17,7 +17,8 @@ pub struct Burst<'a> {
     pub count: usize,
     /// Total length of the payloads.
     pub payload_bytes: usize,
-    /// Whether the packets have an empty list of properties, as in MQTT 5.
+    /// Whether each packet has a Property Length field, as in MQTT 5. The length is always 0, because packets with
+    /// properties are never part of a burst.
     pub has_properties: bool,
 }
 
@@ -33,7 +34,8 @@ pub struct BurstLimits {
 }
 
 impl<'a> Burst<'a> {
-    /// Returns the burst for `topic` at the start of `bytes`, if it has at least two packets.
+    /// Returns the run of consecutive PUBLISH packets with this `topic` and the same QoS at the start of `bytes`.
+    /// Returns `None` if the run has fewer than two packets.
     #[inline]
     pub fn find(
         bytes: &'a [u8],

@@ -4,14 +4,17 @@ use dunlin_topic::{MountPoint, SubscriptionBuf, TopicFilter};
 
 use crate::definition::{Catalog, FeedId, FeedKind};
 
-/// Meaning of `$queue/NAME[/FILTER]`, `$share/NAME/FILTER` or `$stream/NAME[@START][/FILTER]` while a feed has that name.
+/// Parsed subscription with which a client consumes a queue or stream: `$queue/NAME[/FILTER]`, `$share/NAME/FILTER` or
+/// `$stream/NAME[@START][/FILTER]`. If no queue or stream with that name is declared, the subscription is an ordinary
+/// one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Address {
     pub id: FeedId,
     /// Filter for the topics of the messages, with the mount point. `None` for all messages.
     pub filter: Option<String>,
-    /// Tenant of a client whose address has no filter. The client gets all topics of the tenant, including those that start
-    /// with `$`, which `filter` doesn't match.
+    /// Tenant of the client, if its subscription names only the queue or stream, without the optional `/FILTER`. The
+    /// client then gets all topics of the tenant, including those that start with `$`, which the wildcard `#` wouldn't
+    /// match.
     pub tenant: Option<String>,
     /// Unparsed [start position](crate::Start) in a stream: the `START` of `$stream/NAME@START`.
     pub start: Option<String>,
@@ -76,7 +79,9 @@ impl Address {
         self.id.kind() == FeedKind::Stream && self.id == other.id && self.filter == other.filter
     }
 
-    /// Returns whether a subscription could name a queue or stream, with any mount point.
+    /// Returns whether a subscription might have the form `$share/...`, `$queue/...` or `$stream/...`, with which
+    /// clients consume a queue or stream. This quick check ignores the listener's mount point (topic prefix), so it can
+    /// return false positives.
     pub fn may_be_address(subscription: &SubscriptionBuf) -> bool {
         let text = subscription.as_str();
         text.starts_with("$share/") || text.contains("$queue/") || text.contains("$stream/")

@@ -27,7 +27,8 @@ impl AsRef<[u8]> for Payload {
     }
 }
 
-/// Makes copies of messages with added properties. These replace properties of the publisher with the same names.
+/// Copies messages and adds User Properties such as `delivery-count` to the copies. If the publisher has set a User
+/// Property with the same name as an added one, the added property replaces it.
 #[derive(Default)]
 pub struct Annotator {
     properties: Vec<u8>,
@@ -50,7 +51,8 @@ impl Annotator {
         )
     }
 
-    /// Returns an empty message, as a placeholder for a message that was sent.
+    /// Returns an empty message, which a client's session keeps in place of a sent but unacknowledged message to save
+    /// memory. The empty message is created by the first call and then reused.
     pub fn stub(&mut self) -> Message {
         let parts = MessageParts {
             publisher: SessionId::SERVER,

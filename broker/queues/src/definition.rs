@@ -185,7 +185,10 @@ pub enum Key {
 
 /// Text that is not a [`Key`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("expected `topic`, `level:N` with N from 1, `client_id` or `property:NAME`")]
+#[error(
+    "expected `topic`, `level:N`, `client_id` or `property:NAME` as the ordering key of a queue; `level:1` is the \
+     first topic level"
+)]
 pub struct InvalidKey;
 
 impl Key {

@@ -42,8 +42,9 @@ impl Reader {
             .await
     }
 
-    /// Returns the first part of a range, to build the index of each topic's last message. Doesn't queue behind the
-    /// disk reads of [`Reader::part`].
+    /// Reads consecutive messages from the start of a range of offsets, up to the end of one stored page, to build the
+    /// index of each topic's last message. Has its own permit for disk reads, so it doesn't wait for the reads of
+    /// clients.
     pub async fn part_for_index(&self, range: Range<u64>) -> io::Result<Part> {
         self.read_part_with_permit(range, usize::MAX, &self.memory.index_reads)
             .await

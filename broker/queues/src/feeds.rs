@@ -24,10 +24,12 @@ use crate::{dead_letter, remote};
 /// Time for which an operator waits for the state of a feed.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Time for which an operator waits for messages, or for a command that may have to read many.
+/// Timeout for management requests that may have to read many stored messages, such as purging a queue, listing dead
+/// letters or reading the history of a stream.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Queues and streams as one node sees them. Clones share the state. Links get no offers until [`supervise`](crate::supervise) runs.
+/// Handle with which the threads of a node declare, consume and manage queues and streams. Clones share the state.
+/// Requests get no response until [`supervise`](crate::supervise) runs.
 #[derive(Clone)]
 pub struct Feeds(pub(crate) Arc<Shared>);
 
@@ -36,10 +38,13 @@ pub(crate) struct Shared {
     pub declared: watch::Sender<Arc<Catalog>>,
     /// Topics that the host of each declared feed has last confirmed.
     pub confirmed: watch::Sender<BTreeMap<FeedId, Vec<SubscriptionBuf>>>,
-    /// Feeds whose hosts run on this node, each with the channel for its new links.
+    /// Queues and streams that this node serves. Each value is the channel that passes new requests of consumers and
+    /// operators to the task that serves the queue or stream.
     pub hosts: Mutex<BTreeMap<FeedId, UnboundedSender<Peer>>>,
     pub failures: FailureObserver,
-    /// Channel for new links that must be routed to a host. It holds at most one link for each consumer or request.
+    /// Channel that passes new requests of consumers and operators to the supervisor, which forwards each one to the
+    /// task or node that serves its queue or stream. It holds at most one entry for each consumer or management
+    /// request.
     links: UnboundedSender<(FeedId, Peer)>,
     pub new_links: Mutex<Option<UnboundedReceiver<(FeedId, Peer)>>>,
 }
@@ -112,7 +117,8 @@ impl Feeds {
         self.0.failures.set(Box::new(observer));
     }
 
-    /// Returns the queues and streams that are confirmed to store messages with this topic.
+    /// Returns the queues and streams that store messages with this topic. A queue or stream only counts once its
+    /// subscription to the topic is known to be active on all nodes.
     pub fn feeds_subscribed_to(&self, topic: TopicName<'_>) -> Vec<FeedId> {
         let confirmed = self.0.confirmed.borrow();
         let takes = |filter: &SubscriptionBuf| filter.as_subscription().filter.matches(topic);
@@ -164,7 +170,8 @@ impl Feeds {
         }
     }
 
-    /// Drops the messages of a queue that no consumer has, and returns their number.
+    /// Drops all messages of a queue, except those that are in flight to a consumer. Returns the number of dropped
+    /// messages.
     pub async fn purge(&self, id: &FeedId) -> Result<u64, ManageError> {
         self.execute_and_count(id, Command::Purge).await
     }

@@ -28,15 +28,16 @@ use crate::stream::Stream;
 /// Interval between attempts to claim a feed, and between checks of one that has no definition.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Time for which a queue still takes a topic that was removed from its definition, so that shared subscriptions receive the
-/// topic again before the queue stops.
+/// Delay between announcing that a topic was removed from a queue's definition and unsubscribing the queue from it.
+/// While a queue stores a topic, a `$share` group with the queue's name gets the topic only through the queue. The
+/// delay lets the nodes resume direct delivery to that group first, so that the group misses no message.
 pub const TOPIC_REMOVAL_DELAY: Duration = Duration::from_millis(250);
 
-/// Backoff factor after a failed move to another node. The feed runs this many times as long as the move had stopped it,
-/// before it stops for the next attempt.
+/// Backoff factor for moving a queue or stream to another node. If a failed attempt has interrupted the service for a
+/// time T, the next attempt starts no earlier than T times this factor later.
 const MOVE_BACKOFF: u32 = 4;
 
-/// State that all hosts of a node share.
+/// State shared by all tasks on this node that serve a queue or stream.
 pub(crate) struct HostContext<P> {
     pub feeds: Feeds,
     pub router: Arc<Router>,
@@ -73,7 +74,8 @@ enum StopReason {
     Deleted(Option<(Peer, u64)>),
 }
 
-/// New links to a feed, which counts as [hosted](Feeds::hosted) until this is dropped.
+/// Receiver of the new requests that consumers and operators send to one queue or stream. While this value exists,
+/// [`Feeds::hosted`] lists the queue or stream as served by this node.
 struct Inbox<'a> {
     feeds: &'a Feeds,
     id: &'a FeedId,
@@ -94,7 +96,8 @@ impl Drop for Inbox<'_> {
     }
 }
 
-/// Hosts a feed whenever this node has its session. Returns when the feed has neither a definition nor a session here.
+/// Serves a queue or stream whenever the session that stores its messages is on this node. Returns when the queue or
+/// stream is no longer declared and its session isn't on this node.
 pub(crate) async fn run<P: Placement>(context: Rc<HostContext<P>>, id: FeedId) {
     let client_id = id.client_id();
     let dead_letters = id.dead_letters_client_id();
@@ -173,7 +176,12 @@ async fn end_session(context: &HostContext<impl Placement>, client_id: &str) -> 
         .evict(&client_id.into(), &context.dispatch)
         .await
     {
-        tracing::warn!(client_id, %error, "cannot delete a queue or stream");
+        tracing::warn!(
+            client_id,
+            %error,
+            "cannot delete the session that stores a queue or stream, so it still exists; an empty one is retried \
+             automatically, otherwise repeat the delete command"
+        );
         sleep(CHECK_INTERVAL).await;
         return false;
     }
@@ -262,18 +270,20 @@ impl<P: Placement> Host<P> {
             () = wanted => StopReason::Wanted,
             ending = accept => ending,
         };
-        // The engine must have returned its messages to the session before another one starts.
+        // Wait until the tasks are dropped: a queue then puts its messages in memory back into its session, which must
+        // happen before the queue is opened again.
         tasks.shutdown().await;
         ending
     }
 
     /// Records the name of this stream in the cluster, so that the name is still known if the store is lost.
     async fn remember_name(self: Rc<Self>) {
-        // Commit the creation first. If a crash undid it, the stream would count as the second one with its name.
+        // Commit the creation of the stream before recording its name. Otherwise, a crash could leave only the name,
+        // and the recreated stream would be mistaken for the successor of a lost one, whose offsets don't start at 0.
         let router = &self.context.router;
         router.commit_now(router.last_recorded()).await;
-        // Wait until the cluster has a recent enough version. Polling the store's record format is cheaper than
-        // asking the cluster for its version.
+        // Recording a name needs the cluster version that also introduced gaps in stream offsets. Wait until the
+        // store's record format supports such gaps, which is cheaper to poll than the cluster version.
         while !router.record_format().has_gaps() {
             sleep(4 * CHECK_INTERVAL).await;
         }

@@ -19,10 +19,11 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use crate::management::{Command, Reply};
 
-/// Purpose of a link.
+/// Service that a client's connection or an operator requests when it opens a [`Link`] to a queue or stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
-    /// Watches the topic filters for which the queue or stream receives messages from all nodes.
+    /// Asks the queue or stream to report the topic filters to which it is subscribed on all nodes, now and after each
+    /// change.
     Watch,
     /// Takes messages from a queue, with at most this number unacknowledged.
     Consume(Consumer, u16),
@@ -48,7 +49,7 @@ pub(crate) enum TopicMatcher {
     All,
     Filter(TopicFilterBuf),
     Tenant(String),
-    /// The filter is invalid.
+    /// Matches no message. Used for a consumer whose topic filter is invalid.
     Nothing,
 }
 
@@ -99,12 +100,12 @@ pub enum Offer {
     Reply(Reply),
 }
 
-/// Place in a stream at which a reader begins.
+/// Response of a stream to a new reader: the offset at which reading starts, and the stream's end at that moment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Opened {
     pub epoch: u64,
     pub from: u64,
-    /// Offset of the first message that was not stored yet.
+    /// End of the stream at the moment when the reader opened it: the offset after the newest stored message.
     pub end: u64,
     /// Whether the reader gets only the last message of each topic up to `end`.
     pub has_last_values: bool,
@@ -128,11 +129,12 @@ pub struct Item {
     pub message: Message,
     /// Offset in a stream, or the number with which a consumer settles the message.
     pub number: u64,
-    /// Number of this delivery from a queue, starting at 1.
+    /// Number of times that the queue has delivered this message, including this delivery. 1 for the first attempt.
     pub deliveries: u32,
 }
 
-/// Returns the packet ID with which to send the message of a queue that has this [number](Item::number).
+/// Returns the MQTT packet ID for a delivery from a queue. `number` is the [`Item::number`] that identifies the
+/// delivery.
 pub fn packet_id_of_lease(number: u64) -> PacketId {
     PacketId::MIN.saturating_add((number % u64::from(u16::MAX)) as u16)
 }
@@ -144,16 +146,19 @@ pub enum Answer {
     /// The client has acknowledged a message of another subscription. The messages from this number on were waiting behind
     /// that message, so their timeouts restart.
     Renew(u64),
-    /// The access rules have changed, so the consumer may read messages that it has found unreadable.
+    /// The access rules have changed. The queue should again offer this consumer the messages that the consumer was not
+    /// allowed to read before.
     Permitted,
     /// The consumer wants no more messages, but will settle those that it has.
     Stop,
-    /// The consumer ends the link. The messages that aren't settled have not failed.
+    /// The consumer leaves in an orderly way. Its unacknowledged messages return to the queue, normally without
+    /// counting as failed deliveries.
     Leave,
     /// The reader has sent a batch to its client.
     Next,
-    /// The reader has dropped its batches after an [`Offer::Recall`], and needs the messages from this offset on. When
-    /// its client can receive again, it requests them by sending `Next` [`BATCHES_AHEAD`](crate::BATCHES_AHEAD) times.
+    /// Confirms that the stream reader has dropped its prefetched message batches, as [`Offer::Recall`] demanded. The
+    /// value is the offset at which the stream must resume. The stream stays paused until the reader has requested
+    /// [`BATCHES_AHEAD`](crate::BATCHES_AHEAD) new batches, each with one [`Answer::Next`].
     Rewind(u64),
 }
 
@@ -176,7 +181,7 @@ pub enum Outcome {
 }
 
 impl Outcome {
-    /// Returns whether the client has processed the message, successfully or not.
+    /// Returns whether this outcome comes from a PUBACK that the client has sent, with a success or an error code.
     pub(crate) fn is_from_client(self) -> bool {
         matches!(
             self,
@@ -191,7 +196,7 @@ pub(crate) type Sender<T> = UnboundedSender<Box<T>>;
 /// Receiving end of one direction of a link.
 pub(crate) type Receiver<T> = UnboundedReceiver<Box<T>>;
 
-/// Consumer's end of a link.
+/// Two-way channel from a consumer or operator to the task that serves a queue or stream, on this node or another one.
 pub struct Link {
     offers: Receiver<Offer>,
     answers: Sender<Answer>,
@@ -222,7 +227,7 @@ impl Link {
         Poll::Ready(offer.map(|offer| *offer))
     }
 
-    /// Waits for the next frame from the host of the queue or stream. Returns `None` if the link has ended.
+    /// Receives the next frame from the task that serves the queue or stream. Returns `None` if the link is closed.
     pub async fn offer(&mut self) -> Option<Offer> {
         self.offers.recv().await.map(|offer| *offer)
     }

@@ -50,16 +50,21 @@ pub enum Reply {
 pub enum ManageError {
     #[error("no queue or stream has this name")]
     NotFound,
-    #[error("the node with the messages is down or still starting, or its disk is full or stalled")]
+    #[error(
+        "the node that stores this queue or stream does not respond: check that it is running and ready and that its \
+         disk is neither full nor stalled, then try again"
+    )]
     Unavailable,
     #[error(
-        "the node that stores this queue or stream still declares it: remove it from the configuration of all nodes first"
+        "cannot delete this queue or stream, because it is still in the configuration of the node that stores it: \
+         remove it from the configuration of all nodes first"
     )]
     Declared,
     #[error("only queues support this command, not streams")]
     NoQueue,
     #[error(
-        "the queue became full after {0} messages: wait for the workers or raise `max_bytes`, and repeat the command"
+        "the queue became full after {0} dead letters were moved back into it: wait until its consumers have made \
+         room or raise `max_bytes`, then repeat the command to move the remaining dead letters"
     )]
     Full(u64),
     #[error("the messages cannot be read or written: check the disk")]
@@ -70,16 +75,19 @@ pub enum ManageError {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FeedStatus {
     pub id: FeedId,
-    /// Whether the node with the messages has a definition of the feed. If not, the messages are only kept until it has one.
+    /// Whether the queue or stream is declared on the node that stores its messages. If not, the messages stay stored,
+    /// but aren't delivered until it is declared again.
     pub is_declared: bool,
     /// Stored messages, including those that consumers have.
     pub messages: u64,
     pub bytes: u64,
     /// Time at which the oldest message was accepted, in milliseconds since 1970.
     pub oldest_ms: Option<u64>,
-    /// Whether `when_full` applies to new messages of a queue.
+    /// Whether the queue is full at the moment, so that new messages are handled according to its `when_full` setting.
     pub is_full: bool,
-    /// Whether idle consumers get no messages, because too many older ones wait for their key, a retry or another consumer.
+    /// Whether idle consumers get no messages because the queue's memory is filled with older messages that can't be
+    /// delivered yet. Such messages wait for an earlier message with the same ordering key, for a retry, or for another
+    /// consumer.
     pub is_blocked: bool,
     /// Messages that wait for a retry.
     pub retrying: u64,
@@ -93,7 +101,7 @@ pub struct FeedStatus {
 }
 
 impl FeedStatus {
-    /// Returns the state of a feed without messages, consumers and definition.
+    /// Returns the status of an undeclared, empty queue or stream without consumers. All counters are 0.
     pub fn empty(id: FeedId) -> Self {
         FeedStatus {
             id,

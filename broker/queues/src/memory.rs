@@ -26,7 +26,8 @@ pub const MAX_READS: usize = 2;
 const PERMIT_BYTES: usize = 1024;
 
 pub(crate) struct FeedMemory {
-    /// Memory budget. It applies separately to all queues, to all readers, and to all indexes of last values.
+    /// Memory budget that each of three groups gets: all queues together, all stream readers together, and all indexes
+    /// of the last message per topic together.
     bytes: usize,
     /// Number of queues that have consumers or messages in memory.
     pub queues: Tally,
@@ -52,8 +53,8 @@ pub(crate) struct Charge {
     amount: usize,
 }
 
-/// Memory for single messages, given out in the order of the requests. A message that is larger than the pool takes the
-/// whole pool.
+/// Memory pool for messages that are too large for the regular memory share of their queue or stream reader. Requests
+/// are served first come, first served. A message that is larger than the pool takes the whole pool.
 pub(crate) struct LargePool {
     permits: Arc<Semaphore>,
     total: u32,
@@ -92,7 +93,8 @@ impl FeedMemory {
         self.bytes / self.queues.get().div_ceil(2).max(1)
     }
 
-    /// Returns the size of a reader's next batch. Batches shrink while earlier readers still hold larger shares.
+    /// Returns the size limit in bytes for the next batch of messages for a stream reader. The limit shrinks with the
+    /// number of readers, and when unsent batches use up the memory budget of all readers.
     pub fn next_batch_bytes(&self) -> usize {
         let free = self.bytes.saturating_sub(self.batch_bytes.get());
         (self.reader_share() / 2)
@@ -100,7 +102,8 @@ impl FeedMemory {
             .clamp(MIN_BATCH_BYTES, MAX_BATCH_BYTES)
     }
 
-    /// Returns whether a reader that doesn't send its batches should give them up for others.
+    /// Returns whether a stream reader whose client has stalled must drop its prefetched messages, because other
+    /// readers need the memory. `has_large` is set if the reader holds memory from the pool for large messages.
     pub fn must_recall(&self, held_bytes: usize, has_large: bool) -> bool {
         let is_scarce = self.batch_bytes.get() > self.bytes / 2;
         has_large && self.large_batches.waiting.get() > 0

@@ -7,14 +7,16 @@ use dunlin_journal::StreamName;
 use dunlin_topic::SubscriptionBuf;
 use tokio::io::{AsyncRead, AsyncWrite, Empty};
 
-/// Listener name of the streams between nodes that carry links.
+/// Listener name with which a node labels a byte stream to another node that carries requests for a queue or stream.
+/// The receiving node uses the name to tell these byte streams from relayed MQTT connections.
 pub const FEED_LISTENER: &str = "$feed";
 
 /// Places the sessions of feeds on nodes, and connects to these nodes. Sessions are named by their client IDs.
 pub trait Placement: 'static {
     type Stream: AsyncRead + AsyncWrite + Unpin + 'static;
 
-    /// Raises the cluster version to one with feeds, if all nodes support it. A cluster of one node doesn't do that by itself.
+    /// Raises the cluster version to one that supports queues and streams, if all nodes can run it. A cluster of one
+    /// node needs this call, because it doesn't raise its version automatically.
     fn request_support(&self) -> impl Future<Output = ()>;
 
     /// Returns whether this node has the session or may create it. The session then stays until [`Placement::unclaim`].
@@ -23,7 +25,8 @@ pub trait Placement: 'static {
     /// Returns whether the cluster may have had a stream with this name.
     fn knows_stream(&self, name: StreamName) -> impl Future<Output = bool>;
 
-    /// Makes the cluster remember the name of a stream. Waits until that is possible.
+    /// Records the name of a stream in the cluster metadata, so that a later stream with this name doesn't reuse its
+    /// offsets. If the cluster can't record the name yet, waits until it can.
     fn remember_stream(&self, name: StreamName) -> impl Future<Output = ()>;
 
     /// Allows a claimed session to move to another node.
@@ -32,23 +35,26 @@ pub trait Placement: 'static {
     /// Lets any node claim a session again, after it has ended here.
     fn release(&self, client_id: &str) -> impl Future<Output = ()>;
 
-    /// Waits until another node asks for a claimed session, because this node was removed.
+    /// Waits until another node asks to take over a session that this node has claimed. That happens after this node
+    /// was removed from the cluster, when its sessions move to the remaining nodes.
     fn wait_until_wanted(&self, client_id: &str) -> impl Future<Output = ()>;
 
     /// Waits until a session that another node has asked for has moved there, or it is clear that it won't move soon.
     fn wait_until_moved(&self, client_id: &str) -> impl Future<Output = ()>;
 
-    /// Returns whether the configuration of this process applies to its sessions. It doesn't while the process stands in for
-    /// a failed node.
+    /// Returns whether this process is the permanent owner of its sessions. Returns `false` while it serves the
+    /// sessions of a failed node, whose configuration may declare other queues and streams.
     fn is_permanent(&self) -> impl Future<Output = bool>;
 
     /// Returns whether another node has the session, even if that node is down.
     fn is_elsewhere(&self, client_id: &str) -> bool;
 
-    /// Returns whether messages with these topics are kept for the node with the session, even if that node is down.
+    /// Returns whether the cluster metadata has persistent routes for all `topics` to the store with this client's
+    /// session. Other nodes then queue matching messages for that store, even while its node is down.
     fn is_routed(&self, client_id: &str, topics: &[SubscriptionBuf]) -> impl Future<Output = bool>;
 
-    /// Opens a stream to the node with a session. That node must pass its end to [`Feeds::serve`](crate::Feeds::serve).
+    /// Opens a byte stream to the node that has the session of `client_id`. That node must pass the accepted byte
+    /// stream to [`Feeds::serve`](crate::Feeds::serve).
     fn connect(&self, client_id: &str) -> impl Future<Output = io::Result<Self::Stream>>;
 }
 

@@ -63,15 +63,20 @@ pub(crate) struct Queue {
 
 struct State {
     schedule: Schedule,
-    /// Whether the queue has a definition. If not, its messages only wait.
+    /// Whether the queue is declared, in the configuration or through the API. If not, its messages stay stored but
+    /// aren't delivered.
     is_declared: bool,
     links: BTreeMap<ConsumerId, Sender<Offer>>,
-    /// Recorded failures of the messages that aren't in the schedule yet.
+    /// Number of failed deliveries that the store has recorded for each message. An entry is removed when its message
+    /// is loaded for delivery.
     failures: BTreeMap<MessageId, u32>,
-    /// Keys of finished messages, each group with the commit that makes their removal durable. The keys are then released.
+    /// Ordering keys of acknowledged or dropped messages, grouped by the commit that makes the removal of these
+    /// messages durable. After that commit, the keys are unlocked, so that the next message with each key can be
+    /// delivered.
     releases: VecDeque<(Commit, Vec<KeyHash>)>,
-    /// Bytes by which the session's size limit was last lowered, for messages that have left the session but still
-    /// count towards `max_bytes`.
+    /// Bytes that were last subtracted from `max_bytes` to get the size limit of the queue's session. They belong to
+    /// messages outside the session that also count towards `max_bytes`: those loaded for delivery, and possibly dead
+    /// letters.
     limited_for: Option<usize>,
     window: Window,
     /// Whether messages were taken from the session in the current step.
@@ -84,7 +89,8 @@ struct State {
 impl Queue {
     pub fn new(reader: Reader, dead_letters: DeadLetters, observer: FailureObserver) -> Self {
         let Reader { session, memory } = reader;
-        // The packet IDs should differ from those of other queues, and of this queue's previous host.
+        // Derive the first packet ID from the queue's client ID and the time. A late PUBACK for another queue, or from
+        // before this queue was reopened, is then unlikely to match a new delivery.
         let origin = (&*session.session().client_id, session.router().system_ms());
         let seed = FixedState::default().hash_one(origin) as u16;
         let state = RefCell::new(State {
@@ -108,7 +114,7 @@ impl Queue {
         }
     }
 
-    /// Applies new settings. The key must stay the same.
+    /// Applies new settings. The ordering key (`settings.key`) must not differ from that of earlier calls.
     pub fn configure(&self, settings: &QueueSettings) {
         // In a queue that refuses messages, the dead letters count towards the limit of the queue instead.
         let dead_letter_limits = match settings.max_bytes {
@@ -190,7 +196,8 @@ impl Queue {
         self.update_state(|state| state.window.leave(id));
     }
 
-    /// Drops the messages that have left the session and that no consumer has, and returns their number.
+    /// Drops the messages that were loaded into memory for delivery, except those in flight to a consumer. Returns the
+    /// number of dropped messages.
     pub fn purge_schedule(&self) -> u64 {
         let purged = self.update_state(|state| state.schedule.drop_waiting(|_| true));
         self.update_state(|state| self.record_effects(state));
@@ -291,7 +298,8 @@ impl Queue {
             is_tick,
             expiry: has_expired.then(|| self.age_limit(state)),
         };
-        // While messages keep arriving, step at every tick, so that the lookahead keeps up with them.
+        // While new messages arrive in the backlog on disk, run this function again at every tick, so that the search
+        // for deliverable messages in the backlog keeps up.
         let was_behind = state.window.is_behind();
         state
             .window
@@ -354,7 +362,8 @@ impl Queue {
 }
 
 impl Drop for Queue {
-    /// Returns the scheduled messages to the session, for its next host or its move to another node.
+    /// Puts the messages that were loaded for delivery back into the queue's session, so that they are still there when
+    /// the queue is reopened or moves to another node.
     fn drop(&mut self) {
         let state = &mut *self.state.borrow_mut();
         self.record_effects(state);

@@ -8,7 +8,8 @@ use dunlin_journal::Cursor;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-/// User Property of SUBSCRIBE that contains the start, as in EMQX.
+/// User Property of SUBSCRIBE with the position at which the client wants to start reading a stream. EMQX uses the same
+/// name.
 pub const START_PROPERTY: &str = "stream-offset";
 
 /// Numbers that count as microseconds since 1970: from 1973 on. Others are offsets, or times in another unit.

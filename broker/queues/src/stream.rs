@@ -46,7 +46,8 @@ const SEARCH_FACTOR: usize = 8;
 
 pub(crate) struct Stream {
     reader: Reader,
-    /// Mapping between message numbers and offsets. It is constant here, because gaps only arise while no host runs.
+    /// Mapping between the store's consecutive message numbers and the offsets that clients see, which skip values
+    /// after data was lost. The mapping only changes while the stream is closed, so this copy stays valid.
     gaps: Gaps,
     retention: Cell<Option<Retention>>,
     /// Message number up to which the stream is durable. Only updated while there are readers.
@@ -55,7 +56,8 @@ pub(crate) struct Stream {
     /// can't repeat.
     has_grown: Notify,
     reader_added: Notify,
-    /// Each reader with the number of its next message, by a key that is unique in the process.
+    /// Current readers, each with the number of the next message that it gets. The map key is a reader ID that is
+    /// unique in this process.
     readers: RefCell<BTreeMap<u64, (Consumer, u64)>>,
     totals: RefCell<Totals>,
     index: RefCell<Option<Rc<RefCell<LastValues>>>>,
@@ -76,7 +78,8 @@ struct Batch {
     needed: Option<usize>,
 }
 
-/// Index of last values for a reader that has opened the stream at `end`.
+/// Lookup table of each topic's last message, for a reader that asked for only these messages. `end` is the message
+/// number at which the stream ended when the reader subscribed.
 struct Selection {
     index: Rc<RefCell<LastValues>>,
     end: u64,
@@ -172,7 +175,8 @@ impl Stream {
         let offsets = self.session().offsets();
         status.next_offset = self.gaps.end_offset(offsets.end);
         status.first_offset = self.gaps.offset_of(offsets.first).min(status.next_offset);
-        // A session that has ended has no offsets, while its readers may still be listed.
+        // No reader can be past the end of the stream. The exception is a stream whose session has ended: its offsets
+        // are gone, but `self.readers` may still have entries.
         debug_assert!(
             self.session().has_ended()
                 || self
@@ -244,8 +248,9 @@ impl Stream {
                 *position = next;
             }
             selection.take_if(|selection| next >= selection.end && batches.are_sent());
-            // A reader must send its batches before it waits for the pool. Otherwise it could wait for memory that it holds
-            // itself.
+            // If the next message needs memory from the pool for large messages, wait until the reader has passed all
+            // earlier batches to its client. These batches may hold pool memory, so the reader could otherwise
+            // deadlock.
             let is_ready = batches.has_credit() && (needed.is_none() || batches.are_sent());
             let has_grown = self.has_grown.notified();
             if !is_ready || self.committed.get() <= next || !peer.answers.is_empty() {
@@ -329,7 +334,9 @@ impl Stream {
         Ok(Opened {
             epoch,
             from: from.max(first),
-            // The shared index of last values can't shrink, and another reader may have extended it during the commit.
+            // A reader that wants each topic's last message uses an index that all readers share. Another reader may
+            // have extended that index beyond `end` during the commit, and the index can't go back, so use the newest
+            // committed end.
             end: if has_last_values {
                 self.committed.get().max(end)
             } else {
@@ -368,15 +375,17 @@ impl Stream {
         Ok(end)
     }
 
-    /// Extends the index of last values up to a number.
+    /// Extends the index of each topic's last message, so that it covers all messages with a number below `end`.
     async fn index_last_values(&self, end: u64) -> io::Result<Selection> {
-        // The lock is fair, so the readers get it in ascending order of their `end`.
+        // The index can only grow. Readers arrive here in ascending order of `end`, because the stream only grows, and
+        // the first-come, first-served lock keeps that order.
         let _turn = self.indexing.lock().await;
         let create = || Rc::new(RefCell::new(LastValues::new(self.reader.memory.clone())));
         let index = self.index.borrow_mut().get_or_insert_with(create).clone();
         self.index_created.notify_one();
         self.is_index_used.set(true);
-        // If only the stream and this reader hold the index, no reader needs the replaced messages.
+        // The index of each topic's last message also keeps superseded messages for readers that subscribed earlier. If
+        // only the stream and this reader refer to the index, there are no such readers.
         if Rc::strong_count(&index) == 2 {
             index.borrow_mut().forget_replaced();
         }

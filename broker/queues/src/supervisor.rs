@@ -28,7 +28,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// Maximum time to open a stream to another node.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Time after which the routes of the cluster stand in for a host that hasn't reported its topics.
+/// Time to wait for a queue or stream to report the topic filters to which it is subscribed. After this time, the
+/// filters are looked up in the cluster's routing table instead.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs the queues and streams of this node on the current `LocalSet`, until that set is dropped. Call it once, when the
@@ -107,8 +108,8 @@ async fn follow_catalog<P: Placement>(context: Rc<HostContext<P>>) {
     }
 }
 
-/// Tracks the topic filters to which a queue or stream has subscribed. They stay the same while its node is down,
-/// because messages wait for that node.
+/// Tracks the topic filters to which a queue or stream is subscribed. The filters stay valid while the node that stores
+/// the queue or stream is down, because the other nodes keep matching messages until it returns.
 async fn watch_topics(context: Rc<HostContext<impl Placement>>, id: FeedId) {
     tokio::join!(biased; follow_host(&context, &id), confirm_by_routes(&context, &id));
 }
@@ -125,10 +126,13 @@ async fn follow_host<P>(context: &HostContext<P>, id: &FeedId) {
     }
 }
 
-/// Confirms the topics of a feed whose host is down or still starting when this node starts.
+/// Marks the declared topic filters of a queue or stream as subscribed, once its local session or the cluster's routing
+/// table has them all. This is the fallback for a queue or stream that can't report its filters, because its node is
+/// down or still starting.
 async fn confirm_by_routes(context: &HostContext<impl Placement>, id: &FeedId) {
     let is_unconfirmed = || !context.feeds.0.confirmed.borrow().contains_key(id);
-    // The host's report takes precedence, because a route can also belong to another session on its node.
+    // First give the queue or stream time to report its own topic filters. The routing table is less reliable, because
+    // a route to its node can also belong to another session there.
     sleep(REPORT_TIMEOUT).await;
     while is_unconfirmed()
         && let Some(definition) = context.feeds.catalog().get(id)
@@ -195,7 +199,8 @@ async fn for_each_session(router: &Router, mut visit: impl FnMut(Arc<Session>)) 
     }
 }
 
-/// Passes a link to the host of a feed as soon as there is one, or carries it to another node.
+/// Passes the channel of a new consumer or management request to the task that serves the queue or stream, or forwards
+/// its frames to the node that runs this task. Waits if no node serves the queue or stream yet.
 async fn route_to_host<P: Placement>(context: Rc<HostContext<P>>, id: FeedId, mut peer: Peer) {
     let HostContext {
         feeds,

@@ -27,7 +27,9 @@ const TENANT_REQUEST: u8 = 6;
 
 /// Error for bytes that this release cannot decode as a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("invalid frame for a queue or stream")]
+#[error(
+    "another node has sent invalid data for a queue or stream, closing the channel to that node"
+)]
 pub(crate) struct InvalidFrame;
 
 impl From<TryGetError> for InvalidFrame {

@@ -35,7 +35,10 @@ pub enum ClusterError {
     FailoverPorts { first: u16, last: u16 },
     #[error("data_dir: {0}")]
     DataDir(io::Error),
-    #[error("cluster: {0}; see cluster.address and data_dir")]
+    #[error(
+        "cluster: {0}; check that cluster.address is a free UDP address of this machine, and that the files in \
+         data_dir can be read and written"
+    )]
     Start(io::Error),
     #[error("cannot start replication: {0}")]
     Replication(io::Error),
@@ -75,7 +78,8 @@ pub enum CommandError {
     #[error("the broker is stopping")]
     Stopping,
     #[error(
-        "the overlap of the old and the new certificate authority must be a duration of at least 30s, such as 7d"
+        "--overlap, the time for which both the old and the new certificate authority are trusted, must be a duration \
+         of at least 30s, such as 7d"
     )]
     Overlap,
     #[error("cannot remove {0}, because it is the only voter")]
@@ -89,7 +93,8 @@ pub enum CommandError {
     #[error("{0} is not being removed; see `dunlin cluster status`")]
     NotLeaving(String),
     #[error(
-        "no reachable node has an outdated replica of the sessions of {0}; see `dunlin cluster status`"
+        "cannot promote a replica: no reachable node has an outdated replica of the sessions of {0} from which they \
+         could be served; see `dunlin cluster status`"
     )]
     NoOutdatedReplica(String),
     #[error("no node is named {0}; see `dunlin cluster status`")]
@@ -105,14 +110,21 @@ pub enum CommandError {
          status`"
     )]
     StoreUnavailable(String),
-    #[error("--without: this node has no copy of the sessions of another node named {0}")]
+    #[error(
+        "--without: found no replica of another node named {0} that could be left out; run the command without \
+         --without and --yes to list the replicas"
+    )]
     NoCopy(String),
     #[error(
-        "--from {}: expected the data directory of another node of this cluster, and each node only once",
+        "--from {}: this data directory belongs to a different cluster, or to a node that is already included; name \
+         only other nodes of this cluster, and each node only once",
         .0.display()
     )]
     NoOtherMember(std::path::PathBuf),
-    #[error("{0}. Nothing was changed; --without NODE leaves out the replica of a node")]
+    #[error(
+        "{0}. Nothing was changed. If the replica of another node's sessions is damaged, add --without NODE to \
+         recover without these sessions"
+    )]
     Merge(#[from] dunlin_backup::MergeError),
     #[error(transparent)]
     Staging(#[from] dunlin_backup::StagingError),

@@ -20,7 +20,8 @@ pub struct PreparedStore {
 pub struct ClusterNodes {
     /// This node, without its name, state and load.
     pub own: Node,
-    /// The other members, with the values that are listed if a member doesn't reply.
+    /// The other members, as far as this node knows them without asking. `GET nodes` returns these entries for members
+    /// that don't answer the request for their own state.
     pub others: Vec<Node>,
     pub log: Log,
 }

@@ -14,11 +14,12 @@ use tokio::time::timeout;
 
 use crate::view::ClusterCommand;
 
-/// Maximum number of requests that wait for the copier. Further callers wait for room.
+/// Maximum number of operator requests that are queued for the child process that fetches this node's store at startup.
+/// Further callers wait for room.
 const MAX_QUEUED: usize = 4;
 
-/// Time limit for a removal, which waits for the leases of the lost node's failover instances. A copier answers one
-/// request at a time.
+/// Time limit for removing a lost node, which has to wait until the leases of that node's failover instances expire. A
+/// starting node answers one operator request at a time, so a removal without a limit could block all others.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Request that a waiting node can answer.
@@ -33,15 +34,15 @@ pub enum WaitRequest {
 /// Body of the response to a [`WaitRequest`], or an error message for the operator.
 pub type WaitAnswer = Result<Value, String>;
 
-/// Request to a copier, with the channel for its answer.
+/// Operator request for the child process that fetches this node's store at startup, with the channel for the answer.
 pub type CopierCall = (WaitRequest, oneshot::Sender<WaitAnswer>);
 
 impl WaitRequest {
-    /// Answers the request in the process that is the member of the cluster. `status` is the state of the cluster, and
-    /// `execute` runs a command.
+    /// Answers an operator's request for the cluster status, or for the removal of a lost node. Call it in the process
+    /// that is connected to the cluster. `status` is the state of the cluster, and `execute` runs the removal command.
     ///
     /// # Errors
-    /// The member is not lost, or the cluster refuses its removal.
+    /// The node to remove is not down or is still reachable, or the cluster refuses its removal.
     pub async fn answer<E: ToString>(
         &self,
         status: Option<dunlin_api::cluster::Cluster>,
@@ -69,13 +70,14 @@ impl WaitRequest {
     }
 }
 
-/// Passes requests to the child process that is the member of the cluster while the store is repaired.
+/// Passes operator requests to the child process that fetches this node's store at startup. During that time, only the
+/// child process is connected to the cluster.
 #[derive(Default)]
 pub struct CopierRequests(RefCell<Option<mpsc::Sender<CopierCall>>>);
 
 impl CopierRequests {
-    /// Sends a request to the copier and returns its answer. Returns `None` if no copier was started or the copier has
-    /// exited.
+    /// Sends an operator request to the child process that fetches this node's store at startup, and returns its
+    /// answer. Returns `None` if that process isn't running.
     pub async fn ask(&self, request: WaitRequest) -> Option<WaitAnswer> {
         let copier = self.0.borrow().clone()?;
         let (reply, answer) = oneshot::channel();
@@ -83,7 +85,8 @@ impl CopierRequests {
         answer.await.ok()
     }
 
-    /// Creates the channel for a new copier, and returns the end on which its requests arrive.
+    /// Creates the request channel for a newly started child process that fetches this node's store. Returns the
+    /// receiver, from which the caller forwards operator requests to that process.
     pub fn open(&self) -> mpsc::Receiver<CopierCall> {
         let (sender, calls) = mpsc::channel(MAX_QUEUED);
         self.0.replace(Some(sender));

@@ -82,7 +82,8 @@ impl ClusterState {
     /// Checks whether a command may be proposed with [`Proposal::RemoveLost`].
     ///
     /// # Errors
-    /// The command doesn't remove or replace a member that is down, or the cluster version lacks such entries.
+    /// The command doesn't remove or replace a member that is down, or the cluster version is too old for
+    /// `RemoveLost` entries.
     pub fn check_lost_removal(&self, command: &Command) -> Result<(), Refusal> {
         if self.version < LOST_REMOVALS_VERSION {
             let version = self.version;

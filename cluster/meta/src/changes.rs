@@ -25,7 +25,8 @@ pub enum Change {
         /// Session store of the new member.
         store: StoreId,
     },
-    /// A member came up and started a new epoch. Each session store that it owns starts a new incarnation.
+    /// A member came up. This starts a new epoch of the member (a period in which it is continuously up), and a new
+    /// incarnation of each session store that it owns (a period in which one owner continuously serves the store).
     Up {
         /// ID of the member.
         node: NodeId,
@@ -117,8 +118,8 @@ pub enum Change {
 }
 
 impl Change {
-    /// Records that the owner has stopped serving a session store. Returns the change to report if clean sessions
-    /// ended.
+    /// Records that the owner has stopped serving a session store, which ends the store's clean sessions. If these
+    /// sessions had subscriptions, returns the [`Change::CleanRoutesRemoved`] with their topic filters.
     pub(crate) fn end_of_service(id: StoreId, store: &mut SessionStore) -> Option<Self> {
         let (incarnation, routes) = (store.incarnation, store.end_service());
         (!routes.is_empty()).then_some(Change::CleanRoutesRemoved {

@@ -58,8 +58,8 @@ pub enum Proposal {
         /// announced a longer lease in the meantime.
         lease_ms: u64,
     },
-    /// Removes or replaces a member that is down. Unlike a batch, this entry needs no epoch, because the proposing node
-    /// may be unable to come up until the down member is removed.
+    /// Removes or replaces a member that is down. Unlike [`Proposal::Batch`], this entry is accepted from a node that
+    /// is not up, because the proposing node may be unable to finish starting until the down member is removed.
     RemoveLost {
         /// ID of the proposing node.
         node: NodeId,
@@ -130,8 +130,9 @@ pub enum Command {
         /// Whether the member is going to be removed.
         is_leaving: bool,
     },
-    /// Removes a leaving member like [`Command::Remove`], unless the remaining nodes lack copies of its data. The
-    /// proposer repeats the command while the leader ends the member's vote and lease.
+    /// Removes a leaving member like [`Command::Remove`]. Refused if any store that the member holds has too few copies
+    /// on the remaining nodes. Also refused until the leader has taken away the member's Raft vote and let its lease
+    /// for serving clients end, so the proposer must retry.
     CompleteRemoval {
         /// ID of the member.
         node: NodeId,
@@ -152,7 +153,8 @@ pub enum Command {
         /// Hash of the name.
         name: u64,
     },
-    /// Sets the recorded role of a member in Raft. Nodes ignore the role, because the leader chooses the voters.
+    /// Records a member as a Raft voter or learner. The command is still part of the log format, but no node proposes
+    /// it or uses the recorded role, because the leader chooses the voters.
     Role {
         /// ID of the member.
         node: NodeId,
@@ -216,10 +218,11 @@ pub enum Command {
         incarnation: Incarnation,
         /// Members that have all acknowledged changes, in the order in which they take the store over.
         followers: Vec<NodeId>,
-        /// Whether the store needs no more followers. Outdated replicas are then given up, except on nodes to which the
-        /// store or a replica is going to return.
+        /// Whether `followers` are all the replicas that the store needs. If so, outdated replicas are forgotten,
+        /// except on the node that the store was created for and on nodes that the leader has chosen for its replicas.
         are_enough: bool,
-        /// Current time. It is recorded as the time up to which the replicas that become outdated are complete.
+        /// Current time. For each node that this command removes from the followers, it is recorded as the moment at
+        /// which the node's replica became outdated.
         now: UnixTime,
     },
     /// Sets the nodes on which a session store should have its replicas. Proposed by the leader.
@@ -229,17 +232,19 @@ pub enum Command {
         /// Members that should become the followers.
         nodes: Vec<NodeId>,
     },
-    /// Lets a node serve a session store from an outdated replica, while the owner and all followers are down. If the
-    /// store was created for this node, the node gets it back at once.
+    /// Lets `node` serve a session store from its outdated replica, while the owner and all followers are down. If the
+    /// store was originally created for `node`, that node becomes the owner immediately. Any other node has to start a
+    /// failover instance for the store.
     Promote {
         /// ID of the session store.
         store: StoreId,
         /// Member with the replica.
         node: NodeId,
     },
-    /// Returns a session store from the proposing failover instance to the member that the store was created for. This
-    /// member must be a follower of the store, so that it has all data. The failover instance is removed from the
-    /// cluster. If the other member was removed and the store has no sessions left, the store is removed as well.
+    /// Hands a session store back from the proposing failover instance to the member that the store was created for,
+    /// and removes the instance from the cluster. That member must be a follower of the store, so that it has all data.
+    /// If that member has been removed from the cluster, the command is only accepted once the store has no sessions,
+    /// and removes the store.
     FailBack {
         /// ID of the session store.
         store: StoreId,
@@ -288,26 +293,29 @@ pub enum Command {
         /// Generation of the session, which distinguishes it from other sessions of the client.
         generation: Generation,
     },
-    /// Records whether a store that the proposer owns may contain copies of sessions that belong to another store. If
-    /// the owner fails, the copies count as [ended](crate::ClusterState::ended_sessions).
+    /// Records whether a store that the proposer owns may contain duplicates of sessions that belong to another store,
+    /// which arise while sessions move between stores. If the owner fails, the duplicates are listed as [ended
+    /// sessions](crate::ClusterState::ended_sessions), so that the next owner deletes them.
     SetCopies {
         /// ID of the session store.
         store: StoreId,
         /// Hashes of the client IDs.
         clients: Vec<ClientHash>,
-        /// `true` if the copies are about to be created, `false` if they were durably deleted.
+        /// Whether the store may contain duplicates of these clients' sessions. Set to `true` before the duplicates are
+        /// written, and to `false` after their deletion is durable.
         are_present: bool,
     },
-    /// Assigns persistent sessions to a store that the proposer owns, and gives them a new generation. The store that
-    /// had a session keeps a [copy](Command::SetCopies) of it. A store cancels a move by assigning its own sessions to
-    /// itself.
+    /// Assigns persistent sessions to a store that the proposer owns, and sets their generation to the log index of
+    /// this command. The previous store of each session is recorded as holding a [duplicate](Command::SetCopies). To
+    /// cancel a move, the source store assigns the sessions to itself: the new generation makes the target's command
+    /// skip them.
     MoveSessions {
         /// ID of the session store that has the sessions from now on.
         store: StoreId,
         /// Hashes of the client IDs.
         clients: Vec<ClientHash>,
-        /// Log index at which the move began. Sessions with a later generation are skipped. The command is refused if
-        /// any store has a later incarnation.
+        /// Log index at which the move began. A session is skipped if it was created or moved after this index. The
+        /// whole command is refused if any store was restarted or changed its owner after this index.
         began_at: u64,
     },
     /// Changes the managed users and access rules, and increments their version. Of two commands with the same version,
@@ -323,7 +331,8 @@ pub enum Command {
     EditAccessPart {
         /// Version of the [`AccessDocument`](crate::AccessDocument) on which the change is based.
         version: u64,
-        /// Number of entries in the earlier parts. With 0, an incomplete change of any node is discarded.
+        /// Number of entries in the earlier parts of this change of users and rules. 0 starts a new change, and
+        /// discards the parts of an unfinished one, whichever node proposed them.
         offset: u64,
         /// Number of entries in all parts.
         total: u64,
@@ -335,7 +344,8 @@ pub enum Command {
     ImportAccess {
         /// Version of the imported [`AccessDocument`](crate::AccessDocument).
         version: u64,
-        /// Number of entries in the earlier parts. With 0, an incomplete import of any node is discarded.
+        /// Number of entries in the earlier parts of this import of users and rules. 0 starts a new import, and
+        /// discards the parts of an unfinished one, whose node may have failed.
         offset: u64,
         /// Number of entries in all parts.
         total: u64,

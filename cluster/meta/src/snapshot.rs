@@ -46,7 +46,8 @@ enum Item {
         incarnation: Incarnation,
         retained: RetainedState,
     },
-    /// Replicas of a session store, if the first follower in [`Item::Store`] doesn't describe them completely.
+    /// All replicas of a session store. [`Item::Store`] has room for only one follower, so this item is added if the
+    /// store has several followers, outdated replicas or a planned placement of replicas.
     Replicas {
         store: StoreId,
         followers: Vec<NodeId>,

@@ -79,18 +79,20 @@ impl ClusterState {
         self.version
     }
 
-    /// Returns whether the cluster version allows several followers per session store, and records outdated replicas
-    /// and the placement of replicas.
+    /// Returns whether the cluster version supports replica sets: several followers per session store, a list of
+    /// outdated replicas, and a planned placement of replicas.
     pub fn has_replica_sets(&self) -> bool {
         self.version >= REPLICA_SETS_VERSION
     }
 
-    /// Returns whether the cluster version records leaving members and the configured number of copies.
+    /// Returns whether the cluster version supports planned removals, in which a node's data is copied to other nodes
+    /// before the node is removed.
     pub fn has_planned_removals(&self) -> bool {
         self.version >= PLANNED_REMOVALS_VERSION
     }
 
-    /// Returns whether a stream whose name has this hash may have given out offsets.
+    /// Returns whether a stream whose name has this hash may have existed in this cluster. Clients may remember offsets
+    /// of that stream, so a new stream with the name must not reuse them.
     pub fn knows_stream(&self, name: u64) -> bool {
         self.stream_names.contains(&name) || self.stream_names.len() >= MAX_STREAM_NAMES
     }

@@ -113,7 +113,8 @@ impl Archive {
         let last = end.map(|(number, bytes)| store.segment(number, bytes));
         let files = self.entries.iter().filter_map(|(name, entry)| {
             let bytes = match &last {
-                // The names of segments sort like their numbers.
+                // Leave out the log segments that were created after the `last` one. Comparing names is enough, because
+                // they sort in the order of the segment numbers.
                 Some(last) if *name > last.name => return None,
                 Some(last) if *name == last.name => last.bytes.min(entry.bytes),
                 _ => entry.bytes,

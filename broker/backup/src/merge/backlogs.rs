@@ -25,7 +25,8 @@ pub(super) struct PageFiles<'a> {
 /// Result of copying the pages of one source.
 #[derive(Default)]
 pub(super) struct CopiedPages {
-    /// The copy of each page that has intact messages.
+    /// Maps each page of the source store to its copy in the new store. Pages in which all messages are damaged have no
+    /// entry.
     copies: HashMap<Page, Page>,
     /// Positions of the damaged messages in each page that has any, in ascending order.
     damaged: HashMap<Page, Vec<u64>>,
@@ -71,8 +72,9 @@ impl<'a> PageFiles<'a> {
         }
     }
 
-    /// Adds the messages that queues have loaded from pages to `state`, in the form that `outline` returns. Returns
-    /// these pages.
+    /// Reads the queued messages whose content is only in backlog page files, not in the log, and adds them to `state`.
+    /// Each message is first passed through `outline`, which can strip its payload to save memory. Returns the pages
+    /// that were read.
     pub fn fill(
         &mut self,
         state: &mut StoreState,
@@ -86,7 +88,8 @@ impl<'a> PageFiles<'a> {
         Ok(unread)
     }
 
-    /// Passes the messages of loaded pages to `visit`, as if they were in the log.
+    /// Reads the messages of backlog `pages`, and passes each one to `visit` as a [`Change::MessageSnapshot`], so that
+    /// the caller can handle them like the messages that it reads from the log.
     pub fn replay(
         &mut self,
         pages: &[LoadedPage],
@@ -104,8 +107,8 @@ impl<'a> PageFiles<'a> {
         Ok(())
     }
 
-    /// Writes pages to the new store. Each page comes with the position of its session, which `convert` gets together
-    /// with each message.
+    /// Copies backlog pages to the new store. Each page comes with the index of its session in the list of restored
+    /// sessions. `convert` gets that index and a message of the page, and returns the message to write.
     pub fn copy(
         &mut self,
         mut pages: Vec<(usize, Page)>,

@@ -28,7 +28,8 @@ pub(super) struct Scan {
     pub store: u16,
     /// State at the end of the log. It also has the messages that are no longer needed.
     pub state: StoreState,
-    /// Pages with messages that are in queues, but not in the log.
+    /// Backlog pages whose messages the broker had loaded into session queues. The log only refers to these messages,
+    /// so their content must be read from the page files.
     pub loaded_pages: Vec<LoadedPage>,
     /// Number of damaged messages that were found in pages.
     pub damaged: usize,
@@ -107,13 +108,15 @@ impl Scan {
         if distance <= MAX_TRUSTED_PAUSE {
             own.clock_change_since(target)
         } else {
-            // One of the system clocks may be wrong, so both readings count as simultaneous.
+            // The last system times of this store and the target store are so far apart that one of them may be wrong.
+            // Ignore their difference, and assume that both stores stopped at the same moment.
             target.wall.ms_since(own.wall)
         }
     }
 
     fn note_backup_start(&mut self, files: &mut PageFiles<'_>) -> Result<(), MergeError> {
-        // Messages of loaded pages may leave their queues before the end of the log.
+        // Read the queued messages whose content is only in page files now, without payloads. At the end of the log,
+        // they may have left their queues, and their pages could no longer be found.
         self.loaded_pages = files.fill(&mut self.state, strip_content)?;
         let sessions = self.state.sessions.iter();
         let queues =

@@ -27,14 +27,17 @@ pub(super) struct SelectedSession<'a> {
     pub record: &'a SessionRecord,
     /// Index of the source with this copy.
     pub source: usize,
-    /// Whether the source still had the session at the end of its log.
+    /// Whether the session still existed at the end of the log of the store from which it is restored. `false` if the
+    /// session ended or moved away during the backup.
     pub is_at_end: bool,
     /// IDs of all stores with a copy of the session. Messages that are queued for these stores can be meant for it.
     pub stores: Vec<u16>,
-    /// Unsent messages of shared subscriptions in the copies of other sources, with the index of the source. While a
-    /// session moves, each of these messages goes to only one of its copies.
+    /// Unsent messages of shared subscriptions that are queued in duplicates of this session in other stores, each with
+    /// the index of that store among the merged ones. While a session moves between two stores, each such message is
+    /// queued in only one of them.
     pub shared_elsewhere: Vec<(usize, &'a QueueEntry)>,
-    /// Messages from other stores that follow those in `record`, with their IDs in the new store.
+    /// Messages that the merge appends to the session's queue after those in `record`, because they were in transit
+    /// between nodes or queued in a duplicate of the session. They have the message IDs of the new store.
     pub delivered: Vec<QueueEntry>,
 }
 

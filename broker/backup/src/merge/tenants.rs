@@ -29,7 +29,9 @@ pub(super) fn in_queues(
     let have_feeds = have_tenant_feeds(sessions);
     for session in &sessions.list {
         let record = session.record;
-        // A session with dead letters has no subscriptions that show whether it has messages of tenants.
+        // The session that stores a queue's dead letters has no subscriptions, so they can't reveal whether it holds
+        // messages of tenants. If any queue or stream subscribes to tenant topics, search the sessions of all queues
+        // and streams.
         let may_have_dead_letters = have_feeds && is_feed_client_id(&record.client_id);
         if !reads_tenants(session) && !may_have_dead_letters {
             continue;

@@ -17,12 +17,13 @@ use super::sessions::Sessions;
 /// Time and serial number of a message, which it keeps on all nodes.
 type GlobalId = (u64, u64);
 
-/// Records which sessions have already received the messages that are also in a queue between nodes, or in another copy
-/// of a session.
+/// Records which messages have already arrived in which session, so that the merge doesn't add them a second time. Only
+/// tracks messages that the backup also contains in a queue between nodes, or in a duplicate of a moving session.
 pub(super) struct Arrivals<'a> {
     scans: &'a [Scan],
     in_transit: HashSet<GlobalId>,
-    /// Message, position of the session, and whether the message came through a shared subscription.
+    /// Messages that were added to a session's queue. Each entry has the message ID, the index of the session in
+    /// `Sessions::list`, and whether the message came through a shared subscription.
     arrived: HashSet<(GlobalId, usize, bool)>,
 }
 
@@ -83,9 +84,9 @@ impl<'a> Arrivals<'a> {
     }
 }
 
-/// Returns whether an entry may be a retained message that was sent for a new subscription. Such an entry doesn't count
-/// as the delivery through an earlier subscription. With Retain As Published, the two cases look the same, so the
-/// message is restored twice rather than lost.
+/// Returns whether a queue entry may be a retained message that was sent in response to a SUBSCRIBE. Such an entry
+/// doesn't prove that the session also got the message when it was published. With Retain As Published, a normal
+/// delivery has the RETAIN flag too, so that message may be restored twice rather than lost.
 fn may_answer_subscribe(entry: &QueueEntry) -> bool {
     entry.retain
 }
@@ -93,7 +94,7 @@ fn may_answer_subscribe(entry: &QueueEntry) -> bool {
 /// A subscription of a selected session.
 #[derive(Clone)]
 struct Subscriber {
-    /// Position of the session.
+    /// Index of the subscribing session in `Sessions::list`.
     position: usize,
     /// Identifier of the shared subscription, if it is one.
     group: Option<NonZeroU32>,
@@ -108,7 +109,8 @@ impl Target for Subscriber {
     }
 }
 
-/// Adds the messages of shared subscriptions that only another copy of a session has.
+/// Appends to each restored session the messages of shared subscriptions that are only queued in a duplicate of the
+/// session in another store. Such duplicates exist while a session moves between stores.
 pub(super) fn add_shared_elsewhere(
     sessions: &mut Sessions<'_>,
     arrivals: &mut Arrivals<'_>,
@@ -123,8 +125,8 @@ pub(super) fn add_shared_elsewhere(
                 .state
                 .message(message)
                 .and_then(global_id);
-            // When a session moves, its new copy stores the messages of the old copy as unshared ones, so both kinds
-            // are checked.
+            // Add the message unless the session already has it, with or without the `shared` flag. A move between
+            // stores clears that flag on the messages that it transfers.
             if !arrivals.contains(id, position, true) && !arrivals.contains(id, position, false) {
                 let message = new_id(source, message);
                 debug_assert!(message.is_some(), "a shared message was not copied");
@@ -175,7 +177,9 @@ pub(super) fn deliver(
                     matching.entry(it.position).or_default().push(it.options);
                 }
             }
-            // The packet ID proves the arrival of a message that has no global ID, or whose record was compacted.
+            // The target node has received this QoS 2 message if it is waiting for the PUBREL with the message's packet
+            // ID. This also works if the message has no cluster-wide ID, or compaction has removed the record of its
+            // arrival.
             let is_unreleased = matches!(transit.entry.state, DeliveryState::Sent(packet_id)
                 if unreleased.contains(&(scan.store, transit.target, packet_id)));
             let is_original = transit.target == ORIGINALS_QUEUE;
@@ -183,8 +187,9 @@ pub(super) fn deliver(
                 let session = &sessions.list[*position];
                 let is_in_target =
                     session.is_at_end && scans[session.source].store == transit.target;
-                // A member of a shared subscription may have passed the message on to another member. Its recorded
-                // arrival then doesn't prove that its session still has the message.
+                // This session may have received the message and then handed it over to another member of its shared
+                // subscription. In that case, the record of the arrival doesn't prove that the session still has the
+                // message.
                 let may_be_donor = is_original || shared && session.source == source;
                 !may_be_donor && arrivals.contains(id, *position, shared)
                     || is_unreleased && is_in_target

@@ -64,7 +64,7 @@ pub enum AckKind {
     Puback = PacketType::Puback as u8,
     /// QoS 2, first step: the receiver has accepted or refused the message.
     Pubrec = PacketType::Pubrec as u8,
-    /// QoS 2, second step: the sender has discarded the message.
+    /// QoS 2, second step: the sender confirms the PUBREC and won't send the PUBLISH again.
     Pubrel = PacketType::Pubrel as u8,
     /// QoS 2, third step: the receiver has discarded the packet ID.
     Pubcomp = PacketType::Pubcomp as u8,

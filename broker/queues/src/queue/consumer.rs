@@ -22,8 +22,8 @@ use crate::management::ConsumerStatus;
 /// Limit for [`QueueConsumer::timeouts_in_a_row`], each of which doubles the consumer's backoff.
 const MAX_TIMEOUTS_IN_A_ROW: u32 = 4;
 
-/// Multiple of `ack_timeout` for which overdue messages may fill `max_inflight`. This gives the consumer time to finish a
-/// long job before it is evicted.
+/// A consumer is evicted if all its `max_inflight` slots stay occupied by timed-out messages for this many times
+/// `ack_timeout`. The wait gives the consumer time to finish a long job.
 const MAX_FULL_TIMEOUTS: u32 = 10;
 
 pub(super) struct QueueConsumer {
@@ -34,19 +34,21 @@ pub(super) struct QueueConsumer {
     /// ID of the consumer's current permissions. It changes with the access rules, so that unreadable messages are
     /// offered again.
     pub access: u64,
-    /// Sequence number (turn) in the list of ready messages at which the search for this consumer starts. It couldn't
-    /// take the earlier ones.
+    /// Position in the queue's list of ready messages at which the search for this consumer's next message starts. The
+    /// consumer couldn't take any message before this position.
     pub cursor: u64,
     pub is_stopped: bool,
     /// Unanswered deliveries, ordered by their numbers. Bounded by [`QueueConsumer::room`].
     leases: VecDeque<Lease>,
     /// Number of `leases` that are overdue.
     overdue: usize,
-    /// Highest number of a lease that the client has answered.
+    /// Number of the newest delivery for which the client has sent a PUBACK. Deliveries are numbered in ascending
+    /// order.
     last_answered: Option<u64>,
     /// Number of timeouts since the client's last answer.
     timeouts_in_a_row: u32,
-    /// Time of the last timeout, or of the last progress with overdue leases.
+    /// Time from which the consumer's backoff and eviction are measured: when a delivery last exceeded `ack_timeout`,
+    /// or when the client last sent a PUBACK while it had such overdue deliveries.
     overdue_since: Monotonic,
 }
 
@@ -58,12 +60,14 @@ pub(super) struct Lease {
     /// Whether the lease has timed out, so that its message has returned to the queue. A message has at most one lease that
     /// isn't overdue.
     pub is_overdue: bool,
-    /// Whether the client had the message when its connection broke.
+    /// Whether the connection broke after the message was sent and before the client acknowledged it. The delivery then
+    /// fails, and the message stays in the queue.
     pub is_lost: bool,
-    /// Key to release when this lease ends or becomes overdue. It is set if the message was acknowledged through an older,
-    /// overdue lease while this lease was running.
+    /// Ordering key that stays locked until this delivery ends or times out. It is set if this delivery is a retry, and
+    /// a late PUBACK for an earlier delivery has already removed the message. The lock keeps the next message with the
+    /// key from overtaking the retry.
     pub held_key: Option<KeyHash>,
-    /// Time before which the timeouts of this lease and of all newer ones don't start.
+    /// Start of the `ack_timeout` of this delivery. The consumer's newer deliveries never time out before this one.
     since: Monotonic,
     is_retry: bool,
 }
@@ -71,7 +75,7 @@ pub(super) struct Lease {
 /// Guess of how far a client is with a message that it hasn't acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// The client has answered a newer message.
+    /// The client has probably ignored the message, because it has already sent a PUBACK for a newer one.
     Skipped,
     Current,
     /// The client has received the message, but is still processing an older one.
@@ -123,8 +127,9 @@ impl QueueConsumer {
         self.last_answered.is_some()
     }
 
-    /// Returns whether the consumer may get a retry. An unresponsive one gets one at a time, because it may only be slow, and
-    /// would then process all its prefetched messages twice.
+    /// Returns whether the consumer may get a message whose earlier delivery has failed. A consumer that has exceeded
+    /// `ack_timeout` gets only one such message at a time. If it is merely slow, it still has its timed-out messages,
+    /// and would process all of them twice if it got their retries.
     pub fn accepts_retries(&self) -> bool {
         self.is_responsive() || !self.running_leases().any(|lease| lease.is_retry)
     }
@@ -138,10 +143,11 @@ impl QueueConsumer {
         self.is_idle() && now >= self.overdue_since + timeout * (1 << self.timeouts_in_a_row)
     }
 
-    /// Returns whether overdue messages have left no room for so long that the consumer needs a new connection.
+    /// Returns whether the consumer must be evicted, because messages that it hasn't acknowledged within `ack_timeout`
+    /// have occupied all its in-flight slots for too long. Only a PUBACK or a new connection frees these slots.
     pub fn is_stuck(&self, now: Monotonic, settings: &QueueSettings) -> bool {
-        // Evict sooner if overdue messages fill the client's Receive Maximum, because that also blocks its other
-        // subscriptions.
+        // Evict the consumer after a single `ack_timeout` if its timed-out, unacknowledged messages fill the client's
+        // Receive Maximum, because that also blocks the client's other subscriptions.
         let timeouts = if self.overdue >= self.window {
             1
         } else if self.overdue >= usize::from(settings.max_inflight.get()) {

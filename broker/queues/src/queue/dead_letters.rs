@@ -45,7 +45,9 @@ struct RemovalProgress {
     tenant: Option<String>,
     remaining: usize,
     removed: u64,
-    /// Whether a dead letter was moved to the end of the list. All other remaining ones must then follow, to keep the order.
+    /// Whether the command has skipped a dead letter by moving it from the front to the back of the dead-letter list.
+    /// All dead letters that the command hasn't visited must then be moved to the back too, to restore the original
+    /// order.
     has_rotated: bool,
     error: Option<ManageError>,
 }
@@ -150,7 +152,8 @@ impl DeadLetters {
         removal.error.map_or(Ok(removal.removed), Err)
     }
 
-    /// Removes the oldest dead letter, or moves it to the end. Returns `false` if it stays where it is.
+    /// Removes the oldest dead letter if the command selects it. Otherwise, moves it to the back of the dead-letter
+    /// list, so that the next one can be reached. Returns `false` if the dead letter stays at the front.
     fn remove_or_rotate(
         &self,
         letter: &Message,
@@ -180,7 +183,8 @@ impl DeadLetters {
         true
     }
 
-    /// Returns some of the oldest dead letters, newest first.
+    /// Takes up to `limit` dead letters from the front of the list. The caller must remove each one or put it back. The
+    /// result is in reverse order, so that `pop` returns the oldest.
     async fn take(&self, limit: usize) -> Vec<Message> {
         let taken =
             poll_fn(
@@ -206,7 +210,8 @@ impl DeadLetters {
             own.counters().add(Counter::DroppedPurged, 1);
             return Some(());
         };
-        // Dead letters already count towards the limit of a queue that refuses messages.
+        // Check that the queue has room, except with `when_full = "refuse"`. In that mode, dead letters already count
+        // towards the queue's limit, so moving one back needs no additional room.
         let limits = router.queue_limits(queue.session());
         if limits.when_full != WhenFull::Refuse && limits.are_reached(queue.session().usage()) {
             return None;

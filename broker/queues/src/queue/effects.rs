@@ -55,7 +55,8 @@ impl Queue {
         }
         effects.dead.retain(|failure| {
             let Some(commit) = self.move_to_dead_letters(failure) else {
-                // The dead letters have no room, so keep the message for another attempt in the next step.
+                // The dead-letter list is full. Keep the message in `effects.dead`, so that the next step tries to move
+                // it again.
                 return true;
             };
             let keys = Vec::from_iter(failure.job.key);

@@ -11,7 +11,8 @@ use dunlin_time::{Monotonic, Now};
 use super::{EXPIRY_INTERVAL, MAX_BATCH, MAX_BATCHES, Queue, State};
 
 impl Queue {
-    /// Takes messages from the session, drops the expired ones and returns the others. Returns `None` if there are none.
+    /// Takes up to `limit` messages from the queue's session, drops the expired ones and returns the others, which may
+    /// be an empty list. Returns `None` if the session had no message available at all.
     pub(super) fn take(
         &self,
         state: &mut State,
@@ -47,7 +48,8 @@ impl Queue {
             if !self.has_old_messages(state) {
                 break;
             }
-            // Younger messages can precede old ones that the store has loaded from further back.
+            // Taking messages drops the expired ones. The batch can also contain unexpired messages, because the store
+            // loads messages from disk out of order, so keep those for delivery.
             let current = self.take(state, MAX_BATCH, now, waker);
             self.schedule(state, current.unwrap_or_default());
         }
@@ -60,7 +62,7 @@ impl Queue {
         has_more
     }
 
-    /// Returns whether the session begins with a message that exceeds `max_age`.
+    /// Returns whether the oldest message that waits in the queue's session exceeds `max_age`.
     fn has_old_messages(&self, state: &State) -> bool {
         let oldest_ms = self.session.router().queued_since(self.session.session());
         oldest_ms.is_some_and(|oldest_ms| self.age_limit(state).excludes_time(oldest_ms))

@@ -34,10 +34,11 @@ pub(super) struct Job {
     pub key: Option<KeyHash>,
     /// Failed deliveries that count towards `max_deliveries`.
     pub failures: u32,
-    /// Deliveries that failed while the message was only prefetched.
+    /// Deliveries that ended with a timeout or a lost connection while the client was still processing an older
+    /// message. They don't count towards `max_deliveries`, because this message probably wasn't the cause.
     pub interruptions: u32,
-    /// Number of consumers that got this message as their first one, and then left in an orderly way without answering any
-    /// message.
+    /// Number of times that a consumer has returned this message to the queue: the message was the first that the
+    /// consumer got, and the consumer then left in an orderly way without having sent any PUBACK.
     pub returns: u32,
     /// Whether the message may only go to an idle consumer. If that consumer then fails, no other message can be the cause.
     pub needs_isolation: bool,
@@ -48,7 +49,7 @@ pub(super) struct Job {
 }
 
 impl Job {
-    /// Returns the number of earlier deliveries in which a client may have begun the message.
+    /// Returns the number of earlier deliveries in which a client may have started to process the message.
     pub fn attempts(&self) -> u32 {
         self.failures
             .saturating_add(self.interruptions)
@@ -82,11 +83,13 @@ pub(super) struct Jobs {
     pub key_changes: Vec<(KeyHash, bool)>,
     /// Keys that are taken, each with the messages that wait for the key. A listed message may have been removed since.
     keys: HashMap<KeyHash, VecDeque<JobId>, RandomState>,
-    /// Ordering keys that stay locked after their next release, because a retry of their removed message is still being
-    /// processed.
+    /// Ordering keys that need two calls of [`Jobs::release`] to be unlocked. A late PUBACK has removed the message
+    /// with the key, but a consumer is still processing a retry of that message, which the key's next message must not
+    /// overtake.
     held_keys: BTreeSet<KeyHash>,
-    /// Messages that can be leased, by their *turn*: an increasing number that a message gets when it becomes ready. The
-    /// second map has the messages that need isolation.
+    /// Messages that are ready for delivery, by a sequence number that a message gets when it becomes ready. The second
+    /// map has the messages that are suspected of crashing consumers, and therefore only go to a consumer without other
+    /// messages.
     ready: [BTreeMap<u64, JobId>; 2],
     paused: BTreeSet<(Monotonic, JobId)>,
     /// Last sequence number that was assigned, either to a new message or to one that became ready.
@@ -123,7 +126,8 @@ impl Jobs {
         self.all.iter().map(|(_, job)| &job.message)
     }
 
-    /// Returns the ready messages whose `needs_isolation` has the given value, starting at the turn `from`.
+    /// Returns the messages that are ready for delivery, each with its sequence number, starting at the number `from`.
+    /// With `needs_isolation`, returns those that may only go to an idle consumer, and otherwise all others.
     pub fn ready(
         &self,
         needs_isolation: bool,
@@ -133,7 +137,7 @@ impl Jobs {
         ready.filter_map(|(turn, id)| Some((*turn, *id, self.get(*id)?)))
     }
 
-    /// Returns a turn that is higher than that of every message that is ready now.
+    /// Returns a sequence number that is higher than that of every message that is now ready for delivery.
     pub fn next_turn(&self) -> u64 {
         self.last_number + 1
     }
@@ -222,7 +226,8 @@ impl Jobs {
         }
     }
 
-    /// Removes a message. If the result has a key, the key stays taken until it is [released](Jobs::release).
+    /// Removes and returns a message. If the returned job has an ordering key, later messages with that key stay
+    /// blocked until the caller passes the key to [`Jobs::release`].
     pub fn remove(&mut self, id: JobId) -> Option<Job> {
         self.get(id)?;
         let mut job = self.all.remove(id.slot);
@@ -241,7 +246,8 @@ impl Jobs {
         Some(job)
     }
 
-    /// Keeps the key of a removed message taken until an additional [release](Jobs::release).
+    /// Keeps the ordering key of a removed message locked for one more call of [`Jobs::release`], so that two calls are
+    /// needed before the next message with the key can be delivered.
     pub fn hold(&mut self, key: KeyHash) {
         let is_new = self.held_keys.insert(key);
         debug_assert!(is_new && self.keys.contains_key(&key));
@@ -257,7 +263,7 @@ impl Jobs {
             return;
         };
         while let Some(next) = followers.get_mut().pop_front() {
-            // A message can be removed while it waits for its key.
+            // Skip messages that were removed while they waited behind an older message with the same ordering key.
             if self.all.get(next.slot).is_some_and(|job| job.id == next) {
                 self.make_ready(next);
                 return;

@@ -9,10 +9,13 @@ use dunlin_codec::PacketId;
 
 use crate::link::packet_id_of_lease;
 
-/// Maximum number of reserved packet IDs, which is a quarter of all. The oldest are used again.
+/// Maximum number of packet IDs that are withheld from new deliveries, because a late PUBACK from a lost connection may
+/// still use them. This is a quarter of all IDs. Beyond this limit, the ID that was withheld longest becomes available
+/// again.
 const MAX_RESERVED_PACKET_IDS: usize = 1 << 14;
 
-/// Size of a [gap](LeaseNumbers::leave_gap), which is the default of `limits.inflight_messages`.
+/// Number of packet IDs that are skipped when a consumer joins. It equals the default of `limits.inflight_messages`,
+/// which bounds how many packet IDs a connection can have in use.
 const GAP_SIZE: u64 = 1024;
 
 /// Source of increasing numbers above 0.
@@ -41,8 +44,9 @@ impl LeaseNumbers {
         self.last
     }
 
-    /// Skips some lease numbers. If the packet ID of a recent lease was already in use, its connection may have used
-    /// one of the following IDs instead, which must not be assigned next.
+    /// Skips a block of delivery numbers, and thereby the packet IDs that are derived from them. A connection that
+    /// finds the packet ID of a delivery already in use sends the message with the next free ID. Without the skip, the
+    /// queue could assign that ID to another message.
     pub fn leave_gap(&mut self) {
         self.last += GAP_SIZE;
     }

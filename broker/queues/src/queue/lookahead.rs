@@ -31,11 +31,13 @@ use super::jobs::{JOB_BYTES, KeyHash};
 use crate::definition::Key;
 use crate::link::{Consumer, TopicMatcher};
 
-/// Limit for the size of the loaded messages that the host has not taken yet. At this size, loading pauses.
+/// Limit for the size of the messages that the store has loaded from disk, but the queue hasn't taken for delivery yet.
+/// At this size, loading pauses.
 const READ_AHEAD_BYTES: usize = 1 << 20;
 
-/// Maximum number of deliverable ordering keys that are searched in advance for a topic filter while its consumers are
-/// busy.
+/// While the consumers of a topic filter are busy, the backlog on disk is searched ahead for ordering keys with a
+/// message for them, so that an idle consumer gets one without delay. The search pauses when it has found this many
+/// keys.
 const MAX_FOUND_KEYS: usize = 256;
 
 /// Maximum number of filters without consumers whose cursors are kept, besides [`MATCH_ALL_FILTER`].
@@ -53,20 +55,23 @@ pub(super) struct Lookahead {
     last_filter: FilterId,
     lanes: Lanes,
     pub demand: Demand,
-    /// Size of the chosen messages that the host has not got yet. Nothing else is chosen meanwhile.
+    /// Memory of the messages that a search has selected for loading from disk, but that the queue hasn't received yet.
+    /// No further messages are selected until this is 0.
     pub in_transit: usize,
     /// Whether the messages that the session has in memory must return to the backlog.
     pub must_unload: bool,
-    /// Whether the backlog has been empty at least once. New messages are then searched even without consumers.
+    /// Whether the queue has caught up with its backlog on disk at least once. From then on, the positions of new
+    /// messages in the backlog are indexed by ordering key even while the queue has no consumers.
     pub is_current: bool,
-    /// Waker of the host, for when the host must act although it gets no message.
+    /// Waker of the queue's task. It is used when no message arrives to wake the task, but the task must reserve memory
+    /// for a large message, or resume after its messages were moved back to disk.
     pub waker: Option<Waker>,
     view: BacklogView,
-    /// Whether messages were loaded from the front of the backlog, so that some lanes (ranges of a key's skipped
-    /// messages) may be empty.
+    /// Whether messages were loaded from the front of the backlog without a search. `skipped_ranges` may then still
+    /// list backlog positions whose messages are gone.
     has_stale_lanes: bool,
-    /// Part of [`Demand::room`] that is kept for starved filters, whose consumers are idle and wait for a large
-    /// message.
+    /// Bytes of the queue's free memory that are set aside for idle consumers whose next message is too large to be
+    /// loaded so far. Consumers with other topic filters can't use these bytes.
     kept_for_starved: usize,
     /// Filter that searched the backlog last, for round-robin between the filters.
     last_served: FilterId,
@@ -79,12 +84,13 @@ pub(super) struct Demand {
     pub share: usize,
     /// Memory that the schedule uses.
     pub held: usize,
-    /// Memory for further messages that consumers can take at once.
+    /// Free memory in bytes for loading further messages that can be delivered to a consumer immediately.
     pub room: usize,
-    /// Whether so many messages wait in the schedule that the store should only load messages that consumers can take at
-    /// once.
+    /// Whether so many undelivered messages are already in memory that the store should only load messages that can be
+    /// delivered to a consumer immediately.
     pub is_crowded: bool,
-    /// Age at which messages are dropped, if the backlog begins with such a message.
+    /// Maximum age of messages. Only set while the oldest message of the backlog exceeds this age, so that expired
+    /// messages must be loaded and dropped.
     pub expiry: Option<AgeLimit>,
 }
 
@@ -92,20 +98,24 @@ struct Filter {
     description: (Option<String>, Option<String>),
     matcher: TopicMatcher,
     consumers: usize,
-    /// Whether one of the consumers has room, and nothing in the schedule suits it.
+    /// Whether a consumer with this topic filter needs messages from disk: it could take more messages, and none of
+    /// those in memory can be delivered to it.
     is_requesting: bool,
-    /// Memory that this filter gets even if others have used up [`Demand::room`].
+    /// Bytes that may be loaded for the consumers with this topic filter, even if messages for other filters have used
+    /// up the queue's free memory.
     reserve: usize,
     /// Size of the message for which the last search had no room.
     needed: usize,
-    /// Whether this filter needs a large message and has no message in the schedule. Other filters then leave room for it.
+    /// Whether the next message for this topic filter is too large for the filter's part of the memory, and the
+    /// filter's consumers have no other message in memory. Memory for that message is then withheld from other filters.
     is_starved: bool,
     /// Position up to which the backlog was searched.
     cursor: u64,
-    /// Whether the cursor is at a matching message without a key, and can't advance until that message is taken.
+    /// Whether the backlog search for this topic filter has stopped at a matching message without an ordering key. Only
+    /// messages with a key can be skipped and found again, so the search can't continue until that message is loaded.
     is_at_message: bool,
-    /// Whether the last search was at the cursor. Searches alternate between the cursor and the lanes, so that neither
-    /// delays the other.
+    /// Whether the last backlog search for this topic filter read new messages at `cursor`, instead of revisiting
+    /// messages that were skipped earlier. The two kinds of search alternate, so that neither delays the other.
     was_at_cursor: bool,
 }
 
@@ -176,7 +186,8 @@ impl Lookahead {
             .count()
     }
 
-    /// Sets the filters that have an idle consumer.
+    /// Sets the topic filters for which messages should be loaded from disk, because one of their consumers is waiting
+    /// for messages.
     pub fn set_requesting(&mut self, ids: impl Iterator<Item = FilterId>) {
         for filter in self.filters.values_mut() {
             filter.is_requesting = false;
@@ -188,7 +199,8 @@ impl Lookahead {
         }
     }
 
-    /// Sets the reserve of each requesting filter to `bytes`, minus the memory of its matching messages in the schedule.
+    /// Guarantees `bytes` of memory to each topic filter whose consumers are waiting for messages. `messages` are the
+    /// messages that are already in memory; those that match a filter count against its guarantee.
     pub fn set_reserves<'m>(
         &mut self,
         bytes: usize,
@@ -209,7 +221,8 @@ impl Lookahead {
         }
     }
 
-    /// Marks a requesting filter as starved if it needs more than `bytes` and matches none of the scheduled `messages`.
+    /// Marks the topic filters whose waiting consumers are starved: their next message on disk is larger than `bytes`,
+    /// and none of the `messages` in memory matches the filter.
     pub fn find_starved<'m>(
         &mut self,
         bytes: usize,
@@ -222,7 +235,8 @@ impl Lookahead {
         }
     }
 
-    /// Keeps room for the filters that are still [starved](Self::find_starved). Returns whether there are any.
+    /// Sets memory aside for the topic filters whose consumers have no messages and still wait for one that is larger
+    /// than `bytes`. Returns whether there is such a filter.
     pub fn keep_room_for_starved(&mut self, bytes: usize) -> bool {
         for filter in self.filters.values_mut() {
             if !filter.is_requesting || filter.needed <= bytes {
@@ -245,8 +259,8 @@ impl Lookahead {
         self.lanes.set_busy(key, is_busy);
     }
 
-    /// Rechecks the keys whose first skipped message matched no filter and holds up later messages. The first message may
-    /// have been dropped since.
+    /// Makes the next searches revisit the ordering keys whose oldest message on disk matched no consumer's topic
+    /// filter, and blocks later messages with the key. That oldest message may have been dropped since.
     pub fn check_parked_keys(&mut self) {
         self.lanes
             .unpark(&Vec::from_iter(self.filters.keys().copied()));
@@ -267,9 +281,11 @@ impl Lookahead {
     }
 }
 
-/// Methods that tell the store's pager what to load or search next.
+/// Methods that tell the store's pager which part of the backlog on disk to load next, or to search for messages that
+/// consumers can take.
 impl Lookahead {
-    /// Returns whether the pager would have work if the backlog were as it last saw it.
+    /// Returns whether the store's pager should be woken to load, search or unload messages. The answer is based on the
+    /// state of the backlog that the pager last reported.
     pub fn has_work(&mut self, in_memory: Amount) -> bool {
         self.view.in_memory = in_memory;
         self.plan().0 != SelectionStep::Idle
@@ -296,7 +312,9 @@ impl Lookahead {
         step
     }
 
-    /// Returns the next step. For a search, also returns its filter and whether it is at the cursor.
+    /// Returns what the store's pager should do next with the backlog. If it should search for messages that match a
+    /// topic filter, also returns that filter, and `true` if the search reads new messages instead of revisiting
+    /// skipped ones.
     fn plan(&self) -> (SelectionStep, Option<(FilterId, bool)>) {
         let Demand { share, held, .. } = self.demand;
         let view = self.view;
@@ -335,7 +353,8 @@ impl Lookahead {
         (step, None)
     }
 
-    /// Returns the position at which a filter should search, and whether that is its cursor.
+    /// Returns the backlog position at which to search next for messages that match a topic filter. The flag is `true`
+    /// if the search continues with new messages at the filter's `cursor`, and `false` if it revisits skipped messages.
     fn next_search(
         &self,
         id: FilterId,
@@ -380,8 +399,8 @@ impl Lookahead {
         } else {
             self.kept_for_starved
         };
-        // While the memory for a starved filter's large message isn't available yet, other filters may use all room for
-        // small messages.
+        // `for_others` bytes are set aside for a large message that another topic filter waits for. While the free
+        // memory is too small for that message anyway, this filter may use all of it.
         let is_awaited = room < for_others;
         let available = if is_awaited { room } else { room - for_others };
         available.max(filter.reserve)
@@ -391,8 +410,9 @@ impl Lookahead {
         self.lanes.shares_used(self.demand.share) > 0
     }
 
-    /// Returns whether there is memory for the lanes that a filter's search would add. A filter whose cursor is behind
-    /// another one has a higher limit, because it mostly finds existing lanes, and may take their messages.
+    /// Returns whether the backlog search for a topic filter may continue into new messages, which needs memory to
+    /// record the positions of skipped messages. The limit is higher if another filter has already searched further,
+    /// because most of these positions are then recorded already.
     fn may_advance(&self, filter: &Filter) -> bool {
         match self.lanes.shares_used(self.demand.share) {
             0 => true,
@@ -404,8 +424,8 @@ impl Lookahead {
         }
     }
 
-    /// Restarts all searches at `position`, because the backlog has no messages before it, or has new ones at its
-    /// front.
+    /// Restarts the backlog search of every topic filter at `position`, and forgets the skipped messages. Needed when
+    /// the backlog has become empty, or messages were put back at its front.
     fn restart_at(&mut self, position: u64) {
         self.lanes.clear();
         for filter in self.filters.values_mut() {

@@ -40,11 +40,13 @@ pub(super) struct Schedule {
 
 #[derive(Default)]
 pub(super) struct Effects {
-    /// Messages to remove from the store. The caller releases their keys when this is durable.
+    /// Messages to remove from the store. Once the removal is durable, the caller unlocks their ordering keys, so that
+    /// the next message with each key can be delivered.
     pub finished: Vec<Job>,
     /// Messages that will be tried again.
     pub failed: Vec<Retry>,
-    /// Messages to move to the dead letters. Their keys are released like those of `finished`.
+    /// Messages to move to the dead-letter list. Once the move is durable, the caller unlocks their ordering keys, so
+    /// that the next message with each key can be delivered.
     pub dead: Vec<FinalFailure>,
     pub leased: BTreeMap<ConsumerId, Vec<Item>>,
     /// Consumers that were removed because they are stuck.
@@ -101,7 +103,8 @@ pub(super) enum Departure {
     Left,
     /// The link has broken, so all messages count as lost.
     LinkLost,
-    /// This node ends the link or the connection.
+    /// The broker has removed the consumer, because this node is stopping or may no longer serve clients, or because
+    /// the consumer was stuck.
     EndedByNode,
 }
 
@@ -270,9 +273,9 @@ impl Schedule {
         dropped
     }
 
-    /// Removes the newest messages that were never delivered, and returns them oldest first. A message is kept if a newer
-    /// one with its key is kept. Frees up to about `wanted.end()` bytes, and removes nothing if less than `wanted.start()`
-    /// bytes would be freed.
+    /// Removes the newest messages that were never delivered, and returns them oldest first. If a message has to stay,
+    /// for example because it is in flight, all older messages with its ordering key stay too. Frees up to about
+    /// `wanted.end()` bytes, and removes nothing if less than `wanted.start()` bytes would be freed.
     pub fn remove_newest_undelivered(&mut self, wanted: RangeInclusive<usize>) -> Vec<Message> {
         let mut bytes = *wanted.end();
         let mut kept_keys = BTreeSet::new();
@@ -322,8 +325,8 @@ impl Schedule {
         };
         let (job, cursor) = match self.jobs.ready(true, 0).find(suits) {
             Some((_, job, _)) if consumer.is_idle() => (Some(job), consumer.cursor),
-            // A message must go to an idle consumer. Give this consumer no other messages, or it would never become
-            // idle.
+            // A message that is suspected of crashing consumers is waiting, and may only go to an idle consumer. Give
+            // this consumer nothing until it has acknowledged its current messages, or it would never become idle.
             Some(_) if consumer.is_responsive() => return LeaseAttempt::Busy,
             _ => match self.jobs.ready(false, consumer.cursor).find(suits) {
                 Some((turn, job, _)) => (Some(job), turn),
@@ -352,8 +355,9 @@ impl Schedule {
         LeaseAttempt::Leased
     }
 
-    /// Returns whether further messages should be loaded for a consumer. They shouldn't if the consumer is unresponsive and
-    /// a responsive consumer with the same filter, or with none, would get them instead.
+    /// Returns whether further messages should be loaded from disk for a consumer. Returns `false` if the consumer has
+    /// exceeded `ack_timeout`, and the messages would go to a responsive consumer that has the same topic filter or no
+    /// topic filter.
     fn needs_new_messages(&self, id: ConsumerId, now: Monotonic) -> bool {
         let Some(consumer) = self.consumers.get(&id) else {
             return false;

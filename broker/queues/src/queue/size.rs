@@ -5,8 +5,8 @@ use dunlin_router::{QueueLimits, WhenFull};
 use super::{Queue, State};
 
 impl Queue {
-    /// Lowers the limit of the session by the size of the messages that have left the session but still count towards
-    /// `max_bytes`.
+    /// Sets the size limit of the queue's session to what is left of `max_bytes` after the messages that the queue
+    /// keeps outside the session: those loaded for delivery and, with `when_full = "refuse"`, the dead letters.
     pub(super) fn apply_limits(&self, state: &mut State) {
         let settings = &state.schedule.settings;
         let when_full = settings.when_full;
@@ -16,12 +16,13 @@ impl Queue {
             _ if settings.max_bytes.is_none() => 0,
             WhenFull::Refuse => scheduled + dead(),
             WhenFull::DropNew => scheduled,
-            // With `drop_oldest`, the session keeps its full limit, because the older messages in the schedule are
-            // dropped first.
+            // With `drop_oldest`, subtract nothing from the session's limit. The queue makes room by dropping the
+            // messages that it has loaded for delivery, which are older than those in the session.
             WhenFull::DropOldest => 0,
         };
         let max_bytes = settings.max_bytes.unwrap_or(usize::MAX);
-        // An empty session takes one message whatever its limit is.
+        // Mark the session as full if the messages outside it already use up `max_bytes`. A low size limit isn't
+        // enough, because an empty session always accepts one message.
         self.session.set_full(outside >= max_bytes);
         let has_changed = |before: usize| before.abs_diff(outside) > max_bytes / 64;
         if state.limited_for.is_none_or(has_changed) {

@@ -19,17 +19,20 @@ use crate::definition::Key;
 use crate::link::Consumer;
 use crate::memory::{Charge, FeedMemory, Reservation};
 
-/// Number of unleased messages in the schedule from which only messages that a consumer can take at once are loaded.
+/// Limit for the messages that wait in memory for a consumer. At this limit, a message is only loaded from disk if it
+/// can be delivered immediately.
 const MAX_WAITING_JOBS: usize = 4096;
 
-/// Interval at which the store is asked even if nothing seems to have changed, and at which the queue frees memory.
+/// Interval at which a queue frees surplus memory, and asks the store to load messages from the backlog even if nothing
+/// seems to have changed.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Interval at which the memory of each filter is measured, while the share is used up.
+/// Interval at which a queue that is short of memory recomputes how much memory is guaranteed to the consumers of each
+/// topic filter, and which of them are starved.
 const RESERVE_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Interval at which ordering keys are [rechecked](Lookahead::check_parked_keys) whose first message matches no
-/// consumer's filter.
+/// Interval for revisiting the ordering keys that are blocked because their oldest message matches no consumer's topic
+/// filter. That message may have been dropped in the meantime.
 const PARKED_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(super) struct Window {
@@ -39,7 +42,8 @@ pub(super) struct Window {
     filters: BTreeMap<ConsumerId, FilterId>,
     /// Contribution to the number of queues that share the memory: 1 while this queue needs a share, otherwise 0.
     active: Charge,
-    /// Memory for messages that exceed the share.
+    /// Memory that is borrowed from the node's common pool, for messages that don't fit into this queue's own memory
+    /// budget.
     reservations: Vec<Reservation>,
     reserving: Option<Pin<Box<dyn Future<Output = Reservation>>>>,
     /// Whether the backlog has grown since the store was last asked.
@@ -50,13 +54,14 @@ pub(super) struct Window {
     next_parked: Monotonic,
 }
 
-/// Result of one step of the host.
+/// Events of one iteration of the queue's delivery loop that affect which messages are loaded from disk next.
 pub(super) struct Progress {
-    /// Whether the schedule has got messages.
+    /// Whether the queue has taken new messages from its session in this iteration of the delivery loop.
     pub has_received: bool,
     /// Whether a timer has caused the step.
     pub is_tick: bool,
-    /// Age at which messages are dropped, if the queue begins with such a message.
+    /// Maximum age of messages. Only set if the oldest message in the queue exceeds this age, so that expired messages
+    /// must be loaded and dropped.
     pub expiry: Option<AgeLimit>,
 }
 
@@ -107,13 +112,15 @@ impl Window {
         self.lookahead.0.lock().is_blocked()
     }
 
-    /// Returns whether the store hasn't been told of new messages yet.
+    /// Returns whether messages were added to the backlog on disk since the queue last asked the store to search the
+    /// backlog.
     pub fn is_behind(&self) -> bool {
         self.has_grown
     }
 
-    /// Returns how many bytes may return to the backlog, at least and at most. This is needed if the share has shrunk or an
-    /// earlier host has loaded more, and is checked only from time to time.
+    /// Returns the minimum and maximum number of bytes of messages to move from memory back to disk, or `None` if the
+    /// queue doesn't use too much memory. It can use too much after its memory budget has shrunk or after it was
+    /// reopened. The check runs at most once per `CHECK_INTERVAL`.
     pub fn surplus_bytes(
         &self,
         schedule: &Schedule,
@@ -136,7 +143,8 @@ impl Window {
         };
         let is_needed =
             used > 2 * share + reserved || used > share / 2 + reserved && self.is_blocked();
-        // Unloading only helps if the store can load parts of a page. Otherwise, it would load the whole pages again.
+        // Moving messages from memory back to disk only helps if the store can later load single messages of a page.
+        // Otherwise, it would load the whole pages again and use as much memory as before.
         let is_useful = || self.session.router().record_format().has_split_pages();
         (is_needed && is_useful()).then(|| share / 4..=used - share / 4)
     }
@@ -148,7 +156,8 @@ impl Window {
         self.session.request_selection();
     }
 
-    /// Passes the state of the schedule to the lookahead, and asks the store to load the messages that the schedule needs.
+    /// Recomputes the queue's free memory and which consumers wait for messages. Then asks the store to load suitable
+    /// messages from the backlog on disk, if necessary.
     pub fn update(
         &mut self,
         schedule: &mut Schedule,
@@ -174,7 +183,8 @@ impl Window {
         for (key, is_busy) in schedule.jobs.key_changes.drain(..) {
             lookahead.set_busy(key, is_busy);
         }
-        // Chosen messages can also be dropped before the schedule gets them.
+        // Messages that were selected for loading can be dropped before they arrive, so also reset their byte count at
+        // each periodic check.
         if progress.has_received || is_check {
             lookahead.in_transit = 0;
         }
@@ -189,13 +199,15 @@ impl Window {
         );
         let used = held + cost(in_memory) + lookahead.in_transit;
         let allowance = share / 2 / lookahead.present_filters().max(1);
-        // Search for starved filters only now and then, because it visits the whole schedule for each filter.
+        // Look for topic filters whose consumers are starved by a large message only once per interval, because the
+        // check compares each filter with all messages in memory.
         if now >= self.next_search && lookahead.needed_bytes() > allowance {
             self.next_search = now + RESERVE_INTERVAL;
             lookahead.find_starved(allowance, schedule.jobs.messages());
         }
         let has_starved = lookahead.keep_room_for_starved(allowance);
-        // A reservation that was made for a starved filter must not pass to another one.
+        // A queue may borrow extra memory from the common pool for consumers that are starved by a large message. While
+        // it holds such extra memory, it must not use it to load large messages for other consumers.
         let has_extra =
             self.reservations.len() > 1 && self.reserved_bytes() > self.max_reserved(false);
         let large = Some(lookahead.needed_bytes())
@@ -221,8 +233,8 @@ impl Window {
         let takes_new = !self.filters.is_empty() && !is_crowded && !lookahead.must_unload;
         drop(lookahead);
 
-        // Halve the session's limit, because it ignores the overhead per message, which can be as large as the message
-        // itself.
+        // Let new messages use only half of the bytes that are available for them. The session counts only the
+        // messages' sizes, and the bookkeeping for a small message can need as much memory again.
         let window = if takes_new {
             (share / 2).saturating_sub(held) / 2
         } else {
@@ -239,7 +251,8 @@ impl Window {
         }
     }
 
-    /// Frees the reservations that no message uses, and gets one for a `large` message that has no room.
+    /// Returns unused memory to the node's pool for large messages. Borrows memory from that pool if the next message,
+    /// of `large` bytes, doesn't fit into the queue's own budget `share`.
     fn adjust_reservations(
         &mut self,
         used: usize,
@@ -258,7 +271,8 @@ impl Window {
             self.reserving = None;
             return;
         };
-        // A queue whose large messages are done releases its reservations, so that other queues get their turn at the pool.
+        // If the queue's messages fit into its own budget again, return all borrowed memory to the node's pool for
+        // large messages before borrowing more, so that other waiting queues are served first.
         if used <= share {
             self.reservations.clear();
         }
@@ -298,7 +312,8 @@ impl Window {
 impl Drop for Window {
     fn drop(&mut self) {
         self.session.set_selector(None);
-        // A move to another node puts older messages at the front of the backlog, so no new message may stay in memory.
+        // Send all new messages to the backlog on disk. If the queue moves to another node, its older messages are put
+        // at the front of the backlog, and new messages in memory would be delivered before them.
         self.session.set_window(0);
     }
 }

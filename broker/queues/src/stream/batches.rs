@@ -8,10 +8,12 @@ use tokio::time::timeout;
 use crate::link::{Answer, Offer, Peer};
 use crate::memory::{Charge, FeedMemory, MIN_BATCH_BYTES, Reservation};
 
-/// Number of batches that a reader may have before it has sent one to its client.
+/// Maximum number of message batches that a stream reader may prefetch, that is, hold without having sent them to its
+/// client.
 pub const BATCHES_AHEAD: u32 = 2;
 
-/// Time after which a reader that sends nothing may have to give up its batches.
+/// Time for which a stream reader may hold prefetched messages without sending any batch to its client. After that, it
+/// must drop them if other readers need the memory.
 const RECALL_DELAY: Duration = Duration::from_millis(250);
 
 pub(super) struct Batches {
@@ -21,8 +23,8 @@ pub(super) struct Batches {
     unsent: VecDeque<(Charge, Option<Reservation>)>,
     /// Whether the reader was asked to give up its batches, and hasn't answered yet.
     is_recalled: bool,
-    /// Whether the reader has rewound, and not yet asked for all batches again. Until then, its `Next` answers only ask for
-    /// batches, and don't confirm that one was sent.
+    /// Whether delivery is paused because the reader had to drop its prefetched batches. The pause ends when the reader
+    /// has requested [`BATCHES_AHEAD`] new batches, each with one [`Answer::Next`].
     is_paused: bool,
     /// Whether the reader's node understands [`Offer::Recall`].
     can_recall: bool,
@@ -51,7 +53,8 @@ impl Batches {
         self.credit > 0 && !self.is_paused
     }
 
-    /// Returns whether the reader has sent all its batches, so that it can no longer rewind.
+    /// Returns whether the reader's connection has sent all prefetched batches to its client. The reader then can't ask
+    /// for any of their messages again.
     pub fn are_sent(&self) -> bool {
         self.unsent.is_empty() && !self.is_recalled
     }

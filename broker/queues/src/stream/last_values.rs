@@ -17,26 +17,27 @@ use crate::memory::{Charge, FeedMemory};
 /// last one.
 const MAX_TOPICS: usize = 500_000;
 
-/// Approximate memory for a topic or a replaced message.
+/// Approximate memory for one entry of the index: a topic with its last message, or a superseded message that is kept
+/// for an earlier reader.
 const ENTRY_BYTES: usize = 56;
 
 /// Value in `LastValues::messages` for a message that has no replacement, because it is still the last one of its topic.
 const NOT_REPLACED: u64 = u64::MAX;
 
 pub(super) struct LastValues {
-    /// Number up to which the stream is indexed.
+    /// Message number up to which the stream is indexed, exclusive.
     pub end: u64,
-    /// Highest message number for which `messages` is complete, so that it can serve a reader that has opened the
-    /// stream there.
+    /// Value of `end` when `messages` was last updated from `topics`. Below this message number, `messages` contains
+    /// the last message of every indexed topic.
     sealed: u64,
     /// Hasher for topics. Its keys are random, so nobody can choose topics with the same hash.
     hasher: RandomState,
     /// Number of the last message by the hash of its topic.
     topics: HashMap<u64, u64, foldhash::fast::RandomState>,
-    /// Numbers of the messages that were the last of their topic at some reader's end, each with the number of the message
-    /// that has replaced it.
+    /// Numbers of the messages that were the last of their topic when some reader subscribed. Each value is the number
+    /// of the next message with the same topic, or [`NO_NEWER_MESSAGE`].
     messages: BTreeMap<u64, u64>,
-    /// Number of entries in `messages` that have a replacement.
+    /// Number of entries in `messages` that a newer message with the same topic has superseded.
     replaced: usize,
     /// Whether some topics are missing in the index, because it has reached its limit.
     is_partial: bool,
@@ -71,7 +72,8 @@ impl LastValues {
                 self.messages.insert(previous, number);
                 self.replaced += 1;
             } else {
-                // A reader that hasn't got this far gets only the newer message.
+                // There is no memory to keep the superseded message `previous`. Readers that haven't read it yet skip
+                // it, and get the topic's newer message `number` later.
                 self.messages.remove(&previous);
             }
         } else if self.topics.len() < MAX_TOPICS && self.memory.has_room_for_index(ENTRY_BYTES) {
@@ -82,7 +84,8 @@ impl LastValues {
         self.update_charge();
     }
 
-    /// Completes the index for readers that end at [`LastValues::end`].
+    /// Copies each topic's last message number into the sorted map that readers use. Call it after adding all messages
+    /// up to [`LastValues::end`].
     pub fn seal(&mut self) {
         if self.sealed < self.end {
             let new = self
@@ -105,7 +108,8 @@ impl LastValues {
         }
     }
 
-    /// Returns the part of a range from its first wanted message on. The range ends where the reader has opened the stream.
+    /// Shortens a range of message numbers, so that it starts at the first message that is the last of its topic.
+    /// `range.end` must be the end of the stream at the time when the reader subscribed.
     pub fn skip(&self, range: Range<u64>) -> Range<u64> {
         if self.is_partial {
             return range;
@@ -115,7 +119,8 @@ impl LastValues {
         first.map_or(range.end, |(number, _)| *number)..range.end
     }
 
-    /// Returns whether a reader that has opened the stream at `end` gets a message.
+    /// Returns whether the message `number` was the last one of its `topic` when the stream ended at the message number
+    /// `end`. Also returns `true` if the topic didn't fit into the index.
     pub fn contains(&self, number: u64, topic: &str, end: u64) -> bool {
         let is_last = self
             .messages

@@ -12,7 +12,8 @@ use super::membership::Cluster;
 
 /// Cluster version that introduced managed users and rules.
 const ACCESS_VERSION: u16 = 3;
-/// Cluster version from which all nodes can read the generations of users.
+/// First cluster version in which each managed user can have a generation: a number that distinguishes the user from a
+/// deleted one with the same name.
 const GENERATIONS_VERSION: u16 = 4;
 /// Cluster version that introduced declared queues and streams.
 const FEEDS_VERSION: u16 = 4;
@@ -22,11 +23,12 @@ const DELETIONS_VERSION: u16 = 5;
 const PARTS_VERSION: u16 = 4;
 /// Cluster version from which all nodes can read the tenants of users.
 const TENANTS_VERSION: u16 = 5;
-/// Description of the changes that need several parts.
+/// Phrase for error messages that describes changes of users and rules that are too large for one Raft proposal.
 const LARGE_CHANGES: &str = "changes of more than 128 KiB (about 1,000 users)";
 /// Maximum time to wait for the result of a command.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Size in bytes at which a part of an import or change is complete.
+/// Approximate size of each Raft proposal when a large import or change of users and rules is split into several
+/// proposals.
 const PART_BYTES: usize = 128 * 1024;
 
 impl Cluster {

@@ -41,7 +41,8 @@ use crate::error::ClusterError;
 use crate::view::{ClusterWait, OwnCondition};
 use crate::wait_requests::{WaitAnswer, WaitRequest};
 
-/// Environment variable that makes `dunlin serve` a copier. Its standard input is then a socket to the parent process.
+/// Environment variable that makes `dunlin serve` run as the copier: a child process that fetches this node's session
+/// store from other nodes before the broker starts. Its standard input is then a socket to the parent process.
 pub const COPIER_VARIABLE: &str = "_DUNLIN_COPIER";
 
 /// Interval at which the copier checks whether the failback is complete. Clients wait meanwhile.
@@ -64,12 +65,12 @@ pub enum CopierReport {
         is_complete: bool,
         is_unchanged: bool,
     },
-    /// The check of the store is finished: the store now has all data of the other copies, or the copier has recorded
-    /// that a failover instance serves it.
+    /// The child process has compared this node's store with the copies on other nodes. Either the store now has all
+    /// their data, or another node has taken the store over, which is now recorded in the data directory.
     Checked,
     /// This node was removed from its cluster.
     Removed,
-    /// The copier has failed with this error.
+    /// The child process that fetches this node's store from other nodes has failed with this error.
     Failed(String),
 }
 
@@ -92,7 +93,8 @@ pub fn run(mut loaded: LoadedConfig) -> io::Result<()> {
     let mut runtime = Builder::new_current_thread();
     let runtime = runtime.enable_all().build_local(LocalOptions::default())?;
     runtime.block_on(async {
-        // Signals for the whole process group are left to the parent process, which ends this one.
+        // Install signal handlers and never read them, so that a signal to the whole process group, such as Ctrl-C,
+        // doesn't kill this child process. The parent process handles the signal and then ends the child.
         let _signals = Signals::new()?;
         let loads = Cell::new(0);
         let member = OnceCell::new();
@@ -150,7 +152,9 @@ async fn answer(member: Option<&Arc<Node>>, request: &WaitRequest) -> WaitAnswer
         .await
 }
 
-/// Joins the cluster and receives the sessions. `loads` is the number of times that the parent has loaded the replica.
+/// Joins the cluster and fetches this node's sessions from other nodes. `loads` counts how often the broker, which is
+/// the parent of this process, has finished loading the fetched data into memory. The failback waits for that, to keep
+/// the clients' downtime short.
 async fn copy(
     loaded: &LoadedConfig,
     parent: &UnixStream,
@@ -222,7 +226,9 @@ fn accept_replica(node: &Arc<Node>, config: Config, own_log: PathBuf) {
     spawn_local(accept_relayed_clients(node.clone(), Rc::new(accept)));
 }
 
-/// Waits until this node owns its store again. Meanwhile, tells the parent process when to load the replica.
+/// Waits until the node that took over this node's store has handed it back. Once the local copy has caught up, tells
+/// the broker (the parent process) to load it into memory, so that the broker can serve clients right after the
+/// handback.
 async fn wait_for_store(
     node: &Node,
     config: &Config,
@@ -232,7 +238,8 @@ async fn wait_for_store(
 ) -> Result<CopierReport, Box<dyn Error>> {
     let machine = config.cluster.machine.clone().or_else(machine::boot_id);
     let (mut returning, mut was_loaded) = (Returning::new(record), None);
-    // The failover instance keeps the sessions while this node reports an `unready_reason`.
+    // Report this node as not ready until the broker has loaded the copied sessions into memory. The failover instance
+    // that serves these sessions only hands them back to a node that is ready.
     let mut report_loaded = |is_loaded: bool| {
         if was_loaded.replace(is_loaded) != Some(is_loaded) {
             let condition = OwnCondition {

@@ -44,10 +44,13 @@ pub async fn prepare_data_dir(
         if let Some(record) = failover()? {
             let preload = take_store_back(loaded, record, requests, &on_wait).await?;
             prepared.preload = keep_if_usable(loaded, preload).await?;
-            // Without a preload, this process may not have received the log, and the directory may be an old copy.
+            // `preload` is the store as it was read into memory during the failback. Without it, the failback may have
+            // happened before this process started, and the data directory may be outdated, so it must be compared with
+            // the replicas.
             prepared.is_unchecked = has_copies && prepared.preload.is_none();
         }
-        // A preloaded store was checked while its clients were still served.
+        // A store that was read into memory during the failback (`preload`) needs no check for damage: this process has
+        // already verified it while another node still served the clients.
         if !has_copies || prepared.preload.is_some() || !is_damaged(loaded).await? {
             return Ok(prepared);
         }
@@ -63,7 +66,8 @@ pub async fn prepare_data_dir(
     Ok(PreparedStore::default())
 }
 
-/// Discards the loaded part of a store whose files were damaged afterwards, so that the store is checked and repaired.
+/// Returns `preload`, the part of the store that was read into memory during the failback, unless the store's files
+/// were damaged after they were read. In that case, returns `None`, so that the store is checked and repaired.
 async fn keep_if_usable(
     loaded: &LoadedConfig,
     preload: Option<Preload>,

@@ -12,7 +12,8 @@ use tokio::time::sleep;
 use super::instances::Instances;
 use super::removal::restart;
 
-/// Interval at which a node checks whether it still has its sessions.
+/// Interval at which a node checks whether another node has taken over its sessions, for example during a network
+/// partition.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Restarts this process if other nodes have taken over its sessions, so that it copies them back. Returns when the
@@ -25,7 +26,8 @@ pub async fn restart_on_failover(
     while let Some(view) = node.view().await {
         if let Some(record) = view.failover.filter(|_| !coordinator.is_stopping()) {
             tracing::warn!(
-                "another node has taken over the sessions of this node, restarting to get them back"
+                "another node has taken over the sessions of this node; this node now restarts itself to discard its \
+                 outdated state and copy the sessions back"
             );
             match record.save(&directory) {
                 Ok(()) => {

@@ -90,8 +90,9 @@ impl Failover {
         self.coordinator.serve_handover(stream).await;
     }
 
-    /// Stops the failover instances of this node, and gets another process ready to serve the sessions of this one.
-    /// Clients are served meanwhile. Takes at most `drain_timeout`. Returns `None` if the sessions stay here.
+    /// Prepares a planned stop: stops the failover instances that this node runs for other nodes, and gets another
+    /// process ready to take over the sessions of the current process. Clients are served meanwhile. Takes at most
+    /// `drain_timeout`. Returns the prepared handover, or `None` if no process will take the sessions over.
     pub async fn prepare_stop(&self, config: &Config) -> Option<SessionMove> {
         let deadline = Instant::now() + config.drain_timeout * PREPARATION_PERCENT / 100;
         self.coordinator.stop(config.drain_timeout).await;
@@ -104,12 +105,17 @@ impl Failover {
         let record = prepared.complete(&self.node, &self.router).await;
         // Without the record, the next process loads the outdated store before it learns of the handover.
         if let Some(Err(error)) = record.map(|record| record.save(&self.directory)) {
-            tracing::warn!(%error, "cannot record the handover of sessions in data_dir, the next start will take longer");
+            tracing::warn!(
+                %error,
+                "cannot record in data_dir that another node has taken over the sessions; the handover is not \
+                 affected, but the next start takes longer because it first loads the outdated store"
+            );
         }
     }
 }
 
-/// Copies a configuration for failover instances. An instance starts no instances, so it needs no copy.
+/// Captures the configuration that this node passes to the failover instances that it starts. If this process is itself
+/// a failover instance, it never starts any, so the result is empty.
 fn snapshot(loaded: &LoadedConfig) -> ConfigSnapshot {
     if loaded.is_failover {
         ConfigSnapshot(Vec::new())

@@ -84,7 +84,8 @@ impl Instance {
 
     /// Sends a message to the instance. Drops the message if the queue is full because the instance is not reading.
     pub fn notify(&self, message: ToInstance) {
-        // The last place in the queue is reserved for `take_over`.
+        // Leave one slot of the channel to the child process free, so that the order to take over sessions
+        // (`ToInstance::TakeOver`) is never dropped.
         if self.messages.capacity() > 1 {
             let _ = self.messages.try_send(message);
         }

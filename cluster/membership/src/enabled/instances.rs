@@ -43,7 +43,8 @@ impl FailoverHost for Instances {
     }
 
     fn delete_replica(&self, store: StoreId) -> io::Result<()> {
-        // The lock keeps a new stream out until the replica is gone.
+        // Opening the directory locks it, so that no incoming replication stream can write to the replica during its
+        // deletion.
         let replica = Directory::open(self.replica(store)).map_err(io::Error::other)?;
         fs::remove_dir_all(replica.path())
     }

@@ -10,7 +10,8 @@ use tokio::time::{Instant, sleep};
 
 use crate::error::CommandError;
 
-/// Maximum time for which a request waits for copies. The leader completes a removal that takes longer.
+/// Maximum time for which an operator's request to remove a node waits until that node's data is copied to the
+/// remaining nodes. If copying takes longer, the request returns, and the leader completes the removal later.
 const TIMEOUT: Duration = Duration::from_secs(25);
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -68,7 +69,11 @@ impl<'a> Removal<'a> {
             return self.remove().await;
         }
         if !view.state.has_planned_removals() {
-            tracing::warn!(node = %self.id, "cannot copy the data of a node before its removal, because some nodes run a release before 0.4.0; removing the node first and restoring the number of copies afterwards");
+            tracing::warn!(
+                node = %self.id,
+                "cannot copy the data of a node before its removal, because some nodes run a release before 0.4.0; \
+                 the node is removed now, and its data has one copy less until the cluster has replicated it again"
+            );
             return self.remove().await;
         }
         if !view.state.is_leaving(self.id) {

@@ -53,8 +53,9 @@ impl Cluster {
             .map(Cluster)
     }
 
-    /// Lets a node that was started with `checks_store` come up, once its store has all data of the other copies.
-    /// Nothing may be written to the store before this call returns.
+    /// Compares this node's store with its replicas and, once the store has all their data, lets the node announce
+    /// itself to the cluster as up. Needed if [`Cluster::start`] was called with `checks_store`, which delays that
+    /// announcement. Nothing may be written to the store before this call returns.
     ///
     /// # Errors
     /// Fails like [`Cluster::wait_until_ready`].
@@ -221,7 +222,8 @@ impl Cluster {
         }
     }
 
-    /// Returns whether other nodes have the disk space and memory for clients that this node refuses.
+    /// Returns a summary of whether any other node has free disk space, and whether any has free memory, for clients
+    /// that this node refuses.
     pub async fn alternatives(&self) -> Alternatives {
         let Some(node) = &self.0 else {
             return Alternatives::default();

@@ -74,7 +74,8 @@ pub fn recover(config: &Config, start: &str, recovery: &Recovery) -> Result<Stri
             );
         }
     }
-    // A node that creates a cluster deletes its queues for other nodes itself, so its store can stay as it is.
+    // Skip rewriting the store if this node creates the new cluster and has only its own store. The rewrite would only
+    // remove the message queues for the old cluster's nodes, which such a node deletes by itself.
     let is_unchanged = !recovery.rejoins && matches!(&copies[..], [own] if own.directory == *data);
     if config.store == StoreKind::Disk && !is_unchanged {
         let target = recovery.is_confirmed.then(|| staging.path());
@@ -133,7 +134,8 @@ fn describe(copies: &[StoreCopy]) -> String {
     text
 }
 
-/// Merges the copies into a new store in `target`, or only reads them.
+/// Merges the surviving copies of session stores into a new store in the directory `target`. If `target` is `None`,
+/// this is a dry run that only reads the copies and returns the summary.
 fn merge(
     data: &Path,
     copies: &[StoreCopy],

@@ -14,7 +14,8 @@ use dunlin_node::{
 
 /// The best copy of a session store in a data directory.
 pub struct StoreCopy {
-    /// `None` if the metadata log of this node doesn't know the store's node or failover instance yet.
+    /// ID of the session store of which this is a copy. `None` if the ID is unknown, because the local metadata log has
+    /// no entry yet for the node or failover instance that wrote the copy.
     pub store: Option<StoreId>,
     /// Name of the node that the store belongs to.
     pub name: String,
@@ -28,7 +29,8 @@ pub struct StoreCopy {
 }
 
 impl StoreCopy {
-    /// Removes what an interrupted catch-up has left of newer segments. Returns whether a log remains.
+    /// If this copy is an outdated replica that was interrupted while catching up with the store's owner, removes the
+    /// log segments that follow its last complete state. Returns whether a usable log remains.
     ///
     /// # Errors
     /// The copy is damaged.
@@ -44,8 +46,8 @@ impl StoreCopy {
     /// Returns a value that is greater for better copies of a store.
     fn rank(&self) -> (bool, Option<u64>, bool, bool, bool) {
         let is_complete = self.is_current && !self.has_lost_end;
-        // Incomplete copies are ranked by position, because an outdated replica can have more data than a current copy
-        // whose log ends before its end mark.
+        // Among copies that may lack data, prefer the one whose log reaches furthest. An outdated replica can have more
+        // data than a current copy that has lost the end of its log.
         let position = if is_complete {
             None
         } else {
@@ -60,8 +62,9 @@ impl StoreCopy {
         )
     }
 
-    /// Returns whether this log contains the batches that remain in the `current` copy. The check is needed because a
-    /// former owner may have written different batches at the same positions.
+    /// Returns whether this copy's log has the same history as the `current` copy, which has lost the end of its log,
+    /// up to the point where that copy now ends. The check is needed because a former owner of the store may have
+    /// written different data at the same log positions.
     fn continues(&self, current: &StoreCopy) -> io::Result<bool> {
         let own = Directory::open_unlocked(&self.directory).map_err(io::Error::other)?;
         let other = Directory::open_unlocked(&current.directory).map_err(io::Error::other)?;
@@ -71,8 +74,9 @@ impl StoreCopy {
         }
         let own_end = LogEnd::examine(&own)?;
         if end.valid.segment < own_end.oldest {
-            // Compaction has removed the segment to compare. If this log is an earlier state of the `current` one, it
-            // ends at or before that copy's end mark.
+            // The two logs can't be compared, because compaction has removed from `self` the segment in which `current`
+            // ends. Accept `self` if it doesn't extend beyond the length that `current` recorded before losing the end
+            // of its log.
             return Ok(Some(own_end.valid) <= end.marked);
         }
         let read =
@@ -125,7 +129,8 @@ fn choose(copies: Vec<StoreCopy>) -> Option<StoreCopy> {
     if let Some(current) = &current
         && current.has_lost_end
     {
-        // A copy that cannot be read stays a candidate, and its rank decides.
+        // Keep only the outdated copies that have the same history as the current copy. If the comparison fails with a
+        // read error, keep the copy, and leave the choice of the best copy to the ranking below.
         outdated.retain(|copy| copy.continues(current).unwrap_or(true));
     }
     current.into_iter().chain(outdated).reduce(better)
@@ -187,7 +192,8 @@ fn find_on_node(data: &Path, me: NodeId, state: &ClusterState) -> io::Result<Vec
     Ok(copies)
 }
 
-/// Returns whether a log ends before its end mark. Ignores errors, which only matter for the copies that are used.
+/// Returns whether a log is shorter than the length recorded in its end mark. Returns `false` on a read error, which is
+/// reported later if the recovery chooses this log.
 fn has_lost_end(path: &Path) -> bool {
     let Ok(directory) = Directory::open_unlocked(path) else {
         return false;

@@ -33,7 +33,8 @@ pub fn rejoin(loaded: &LoadedConfig) -> Result<(), ClusterError> {
         return Err(ClusterError::Removed);
     }
     tracing::warn!(
-        "this node was removed from its cluster and started with another cluster.instance, joining again as a new node"
+        "this node was removed from its cluster, but the setting cluster.instance has changed since, which marks a \
+         new deployment; moving the old data to data_dir/removed and joining again as a new node"
     );
     retire(data).map_err(ClusterError::DataDir)?;
     restart();
@@ -50,6 +51,10 @@ pub fn restart() {
     let error = Command::new("/proc/self/exe")
         .args(std::env::args_os().skip(1))
         .exec();
-    tracing::error!(%error, "cannot restart this process, exiting");
+    tracing::error!(
+        %error,
+        "cannot restart this process to reload its store or rejoin the cluster, exiting; start the broker again \
+         unless a service manager does"
+    );
     std::process::exit(1);
 }

@@ -24,7 +24,11 @@ pub fn serve_copies(node: &Arc<Node>, data: PathBuf) {
         let started = spawn_thread("repair", async move || {
             let open = async |store| open_copy(&node, &data, store).await;
             if let Err(error) = serve_copy(stream, open).await {
-                tracing::info!(%error, "cannot send this node's copy of a store to another node that checks or repairs its own copy");
+                tracing::info!(
+                    %error,
+                    "cannot answer another node's request for store data, which that node needs to check or repair \
+                     its copy of the store; dropping the request"
+                );
             }
         });
         if let Err(error) = started {
@@ -54,7 +58,9 @@ pub async fn find_copy(node: &Node, data: &Path, store: StoreId) -> io::Result<O
     if let Some(path) = directories.copy_of(store)? {
         return Ok(Some(path));
     }
-    // The directory of an instance doesn't name its store if release 0.2.0 has made it, or if that file is damaged.
+    // The lookup above relies on a file with the store ID in each failover instance's directory. That file can be
+    // damaged, and release 0.2.0 didn't write it, so fall back to the directory that is named after the store's current
+    // owner.
     let view = node.view().await.ok_or(io::ErrorKind::NotConnected)?;
     let instance = view
         .state
@@ -84,7 +90,8 @@ pub async fn check_store(
             if sender.send_replace(obstacle.clone()) != obstacle {
                 tracing::warn!(
                     reason = obstacle,
-                    "this node cannot serve its sessions yet, waiting to check or repair its store"
+                    "this node cannot serve its sessions yet, because it must first check or repair its store with \
+                     the copies on other nodes; retrying until the problem in `reason` is resolved"
                 );
             }
         };

@@ -62,8 +62,9 @@ pub fn receive_replica(
             _ if !is_own => open_replica(&data, store).await,
             // The parent process holds the lock of the data directory.
             Some(path) => Directory::open_unlocked(path).map_err(io::Error::other),
-            // This process is still running with its old store, for example after it was only disconnected. If it
-            // accepted the replica, it would get the store back without ever reading the replica.
+            // Another node has taken over this node's store and now sends it back, but this process still has the old
+            // state in memory, for example after a network partition. Refuse the data: otherwise, the cluster would
+            // hand the store back, and this process would serve its outdated state.
             None => Err(io::Error::other(
                 "this node has to restart before it takes its sessions back",
             )),
@@ -72,7 +73,12 @@ pub fn receive_replica(
             .receive_replica(stream, reserve, min_copies, open)
             .await
         {
-            tracing::warn!(%error, "cannot store the data that another node replicates to this node, waiting until that node sends the data again");
+            tracing::warn!(
+                %error,
+                "cannot store the data that another node replicates to this node, so this replica falls behind until \
+                 that node reconnects and sends the data again; if this repeats, check `error`, the disk and the \
+                 network"
+            );
         }
     })
 }

@@ -16,7 +16,8 @@ use tokio::time::sleep;
 
 use crate::view::ClusterWait;
 
-/// Interval at which a node checks whether the nodes with the other parts are ready.
+/// Interval at which a node that has restored one part of a split backup checks whether the nodes that have restored
+/// the other parts are ready.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Returns which data this node brings into the cluster that it joins or creates.

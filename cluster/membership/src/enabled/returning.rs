@@ -37,8 +37,9 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Time that the copier gets to exit after its last report, before it is killed.
 const EXIT_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// Waits until the sessions of this node are back from their failover instance, and passes the reason for each wait to
-/// `on_wait`. Returns the part of the store that was read meanwhile.
+/// Waits until the failover instance that serves this node's sessions has handed them back, and passes the reason for
+/// each wait to `on_wait`. To shorten the clients' downtime, this process reads the store into memory while it waits,
+/// and returns what it has read.
 ///
 /// # Errors
 /// The data directory cannot be used, or the node cannot join its cluster. The error message names the fix.
@@ -62,7 +63,9 @@ pub async fn take_store_back(
             is_complete: false, ..
         } => {
             tracing::warn!(
-                "this node gets its sessions back without having caught up: changes that the failover instance has acknowledged may be lost"
+                "the cluster has returned this node's sessions before this node had copied all changes from the \
+                 failover instance that served them, because no newer copy is available: changes that the instance \
+                 has acknowledged may be lost"
             );
             record.keep_outdated_log(data).map_err(failed)?;
         }
@@ -79,7 +82,9 @@ pub async fn take_store_back(
     Ok(preload)
 }
 
-/// Waits until a copier has fetched what a damaged store lacks, or has recorded that a failover instance serves it.
+/// Repairs this node's damaged store with a child process, which fetches the missing data from other nodes. If another
+/// node has taken the store over, the child process only records that in the data directory, so that a failback can
+/// follow.
 ///
 /// # Errors
 /// Fails like [`take_store_back`].
@@ -103,7 +108,8 @@ pub async fn repair_store(
     }
 }
 
-/// Runs a copier and follows the replica that it writes. Returns the copier's last report after it has exited.
+/// Runs the child process that fetches this node's store from other nodes into the directory `replica`, and loads the
+/// arriving data into memory when the child asks for it. Returns the child's final status message and the loaded data.
 async fn copy_back(
     replica: &Path,
     requests: &CopierRequests,
@@ -164,7 +170,9 @@ async fn copy_back(
         // Service managers decide by the exit code whether a restart can help.
         tracing::error!(
             code,
-            "cannot copy sessions back from the node that took them over, exiting"
+            "cannot copy sessions back from the node that took them over, because the child process that copies them \
+             has failed; exiting without changing the sessions on other nodes: fix the error logged above, then start \
+             this node again"
         );
         std::process::exit(code);
     }
@@ -204,7 +212,9 @@ struct Loader {
 }
 
 impl Loader {
-    /// Starts the thread. It sends [`LOADED`] to the copier exactly once, even if it fails, so the failback continues.
+    /// Starts the thread that loads the replica into memory. The thread sends [`LOADED`] exactly once to `copier`, the
+    /// child process that fetches the replica. It does so even if loading fails, because the failback waits for that
+    /// byte.
     fn start(replica: PathBuf, mut copier: std::os::unix::net::UnixStream) -> io::Result<Self> {
         let (stop, stopped) = mpsc::channel();
         let (done, preload) = oneshot::channel();
@@ -214,7 +224,8 @@ impl Loader {
             let mut report_once = || report.take().map_or((), |mut report| report());
             let followed = standby::follow(&replica, &stopped, || {
                 tracing::info!(
-                    "loaded the sessions of this node in advance; the failover instance keeps sending changes, following them until the failback"
+                    "loaded this node's sessions into memory while another node still serves them; that node sends \
+                     its changes, and this node keeps following them until the failback"
                 );
                 report_once();
             });
@@ -222,7 +233,8 @@ impl Loader {
             if let (Err(error), false) = (&followed, done.is_closed()) {
                 tracing::warn!(
                     error = error.to_string(),
-                    "cannot load the sessions of this node in advance, clients will wait longer after the failback"
+                    "cannot load this node's sessions into memory while another node still serves them; they are \
+                     loaded after the failback instead, so their clients cannot connect for longer"
                 );
             }
             let _ = done.send(followed.ok().map(|(preload, _)| preload));

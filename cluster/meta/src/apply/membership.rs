@@ -91,7 +91,8 @@ impl Transition<'_> {
         for store in stores.filter(|store| store.owner == id) {
             store.begin_incarnation(Incarnation(epoch.0));
         }
-        // The owner has all acknowledged changes, so its return cancels a promotion.
+        // The store's owner is back and has all acknowledged changes, so cancel any plan to serve the store from an
+        // outdated replica.
         if let Ok(store) = self.state.stores.get_mut(own) {
             store.promote(None);
         }
@@ -208,8 +209,9 @@ impl Transition<'_> {
             let successor = follower.or(outdated).or(preferred);
             if let Some(successor) = successor {
                 store.promote(Some(successor));
-                // A successor with an outdated replica needs a failover instance, unless it is the preferred owner. Its
-                // replica stays marked as promoted until that instance exists.
+                // If the store's new owner has a current replica, or is the node that the store was created for, it
+                // takes the store directly, and its copy no longer counts as a replica. Any other node must first start
+                // a failover instance, so its outdated replica stays listed as promoted until then.
                 if follower.is_some() || Some(successor) == preferred {
                     store.forget_copy(successor);
                 }

@@ -64,9 +64,10 @@ impl Transition<'_> {
         Ok(())
     }
 
-    /// Gives a store back to the node that it was created for, if its failover instance and that instance's parent are
-    /// both down, and that node has the only current replica. The node can't take the store by itself because it is not
-    /// up, and there may be no other node that is up either.
+    /// Assigns a store back to the node that it was created for, if the failover instance that served the store is down
+    /// together with the node that ran the instance, and the original node has the only current replica. This happens
+    /// without a command for the store: the original node can't propose one while it waits for its store, and all other
+    /// nodes may be down.
     pub fn return_stranded_stores(&mut self) -> Result<(), Refusal> {
         let state = &*self.state;
         let is_down = |node| {
@@ -95,9 +96,8 @@ impl Transition<'_> {
         let before = self.state.stores.get_mut(id)?.owner;
         let parent = self.state.failover_parent(before);
         let store = self.state.stores.get_mut(id)?;
-        // Release 0.1.0 doesn't end the store's service here. Nodes of that release still reach the same state, because
-        // nodes only propose a failover of stores without clean sessions and without a complete copy of the retained
-        // messages.
+        // End the store's clean sessions, and mark its retained messages as incomplete. Release 0.1.0 skips this step,
+        // but still reaches the same state: a failover is only proposed for stores to which both already applies.
         self.made.extend(Change::end_of_service(id, store));
         store.owner = to;
         store.begin_incarnation(incarnation);

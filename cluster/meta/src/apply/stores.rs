@@ -108,13 +108,15 @@ impl Transition<'_> {
         state: RetainedState,
     ) -> Result<(), Refusal> {
         let store = match state {
-            // A store can be marked as stale only while its owner is down, so a node other than the owner has to do it.
+            // `Stale` means that the store was unavailable for so long that it may have missed deletions of retained
+            // messages. Its owner is down in that case, so the proposer doesn't have to own the store.
             RetainedState::Stale => self.unserved_store(id)?,
             RetainedState::Loading | RetainedState::Ready => {
                 self.state.stores.owned_by(from, id)?
             }
         };
-        // A stale store stays stale until all retained messages are copied.
+        // Ignore a change from `Stale` to `Loading`. A store that may have missed deletions of retained messages keeps
+        // that mark until its owner has copied all retained messages from other nodes and sets `Ready`.
         let unchanged = store.retained == state;
         if unchanged || (store.retained, state) == (RetainedState::Stale, RetainedState::Loading) {
             return Ok(());

@@ -21,7 +21,8 @@ pub struct AccessDocument {
     pub entries: Arc<BTreeMap<String, String>>,
 }
 
-/// The document, or the parts of an incomplete import while its version is 0.
+/// Managed users and access rules of the cluster, with any unfinished import or change. While `document.version` is 0,
+/// `document` holds only the entries that an unfinished import has added so far.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Access {
     pub document: AccessDocument,
@@ -33,7 +34,7 @@ pub(crate) struct Access {
 /// Parts of a change whose last part is still missing.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct StagedEdit {
-    /// Node that proposes the parts.
+    /// Node that is proposing this change of users and rules, which is split into several proposals.
     pub node: NodeId,
     pub entries: Arc<BTreeMap<String, String>>,
 }
@@ -62,8 +63,9 @@ impl Access {
         Ok(())
     }
 
-    /// Adds a part of a change, and makes the change if it is complete. `remaining` has the positions of the entries in
-    /// this part and all later ones.
+    /// Adds one part of a change of users and rules that is split into several proposals, and applies the change after
+    /// its last part. `remaining.start` is the number of entries in the earlier parts, and `remaining.end` the number
+    /// in all parts.
     pub fn edit_part(
         &mut self,
         from: NodeId,
@@ -94,7 +96,8 @@ impl Access {
         Ok(())
     }
 
-    /// Adds a part of an import. `remaining` has the positions of the entries in this part and all later ones.
+    /// Adds one part of an import of users and rules that is split into several proposals. `remaining.start` is the
+    /// number of entries in the earlier parts, and `remaining.end` the number in all parts.
     pub fn import(
         &mut self,
         from: NodeId,

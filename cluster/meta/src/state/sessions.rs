@@ -18,12 +18,12 @@ pub struct PersistentSession {
 pub(crate) struct Sessions {
     pub by_client: Table<ClientHash, PersistentSession>,
     /// Persistent sessions that ended while no node accepted clients for their session store, so that the store may
-    /// still contain them. Listed until an owner of the store has accepted clients and goes down again, or until the
-    /// client gets a new session in the store.
+    /// still contain them. An owner of the store deletes them before it accepts clients. An entry is removed when such
+    /// an owner later goes down, or when the client gets a new session in the store.
     pub ended: Table<(StoreId, ClientHash), ()>,
-    /// Copies of sessions that a move has left, or is about to create, in a store that doesn't have the client's
-    /// session. Listed until the store has deleted them. If the store's owner goes down first, they are moved to
-    /// `ended`.
+    /// Duplicates of sessions that arise when a session moves between stores: in the target store before the move takes
+    /// effect, and in the source store afterwards. An entry is removed when the store has deleted the duplicate. If the
+    /// store's owner goes down first, the entry counts as an ended session, which the next owner deletes.
     pub copies: Table<(StoreId, ClientHash), ()>,
 }
 

@@ -35,8 +35,8 @@ pub struct SessionStore {
 pub struct OutdatedReplica {
     /// Node that has the copy.
     pub node: NodeId,
-    /// Time until which the copy has all acknowledged changes. 0 for the copy of a previous owner, which has all
-    /// changes from before the store moved.
+    /// Time since which the copy is outdated: it has all changes that were acknowledged before this time. 0 stands for
+    /// the copy of a previous owner, which became outdated when the store moved to another node.
     pub since: UnixTime,
     /// Whether the node is to serve the store from this copy, because no better one is left.
     pub is_promoted: bool,
@@ -92,7 +92,8 @@ impl SessionStore {
         self.outdated.iter().find(|it| it.node == node).copied()
     }
 
-    /// Returns whether a node is to serve the store from an outdated copy.
+    /// Returns whether the outdated replica on `node` is promoted, which means that it was chosen for serving the store
+    /// because no current replica is available.
     pub fn is_promoted(&self, node: NodeId) -> bool {
         self.outdated_on(node).is_some_and(|it| it.is_promoted)
     }
@@ -120,7 +121,8 @@ impl SessionStore {
         self.outdated.retain(|replica| replica.node != node);
     }
 
-    /// Promotes the outdated copy on a node, and no other one.
+    /// Marks the outdated replica on `node` as the one from which the store will be served, and removes this mark from
+    /// all other replicas. With `None`, no replica stays marked.
     pub(crate) fn promote(&mut self, node: Option<NodeId>) {
         for replica in &mut self.outdated {
             replica.is_promoted = Some(replica.node) == node;

@@ -1,4 +1,4 @@
-//! Lanes: for each key, the range of the backlog that contains the key's skipped messages.
+//! Records for each ordering key the range of the backlog that contains the messages that searches have skipped.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -11,37 +11,43 @@ use crate::queue::jobs::KeyHash;
 /// Number that stands for the consumers with the same topic filter.
 pub(in crate::queue) type FilterId = u32;
 
-/// Approximate memory that a lane needs.
+/// Approximate memory for recording where the skipped messages of one ordering key are in the backlog.
 const LANE_BYTES: usize = 112;
 
-/// Number of lanes that a queue may have even if its share of the memory is small.
+/// Number of ordering keys for which a queue may record the positions of skipped messages, even if it has little
+/// memory.
 const MIN_LANES: usize = 512;
 
 #[derive(Default)]
 pub(super) struct Lanes {
-    /// Lane (range of skipped messages) of each ordering key. [`Lanes::shares_used`] is used to bound their number.
+    /// For each ordering key, the range of the backlog with the key's messages that searches have left on disk.
+    /// Searches pause when this map needs too much memory.
     by_key: HashMap<KeyHash, Lane, RandomState>,
-    /// All keys of `by_key`, by the start of their lane.
+    /// Index of `by_key`, sorted by the backlog position at which the skipped messages of each ordering key start.
     by_start: BTreeSet<(u64, KeyHash)>,
-    /// Keys that have messages in the schedule.
+    /// Ordering keys that are busy: a message with the key is in memory, and waits for delivery or acknowledgement.
     busy: HashSet<KeyHash, RandomState>,
-    /// For each filter, the keys that aren't busy and whose first message it may take, by the start of their lane.
+    /// For each topic filter, the ordering keys whose next message could be delivered now: no message with the key is
+    /// in memory, and its oldest message on disk may match the filter. Sorted by backlog position.
     free: BTreeMap<FilterId, BTreeSet<(u64, KeyHash)>>,
 }
 
 /// Skipped messages of one key.
 struct Lane {
-    /// Range of backlog positions that contains all skipped messages of the key.
+    /// Range of backlog positions that contains all messages with one ordering key that searches have left on disk.
     positions: Range<u64>,
-    /// Filters that match the first message. Without any, the lane is *parked*.
+    /// Topic filters that may match the oldest skipped message with this ordering key. If there are none, no consumer
+    /// can take that message, and it blocks the key's later messages.
     takers: Vec<FilterId>,
-    /// Whether a consumer's filter matches a skipped message behind the first one of this key.
+    /// Whether a consumer's topic filter matches a later message with this ordering key, which has to wait on disk
+    /// behind the key's oldest message.
     has_follower: bool,
 }
 
 impl Lanes {
-    /// Returns the memory of the lanes in whole multiples of `share`. Lanes of busy keys don't count, because the schedule
-    /// already bounds their number.
+    /// Returns the memory used for the positions of skipped messages, divided by the queue's memory budget `share` and
+    /// rounded down. Ordering keys with a message in memory don't count, because the memory for messages already bounds
+    /// their number.
     pub fn shares_used(&self, share: usize) -> usize {
         self.by_key.len().saturating_sub(self.busy.len()) / MIN_LANES.max(share / LANE_BYTES)
     }
@@ -50,7 +56,8 @@ impl Lanes {
         self.busy.contains(&key)
     }
 
-    /// Returns the position from which a key may have skipped messages.
+    /// Returns the backlog position at which the skipped messages with an ordering key start, or `None` if searches
+    /// have skipped no message with this key.
     pub fn start(&self, key: KeyHash) -> Option<u64> {
         Some(self.by_key.get(&key)?.positions.start)
     }
@@ -63,7 +70,7 @@ impl Lanes {
         self.free.get(&filter).map_or(0, BTreeSet::len)
     }
 
-    /// Returns the keys whose lanes start in a range.
+    /// Returns the ordering keys whose skipped messages start within the given range of backlog positions.
     pub fn starting_in(&self, positions: &Range<u64>) -> Vec<KeyHash> {
         let range = (positions.start, 0)..(positions.end.max(positions.start), 0);
         self.by_start.range(range).map(|(_, key)| *key).collect()
@@ -81,7 +88,8 @@ impl Lanes {
         }
     }
 
-    /// Notes that the first skipped message of a key is in a range.
+    /// Records that the oldest message with an ordering key that a search has left on disk is within `positions`.
+    /// `matching_filters` are the topic filters that match this message.
     pub fn begin(&mut self, key: KeyHash, positions: &Range<u64>, takers: Vec<FilterId>) {
         let earlier = self.remove(key);
         let end = earlier.as_ref().map_or(0, |lane| lane.positions.end);
@@ -93,7 +101,8 @@ impl Lanes {
         self.insert(key, lane);
     }
 
-    /// Notes that a key has a further skipped message before `end`.
+    /// Extends the backlog range with the skipped messages of an ordering key up to the position `end`, because a
+    /// search has skipped another one. `is_wanted` returns whether a consumer's topic filter matches that message.
     pub fn extend(&mut self, key: KeyHash, end: u64, is_wanted: impl FnOnce() -> bool) {
         if let Some(lane) = self.by_key.get_mut(&key) {
             lane.positions.end = lane.positions.end.max(end);
@@ -101,7 +110,8 @@ impl Lanes {
         }
     }
 
-    /// Notes that a key has no skipped messages before a position. Its next one may suit any of `filters`.
+    /// Records that no message with an ordering key is left in the backlog before `position`. The key's next message
+    /// hasn't been examined yet, so all topic filters in `filters` count as possible matches for it.
     pub fn advance(&mut self, key: KeyHash, position: u64, filters: &[FilterId]) {
         if self.start(key).is_none_or(|start| start >= position) {
             return;
@@ -116,7 +126,8 @@ impl Lanes {
         }
     }
 
-    /// Lets the filter `new` take the first message of all lanes whose first message the filter `known` may take.
+    /// Initializes the topic filter `new` from the filter `known`: every skipped message that may match `known` now
+    /// also counts as a possible match for `new`.
     pub fn copy_taker(&mut self, known: FilterId, new: FilterId) {
         for lane in self
             .by_key
@@ -137,7 +148,8 @@ impl Lanes {
         self.free.remove(&filter);
     }
 
-    /// Lets all `filters` check the lanes again in which a wanted message waits behind the first message.
+    /// Makes the searches for all topic `filters` revisit the ordering keys whose oldest skipped message blocks a later
+    /// message that a consumer wants.
     pub fn unpark(&mut self, filters: &[FilterId]) {
         let lanes = self.by_key.iter().filter(|(_, lane)| lane.has_follower);
         let parked = lanes.filter(|(_, lane)| lane.takers.len() < filters.len());
@@ -149,7 +161,7 @@ impl Lanes {
         }
     }
 
-    /// Forgets all lanes. The keys stay busy.
+    /// Forgets the positions of all skipped messages, but not which ordering keys have messages in memory.
     pub fn clear(&mut self) {
         self.by_key = HashMap::default();
         self.by_start.clear();

@@ -10,17 +10,19 @@ use super::{FilterId, Lookahead, cost_of};
 use crate::definition::Key;
 use crate::queue::jobs::KeyHash;
 
-/// Maximum size of the messages of one key that are taken together, so that not each one needs a search.
+/// Maximum total size of the messages with one ordering key that a search loads from disk. Loading several at once
+/// avoids a separate search of the backlog for each message.
 const MAX_BATCH_BYTES: usize = 64 << 10;
 
 struct Search {
     positions: Range<u64>,
-    /// Filters that have searched the backlog up to `positions`, and may therefore take messages in this range.
+    /// Topic filters for which this search may load messages, because all of the backlog before the searched range has
+    /// already been searched for them.
     eligible: Vec<FilterId>,
-    /// Filters whose cursors will move past this part. A filter is removed if it matches a message without a key that stays
-    /// in the backlog.
+    /// Topic filters for which the searched range of the backlog will count as done. A filter is removed from this list
+    /// if a matching message without an ordering key stays on disk, because such a message couldn't be found again.
     advancing: Vec<FilterId>,
-    /// Filters that can take more messages.
+    /// Topic filters for which this search still loads messages: their consumers are waiting, and there is memory left.
     open: BTreeSet<FilterId>,
     keys: BTreeMap<KeyHash, KeyState>,
 }
@@ -28,9 +30,10 @@ struct Search {
 /// State of an ordering key within the searched part of the backlog.
 #[derive(Clone, Copy)]
 enum KeyState {
-    /// No message of the key was skipped so far, and this many bytes were taken.
+    /// The search has selected all messages with this ordering key so far for loading. The value is their size in
+    /// bytes.
     Open(usize),
-    /// A message of the key stays in the backlog, and so do all later ones.
+    /// A message with this ordering key stays on disk, so all later messages with the key must stay there too.
     Skipped,
 }
 
@@ -41,7 +44,7 @@ impl Lookahead {
         let mut is_taken = Vec::with_capacity(messages.len());
         for message in messages {
             let is_outdated = expiry.as_ref().is_some_and(|limit| limit.excludes(message));
-            // An outdated message is loaded so that the host drops it.
+            // An expired message is always loaded, because the queue can only drop messages that are in memory.
             let is_chosen = if is_outdated {
                 true
             } else {
@@ -119,7 +122,8 @@ impl Lookahead {
 
         let takers = self.matching_filters(search, message);
         let batch_bytes = bytes + cost_of(message);
-        // Limit the messages after a key's first one: they only wait in memory, and must leave room for other keys.
+        // Load further messages with the same ordering key only up to a size limit. They can't be delivered before the
+        // key's first message is acknowledged, and must leave memory for other keys.
         let has_turn = bytes == 0 || batch_bytes <= MAX_BATCH_BYTES.min(self.demand.room / 8);
         if has_turn && !self.lanes.is_busy(key) {
             let is_taken = self.take(search, &takers, message);
@@ -136,8 +140,9 @@ impl Lookahead {
         false
     }
 
-    /// Charges a message to the first of `takers` that has room, and returns whether there was one. A filter that lacks room
-    /// takes no later message in this search, so that its messages stay in order.
+    /// Reserves memory for loading a message, from the budget of the first topic filter in `matching_filters` that has
+    /// enough. Returns whether there was one. A filter with too little memory gets no later message in this search, so
+    /// that its messages stay in order.
     fn take(&mut self, search: &mut Search, takers: &[FilterId], message: &Message) -> bool {
         let bytes = cost_of(message);
         for id in takers {
@@ -184,7 +189,7 @@ impl Lookahead {
         search.eligible.iter().copied().filter(matches).collect()
     }
 
-    /// Returns whether a filter may match some message with the key of this one.
+    /// Returns whether the topic filter `id` could match `message` or any other message with the same ordering key.
     fn may_want_key(&self, id: FilterId, message: &Message) -> bool {
         let matcher = &self.filters[&id].matcher;
         if self.key == Some(Key::Topic) {

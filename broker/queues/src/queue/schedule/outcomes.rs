@@ -9,11 +9,13 @@ use crate::link::Outcome;
 use crate::queue::consumer::{Lease, Stage};
 use crate::queue::jobs::JobId;
 
-/// Maximum length of a message's `unreadable` list. When the oldest entry is dropped, that consumer is tried again.
+/// Maximum number of consumers that are remembered as unable to receive one message, because of access rules or packet
+/// size. Beyond this limit, the oldest entry is forgotten, and its consumer is offered the message again.
 const MAX_UNREADABLE_ENTRIES: usize = 1024;
 
-/// Number of [returns](crate::queue::jobs::Job::returns) that don't count as failures. Without a limit, a message that makes
-/// consumers exit in an orderly way would never become a dead letter.
+/// Number of times that consumers may disconnect cleanly without acknowledging a message, before this counts as a
+/// failed delivery. Without a limit, a message on which every consumer shuts down cleanly would never become a dead
+/// letter.
 const MAX_RETURNS: u32 = 20;
 
 impl Schedule {
@@ -23,7 +25,8 @@ impl Schedule {
             return;
         };
         if outcome == Outcome::Lost {
-            // The consumer leaves next. `leave` then decides for all its messages together which ones have failed.
+            // The connection is broken, so only mark the delivery. `Schedule::leave` is called next, and fails all
+            // marked deliveries of the consumer together.
             return consumer.mark_lost(number);
         }
         let Some(lease) = consumer.remove(number) else {
@@ -54,7 +57,8 @@ impl Schedule {
         }
     }
 
-    /// Restarts the timeouts of a consumer's leases from a number on, because its client has answered an older message.
+    /// Restarts the `ack_timeout` of a consumer's deliveries whose sequence number is `from` or higher. They may have
+    /// been waiting behind an older message that the client has just acknowledged.
     pub fn renew(&mut self, id: ConsumerId, from: u64, now: Monotonic) {
         let jobs = &mut self.jobs;
         if let Some(consumer) = self.consumers.get_mut(&id) {
@@ -139,7 +143,8 @@ impl Schedule {
         let Some(job) = self.jobs.remove(lease.job) else {
             return;
         };
-        // The next message of the key must not overtake a retry that is being processed.
+        // If this PUBACK came after the timeout, a consumer may already be processing a retry of the message. Keep the
+        // message's ordering key locked until that retry ends, so that the key's next message can't overtake it.
         if lease.is_overdue
             && let Some(key) = job.key
             && let Some(retry) = self
@@ -160,7 +165,9 @@ impl Schedule {
         }
     }
 
-    /// Makes a message ready again after the consumer's connection has not sent it to the client.
+    /// Makes a message available for delivery again, because the consumer's connection didn't send it. If access rules
+    /// or the packet size prevented the sending, the message is no longer offered to the consumer with the permission
+    /// ID `access`.
     fn requeue_unsent(&mut self, id: JobId, outcome: Outcome, consumer: ConsumerId, access: u64) {
         debug_assert!(!outcome.is_from_client());
         if outcome != Outcome::Returned
@@ -205,7 +212,7 @@ impl Schedule {
                 self.oversized.insert(id, refused_by);
                 continue;
             }
-            // The next attempt asks all consumers again.
+            // Forget which consumers couldn't receive the message, so that the retry is offered to all of them again.
             job.unreadable.clear();
             if let Some(consumer) = self.consumers.get(&refused_by) {
                 let client_id = consumer.client.client_id.clone();
