@@ -194,9 +194,11 @@ async fn receive_steps(admin: &Admin, client: &Client, topic: &str) -> Vec<Step>
 /// that knows the client's names, and then of one that recently refused the client.
 fn best_reply(answers: NodeReplies) -> Answer<Explanation> {
     let is_known = |it: &Explanation| it.steps.first().is_some_and(|step| step.passed);
-    // Nodes of version 0.2 ignore a given user name and describe the session instead. They don't send `assumed`.
+    // `assumed` is `Some(false)` if the node has explained the client's real session, and not a hypothetical client.
+    // Nodes of version 0.2 don't send this field, and ignore the user name in the request, so they are not preferred.
     let has_session = |it: &Explanation| is_known(it) && it.assumed == Some(false);
-    // The reply of a node that refused the client contains the reason, so its text is longer than that of other nodes.
+    // If no node knows the client, the reply with the longest text is chosen. It comes from a node that has refused the
+    // client, if there is one, because that node adds the reason for the refusal.
     let length = |it: &Explanation| it.steps.first().map(|step| step.text.len());
     let all = || answers.replies.iter().filter_map(NodeReply::parse);
     let best = all().find(has_session).or_else(|| all().find(is_known));

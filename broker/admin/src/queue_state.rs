@@ -52,7 +52,7 @@ impl ClientQueueState {
         self.limits.are_reached(QueueUsage { total, backlog })
     }
 
-    /// Returns whether the queue has dropped messages a moment ago and still has messages.
+    /// Returns whether the queue has dropped a message within the last [`DROPPING_TIME`], and is not empty.
     pub fn is_dropping(&self) -> bool {
         self.messages > 0 && self.drops.as_ref().is_some_and(is_recent)
     }

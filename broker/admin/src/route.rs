@@ -214,7 +214,8 @@ impl Route {
         }
     }
 
-    /// Makes all nodes of the cluster handle requests that match the route, and responds with the first success.
+    /// Sends requests that match the route to all nodes of the cluster, and responds with the first successful reply.
+    /// This suits requests that only one node can fulfil, such as the node that has a session.
     #[must_use]
     pub fn on_any_node(self) -> Self {
         Route {

@@ -71,7 +71,7 @@ pub struct ConnectOptions {
     /// Client ID [default: unique ID]
     #[arg(short, long, value_name = "ID", help_heading = "Identity")]
     pub(crate) id: Option<String>,
-    /// Prefix of the client ID, followed by the process ID
+    /// Use PREFIX plus the process ID as the client ID
     #[arg(
         short = 'I',
         long,

@@ -179,7 +179,8 @@ async fn publish(
             break;
         }
         let turned = tokio::select! {
-            // Fetches the next message before calling `turn`, which then sends it immediately.
+            // Poll the branches in order, so that an available message is queued before the connection does its I/O,
+            // and goes out with that write.
             biased;
             payload = source.next(), if has_more && waiting.is_empty() => {
                 match payload? {

@@ -24,7 +24,7 @@ pub(crate) struct ReplayOptions {
 /// Request to find the stream for a topic filter.
 #[derive(Clone, Copy, Debug)]
 pub struct StreamSearch<'a> {
-    /// Filter whose topics the stream must keep.
+    /// Topic filter that the user wants to read. The search looks for a stream that stores all topics that match it.
     pub filter: &'a str,
     /// Host and port of the broker; `None` for a Unix socket.
     pub address: Option<(&'a str, u16)>,

@@ -13,8 +13,9 @@ const CERTIFICATES: &str = "$sparkplug/certificates/";
 /// Total size of the encoded certificates and their topics at which a cache is cleared.
 const MAX_CACHED_BYTES: usize = 8 << 20;
 
-/// Source of birth certificates for templates. It caches them, because a birth is much larger than a data message. The
-/// default has no certificates.
+/// Looks up Sparkplug B birth certificates (the retained NBIRTH and DBIRTH messages), which message templates need to
+/// decode the data messages of a device. Caches the decoded certificates, because they are much larger than data
+/// messages. `Default` creates a value without a router, which finds no certificates.
 #[derive(Default)]
 pub struct Births {
     /// Weak, so that plugins and waiting messages don't keep the router alive.
@@ -25,7 +26,8 @@ pub struct Births {
 #[derive(Default)]
 struct Cache {
     by_topic: HashMap<String, Arc<Certificate>>,
-    /// Total bytes of all certificates that were inserted since the cache was cleared, including replaced ones.
+    /// Total bytes of the Sparkplug birth certificates that were inserted since the cache was cleared. Replaced entries
+    /// are not subtracted, so this is an upper bound for the size of the cache.
     bytes: usize,
 }
 
@@ -38,7 +40,7 @@ struct Certificate {
 }
 
 impl Births {
-    /// Creates a source for the retained certificates of a router.
+    /// Creates an empty cache that looks up Sparkplug birth certificates among the retained messages of `router`.
     pub fn new(router: &Arc<Router>) -> Arc<Self> {
         Arc::new(Births {
             router: Arc::downgrade(router),
@@ -46,8 +48,9 @@ impl Births {
         })
     }
 
-    /// Returns the birth certificate for a message on `topic`, which includes the mount point. Returns `None` for a birth
-    /// message, because the retained certificate may still be that of the previous birth.
+    /// Returns the Sparkplug birth certificate (the last NBIRTH or DBIRTH message) of the edge node or device that
+    /// `topic` belongs to. `topic` includes the mount point. Returns `None` if `topic` is itself an NBIRTH or DBIRTH
+    /// topic, because the stored certificate may not have been replaced by that new message yet.
     pub fn for_topic(self: &Arc<Self>, topic: &str) -> Option<LazyBirth> {
         // `contains` is much faster than splitting, and most topics don't contain the namespace.
         if !topic.contains(NAMESPACE) {

@@ -151,8 +151,8 @@ impl Bridges {
         }
     }
 
-    /// Ends the sessions of remote systems that a previous process ran and that are no longer configured, once per
-    /// process. Never returns. Cancel safe.
+    /// Ends the stored sessions of bridges, webhooks and connectors that were removed from the configuration while the
+    /// broker was down. Does this once, and then waits forever. Cancel safe.
     ///
     /// A failover instance waits until the node that the sessions belong to has left the cluster, because that node may
     /// have bridges that are not configured on this machine.

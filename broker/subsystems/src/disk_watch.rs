@@ -91,9 +91,11 @@ impl Sampler {
         let scratch = self.data_dir.join(PROBE_FILE);
         let slow_file = self.slow_file.clone();
         let probe = move || {
-            // Only the duration matters: the slow file may be deleted, and the logs report a full or failing disk.
+            // Sync the file whose last read or write was slow. Errors are ignored, because the probe only measures
+            // time: the file may have been deleted since, and the store reports a full or failing disk itself.
             let _ = File::open(slow_file).and_then(|file| file.sync_data());
-            // A sync without new data may not reach the disk.
+            // Also time a real write to a scratch file, because syncing an unchanged file can return without any disk
+            // access.
             let _ = write_block(&scratch);
             let _ = fs::remove_file(scratch);
         };

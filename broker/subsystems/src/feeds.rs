@@ -91,8 +91,8 @@ impl Declarations {
     }
 }
 
-/// Waits until the declared queues and streams have subscribed to their topics, or messages for them are queued
-/// until their nodes return.
+/// Delays startup, at most for [`OPEN_TIMEOUT`], until no declared queue or stream can miss a message. That is the case
+/// when each has subscribed to its topics or, if the node that stores it is down, when this node buffers its messages.
 pub async fn wait_for_feeds(declarations: &Declarations, loaded: &LoadedConfig) {
     // A failover instance doesn't wait: its store already has the subscriptions, and the failed node's clients are
     // waiting for it.
@@ -103,7 +103,9 @@ pub async fn wait_for_feeds(declarations: &Declarations, loaded: &LoadedConfig) 
     if timeout(OPEN_TIMEOUT, opened).await.is_err() {
         tracing::warn!(
             timeout = ?OPEN_TIMEOUT,
-            "a queue or stream has not subscribed to its topics in time, accepting clients anyway: it misses messages until its node is up and all nodes support it"
+            "a queue or stream has not subscribed to its topics within the timeout, accepting clients anyway; it \
+             misses messages until it has subscribed: check that the node that stores it is up, and update any nodes \
+             whose release has no queues and streams"
         );
     }
 }

@@ -36,8 +36,9 @@ pub struct Connector {
 /// Settings of a remote system's connections that are not derived from the broker's general configuration.
 pub struct ConnectionTerms {
     pub access: AccessPolicy,
-    /// Lower bound for the limit on the bytes of unacknowledged messages. If this is set, only the Receive Maximum of the
-    /// remote system limits the number of such messages.
+    /// Bytes of unacknowledged messages that the broker may send to the remote system, unless `limits.inflight_bytes`
+    /// allows more. Setting this also disables `limits.inflight_messages`, so that the number of unacknowledged
+    /// messages is only limited by the Receive Maximum of the remote system.
     pub inflight_bytes: Option<u32>,
 }
 

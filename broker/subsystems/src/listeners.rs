@@ -237,7 +237,8 @@ impl Listeners {
         running.accept_forwarded(accepted, pre_authenticated, &self.shared)
     }
 
-    /// Returns the access policies of all connections, each with the listener name that its connections have.
+    /// Returns all access policies that connections may still use. Each is paired with a listener name, by which a
+    /// session finds the policy under which its client has logged in.
     fn connection_policies(&self) -> Vec<(Arc<str>, Arc<AccessPolicy>)> {
         if !self.has_current_users {
             return Vec::new();

@@ -78,7 +78,8 @@ impl LocalToken {
                 Err(error) => tracing::warn!(
                     path = %path.display(),
                     %error,
-                    "cannot store the admin token, creating another one at the next start"
+                    "cannot save the generated admin token in data_dir; the token is valid now, but the broker will \
+                     generate a different one at the next start"
                 ),
             }
         }
@@ -86,8 +87,8 @@ impl LocalToken {
             Ok(file) => files.push(file),
             Err(error) => tracing::warn!(
                 %error,
-                "cannot share the admin token with commands on this machine; run them with --config, or set \
-                 admin.token"
+                "cannot write the admin token to the runtime directory, where `dunlin` commands on this machine look \
+                 for it; run them with --config, so that they read the token from data_dir, or set admin.token"
             ),
         }
         Ok(LocalToken {

@@ -28,7 +28,8 @@ pub trait BridgePlacement: Send + Sync {
     /// Lets other nodes run a bridge after the bridge's session on this node has ended.
     fn release_bridge<'a>(&'a self, client_id: &'a str) -> LocalFuture<'a, ()>;
 
-    /// Waits until a bridge that this node has claimed must stop, because its session is about to move.
+    /// Waits until the session of a bridge that runs on this node is about to move to another node. The caller must
+    /// then stop the bridge.
     fn wait_until_bridge_is_wanted<'a>(&'a self, client_id: &'a str) -> LocalFuture<'a, ()>;
 
     /// Reports that a bridge doesn't run on this node any more, so that its session can move.
@@ -37,9 +38,9 @@ pub trait BridgePlacement: Send + Sync {
     /// Waits until the session of a stopped bridge has moved. Returns `false` if the bridge must continue here.
     fn wait_until_bridge_has_moved<'a>(&'a self, client_id: &'a str) -> LocalFuture<'a, bool>;
 
-    /// Returns whether this process is ready, and the sessions in its store won't return to another node. Sessions can
-    /// return if this process is a failover instance, and either its original node is still a member or other nodes may
-    /// still ask for its bridges.
+    /// Returns whether this process is ready, and keeps the sessions in its store for good. That is not yet the case
+    /// for a failover instance while the failed node is still a member and could take the sessions back, or while other
+    /// nodes could still take over the failed node's bridges with their sessions.
     fn owns_sessions_permanently(&self) -> LocalFuture<'_, bool>;
 }
 
@@ -92,7 +93,8 @@ pub trait ClusterStores {
     /// The broker is stopping.
     fn session_locations(&self) -> impl Future<Output = Result<Option<Vec<u8>>, Self::Error>>;
 
-    /// Returns the other node with the ID in [`ServedStore::other_node`], if it is still a member.
+    /// Looks up a cluster member by its node ID, such as the one in [`ServedStore::other_node`]. Returns `None` if the
+    /// node has left the cluster.
     fn find_member(&self, id: &str) -> impl Future<Output = Option<Self::Member>>;
 
     /// Opens a stream to another node. `client` describes the request that the other node serves on the stream.
@@ -144,34 +146,37 @@ pub trait AccessLog: Send + Sync {
     /// A node has an older release, or the cluster is unavailable.
     fn check_edit<'a>(&'a self, entries: &'a Entries) -> LocalFuture<'a, Result<(), CommitError>>;
 
-    /// Sets the first entries of the cluster, with this version.
+    /// Stores the managed users and rules of this node in a metadata log that has none yet. `all` contains them as keys
+    /// and values, and `version` becomes their version number in the log.
     ///
     /// # Errors
     /// The cluster has entries already, or is unavailable.
     fn import(&self, version: u64, all: Entries) -> LocalFuture<'_, Result<(), CommitError>>;
 
-    /// Returns whether entries may contain the generations of users.
+    /// Returns whether all nodes are new enough to store user generations in the metadata log. A generation is a number
+    /// that distinguishes a user from a deleted user of the same name.
     fn stores_generations(&self) -> LocalFuture<'_, bool>;
 
-    /// Returns whether entries may contain the tenants of users.
+    /// Returns whether all nodes are new enough to store in the metadata log which tenants the managed users belong to.
     fn stores_tenants(&self) -> LocalFuture<'_, bool>;
 
     /// Returns whether entries may contain pending deletions of queues and streams.
     fn stores_deletions(&self) -> LocalFuture<'_, bool>;
 
-    /// Checks that entries may contain queues and streams.
+    /// Checks that all nodes are new enough to store definitions of queues and streams in the metadata log.
     ///
     /// # Errors
     /// A node has an older release, or the cluster is unavailable.
     fn require_feeds(&self) -> LocalFuture<'_, Result<(), CommitError>>;
 
-    /// Checks that entries may contain the tenants of users.
+    /// Checks that all nodes are new enough to store in the metadata log which tenants the managed users belong to.
     ///
     /// # Errors
     /// A node has an older release, or the cluster is unavailable.
     fn require_tenants(&self) -> LocalFuture<'_, Result<(), CommitError>>;
 
-    /// Checks that entries may contain pending deletions of queues and streams.
+    /// Checks that all nodes are new enough to store pending deletions in the metadata log. A pending deletion marks a
+    /// deleted queue or stream whose messages still have to be removed.
     ///
     /// # Errors
     /// A node has an older release, or the cluster is unavailable.

@@ -48,10 +48,10 @@ impl ProtectedFile {
         self.path.is_file() || copy_path(&self.path).is_file()
     }
 
-    /// Finds the intact content, and changes nothing.
+    /// Compares the file with its `.copy`, and returns the content of whichever is intact. Writes nothing.
     ///
     /// # Errors
-    /// A file cannot be opened, or neither is intact ([`ErrorKind::InvalidData`]).
+    /// The file or its copy cannot be opened, or both are damaged ([`ErrorKind::InvalidData`]).
     pub fn verify(&self) -> io::Result<Verified> {
         let file = read(&self.path)?;
         let copy = read(&copy_path(&self.path))?;
@@ -115,8 +115,9 @@ impl ProtectedFile {
         Ok(verified)
     }
 
-    /// Replaces the file and its copy. Unlike [`write()`], this is safe for content that looks older than the current
-    /// content.
+    /// Replaces the file and its copy, even if `is_older` ranks `content` before the current content. [`write()`] is
+    /// not safe in that case: after a crash between its two writes, the new file would count as outdated, and the old
+    /// copy would be restored.
     ///
     /// # Errors
     /// The file cannot be written.
@@ -132,7 +133,8 @@ impl ProtectedFile {
         replace_file(&self.path, content)
     }
 
-    /// Returns the intact content for a starting broker, which heals the files if it can write them.
+    /// Returns the intact content of the file or of its copy, at startup. Also tries to repair whichever of the two is
+    /// damaged, and only logs it if that fails.
     ///
     /// # Errors
     /// Fails like [`ProtectedFile::verify`].
@@ -141,12 +143,18 @@ impl ProtectedFile {
         if let Some(damaged) = &verified.damaged {
             tracing::warn!(
                 path = %damaged.display(),
-                "a file is damaged, outdated or missing, using its intact copy: check the disk. To edit or delete such a file, \
-                 delete the one that ends in .copy"
+                "a file is damaged, outdated or missing, using its intact copy: check the disk. If you have edited or \
+                 deleted NAME.json on purpose, delete NAME.json.copy first and repeat the change, because the broker \
+                 restores the file from that copy"
             );
         }
         if let Err(error) = self.heal() {
-            tracing::warn!(path = %self.path.display(), %error, "cannot store both copies of a file, the next scrub tries again");
+            tracing::warn!(
+                path = %self.path.display(),
+                %error,
+                "cannot rewrite this file or its redundant .copy file; the intact content is in use, and the next \
+                 background check of data_dir (scrub) tries again"
+            );
         }
         Ok(verified.content)
     }
@@ -165,7 +173,12 @@ pub fn write(path: &Path, content: &[u8]) -> io::Result<()> {
 /// Writes the copy of a file. If that fails, removes the copy, so that an outdated copy cannot undo a change.
 fn update_copy(path: &Path, content: &[u8]) -> io::Result<()> {
     write_copy(path, content).or_else(|error| {
-        tracing::warn!(path = %path.display(), %error, "cannot store both copies of a file, the next scrub tries again");
+        tracing::warn!(
+            path = %path.display(),
+            %error,
+            "cannot write the redundant .copy of this file, so the change is only saved in the file itself; the next \
+             background check of data_dir (scrub) writes the copy again"
+        );
         ignore_not_found(fs::remove_file(copy_path(path)))
     })
 }

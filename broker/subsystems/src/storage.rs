@@ -133,7 +133,9 @@ impl Storage {
         }
     }
 
-    /// Returns the downtime that doesn't count towards expiry times yet, because the system clock may be wrong.
+    /// Returns the time for which the broker was down before this start, if it was so long that the system clock may be
+    /// wrong. Sessions, messages and bans only age by this time when `clock_grace` has passed, so that an operator can
+    /// correct the clock first.
     pub fn postponed_downtime(&self) -> Option<Downtime> {
         match self {
             Storage::Memory => None,
@@ -179,7 +181,8 @@ impl Storage {
             if restored.damaged > 0 {
                 tracing::error!(
                     messages = restored.damaged,
-                    "queued messages in data_dir are damaged, dropping them unless another node has them: check the disk"
+                    "queued messages in data_dir are damaged; they are lost, unless the broker can repair them from a \
+                     replica on another node: check the disk"
                 );
             }
             let limits = router.settings().retained;
@@ -258,7 +261,8 @@ pub struct StoreThreads {
 }
 
 impl StoreThreads {
-    /// Starts the threads that copy the sessions, page backlogs and reclaim disk space.
+    /// Starts the threads that keep `sessions.copy` up to date, move queued messages between memory and disk, and
+    /// reclaim disk space.
     fn start_maintenance(
         &mut self,
         disk: Arc<DiskStore>,

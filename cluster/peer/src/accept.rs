@@ -35,8 +35,9 @@ const MAX_SLOW_HANDSHAKES: usize = MAX_UNAUTHENTICATED / 8;
 /// Maximum number of concurrent certificate requests per socket, counted separately for members and unknown callers.
 const MAX_CERTIFICATE_REQUESTS: usize = 16;
 
-/// Accepts connections from other nodes until `endpoint` is closed. `path` selects the handler for frames on
-/// message paths that arrive at this endpoint.
+/// Accepts connections from other nodes until `endpoint` is closed. `path` names the thread that runs this endpoint: a
+/// worker, or the thread for large messages. If a peer connects to forward MQTT messages, that thread's handler gets
+/// them.
 pub(crate) async fn accept(
     local: Arc<LocalNode>,
     issuer: Arc<dyn CertificateIssuer>,
@@ -95,7 +96,8 @@ pub(crate) async fn accept(
 enum Accepted {
     /// The connection was passed to the task that maintains the link.
     Link,
-    /// Connection for a message path of the peer.
+    /// Connection that the peer has opened to forward MQTT messages, either from one of its workers or for large
+    /// messages.
     Path(Arc<Peer>, Box<LinkConnection>),
     Request(PendingRequest),
 }
@@ -106,8 +108,9 @@ struct PendingRequest {
     member: Option<NodeId>,
 }
 
-/// Handles a certificate request, unless too many others are being handled. `permits` limits the requests of unknown
-/// callers and those of members.
+/// Handles another node's request for a certificate, unless too many requests are being handled. `permits` has two
+/// separate limits: index 0 for unknown callers, such as joining nodes, and index 1 for members that renew a
+/// certificate.
 async fn answer(
     issuer: &dyn CertificateIssuer,
     permits: &[Arc<Semaphore>; 2],
@@ -141,7 +144,8 @@ async fn authenticate(
     })?;
     let certified = verify_peer(local, &connection)?;
     let register = alpn_protocol(&connection).as_deref() == Some(tls::REGISTRATION_ALPN);
-    // Each connection number has its own limits, so a caller must not choose a number that doesn't match the protocol.
+    // The caller states the purpose of a connection with a number, which selects its buffer sizes and timeouts. Refuse
+    // a certificate request that claims the number of a link's connection, and the reverse.
     if register != (number == REGISTRATION_CONNECTION) {
         CloseReason::ProtocolViolation.close(&connection);
         return Err("peer sent a wrong connection number".into());

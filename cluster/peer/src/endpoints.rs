@@ -39,12 +39,14 @@ const BATCH_DELAY: Duration = Duration::from_micros(100);
 pub(crate) struct Endpoints {
     all: Vec<Endpoint>,
     /// Socket of each worker, and the worker's endpoints once the worker is attached. The socket stays open if the
-    /// worker stops, because closing it would change the numbers of other sockets.
+    /// worker stops: the kernel routes packets by a socket's index among those that share the port, and closing one
+    /// would change the indexes of others.
     workers: Vec<(UdpSocket, watch::Sender<Option<PathEndpoint>>)>,
     /// Socket that receives datagrams other than QUIC packets. At startup, the task that reads from the socket takes
     /// it.
     pub non_quic_socket: Mutex<Option<UdpSocket>>,
-    /// QUIC settings of incoming connections, indexed by connection number.
+    /// QUIC settings of incoming connections, indexed by the number that identifies a connection's purpose, such as
+    /// [`CONTROL_CONNECTION`].
     server_configs: Vec<Arc<ServerConfig>>,
 }
 
@@ -55,7 +57,8 @@ pub(crate) struct Endpoint {
     pub runtime: Handle,
 }
 
-/// Endpoints of the thread that runs a message path.
+/// QUIC endpoints of a thread that exchanges MQTT messages with other nodes: a worker, or the thread for large
+/// messages.
 #[derive(Clone)]
 pub(crate) struct PathEndpoint {
     /// Endpoint on the node's listening port.
@@ -194,8 +197,9 @@ impl Endpoints {
         connecting.await.map_err(ConnectError::failed)?
     }
 
-    /// Completes the handshake of an incoming connection, with the limits of its connection number. Must run on the
-    /// thread of the endpoint that received the connection.
+    /// Completes the handshake of an incoming connection. `number` identifies the connection's purpose, such as
+    /// [`CONTROL_CONNECTION`], and selects its QUIC settings. Must run on the thread of the endpoint that received the
+    /// connection.
     pub async fn accept(
         &self,
         incoming: Incoming,

@@ -159,7 +159,12 @@ async fn run(
     paths.close(closing).await;
     written.await;
     readers.count().await;
-    tracing::info!(node = %peer.node, %reason, "disconnected from node");
+    tracing::info!(
+        node = %peer.node,
+        %reason,
+        "disconnected from another cluster node, see the field `reason`; reconnecting unless that node was removed or \
+         this node is stopping"
+    );
     peer.paths.end();
     peer.link_ended(&reason);
     local.handler.disconnected(peer.node, &reason);

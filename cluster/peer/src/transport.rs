@@ -34,10 +34,10 @@ impl Channel {
 /// order, and don't wait for frames of other paths.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum MessagePath {
-    /// Path of the local worker with this number, which runs on that worker's thread. A worker of the peer receives the
-    /// frames, and it is the same worker as long as both processes run.
+    /// Connection for the messages that the local worker with this number sends. That worker's thread does its I/O. It
+    /// always leads to the same worker of the peer, until one of the two nodes restarts.
     Worker(u16),
-    /// Path for large frames, which runs on a thread of the transport.
+    /// Connection for large frames. One of the transport's own threads does its I/O, so that workers are not delayed.
     Large,
 }
 
@@ -61,8 +61,9 @@ pub type LinkStream = Box<dyn ReadWrite>;
 /// Boxed future that can be sent between threads.
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
-/// Random secret of a node process, which is sent to other nodes after the process has exited. The other nodes already
-/// know the hash of the secret.
+/// Random secret that proves that a node's process has exited. A small helper process of the node sends it to the other
+/// nodes when the node's process ends, so that they can fail over without waiting for a timeout. They already know the
+/// hash of the secret.
 pub type ExitSecret = [u8; 32];
 
 /// Sends frames to other nodes and opens streams to them. No method blocks.
@@ -140,8 +141,9 @@ pub trait LinkHandler: Send + Sync + 'static {
 
 /// Handles the frames that arrive on message paths on one thread.
 pub trait PathHandler: Send + Sync + 'static {
-    /// A frame arrived: one that the peer has sent on a path, or a reply. Called within the thread's tokio runtime, so
-    /// it must return quickly.
+    /// Handles a frame that has arrived on a [`MessagePath`] connection: either one that the peer has opened, or one of
+    /// this node, on which the peer has replied through its [`ReturnPath`]. Called within the thread's tokio runtime,
+    /// so it must return quickly.
     fn frame_received(&self, from: NodeId, frame: Bytes, reply: &Arc<dyn ReturnPath>);
 }
 
@@ -153,7 +155,7 @@ pub struct PathHandlers {
     pub large: Arc<dyn PathHandler>,
 }
 
-/// Connection of a message path on which a frame has arrived.
+/// Handle for replying to a frame on the same connection ([`MessagePath`]) on which that frame has arrived.
 pub trait ReturnPath: Send + Sync + 'static {
     /// Sends a reply. Fails with [`SendError::NotConnected`] after the connection's link has ended.
     fn send(&self, frame: Bytes) -> Result<(), SendError>;

@@ -32,8 +32,8 @@ pub enum ReplicationRequest {
     },
     /// Deletes all log segments of the replica before this one.
     DropBefore { segment: u64 },
-    /// Deletes one log segment of the replica. Used if the log keeps an older attachment, which `DropBefore` would
-    /// delete too.
+    /// Deletes one log segment of the replica. Used instead of `DropBefore` if an older segment must stay because it is
+    /// an attachment: a file with queued messages, which outlives the segments around it.
     Remove { segment: u64 },
     /// Requests the next part of a log segment in the replica, because the owner's file is damaged. Only release 0.3.0
     /// sends it.

@@ -25,7 +25,8 @@ pub struct Replication {
 /// Followers (nodes with a replica of the log) that must store each change before it is committed.
 #[derive(Default)]
 struct RequiredFollowers {
-    /// Whether the metadata log is known to name enough followers. Nothing is committed otherwise.
+    /// Whether the cluster's metadata is known to list at least as many followers for this log as `cluster.min_copies`
+    /// requires. Nothing is committed otherwise.
     are_enough: bool,
     /// Log offset up to which each required follower has stored the log.
     nodes: BTreeMap<NodeId, LogOffset>,
@@ -38,8 +39,11 @@ impl RequiredFollowers {
 }
 
 impl Replication {
-    /// Makes commits wait for the `named` followers from the metadata log. Commits keep waiting for any other node only
-    /// while `is_following` returns `true` for it. Holds all commits unless `are_enough` is set.
+    /// Sets the followers that must store each change before it is committed.
+    ///
+    /// - `named` are the followers that the cluster's metadata lists for this log. Commits always wait for them.
+    /// - Any other follower that commits wait for at present is dropped, unless `is_following` returns `true` for it.
+    /// - `are_enough` says whether `named` satisfies `cluster.min_copies`. If not, all commits are held back.
     pub fn set_followers(
         &self,
         named: &[NodeId],

@@ -64,9 +64,11 @@ impl ReplicaStreams {
         }
     }
 
-    /// Ends the stream that writes the replica of a store. New streams wait until the returned guard is dropped.
+    /// Takes exclusive access to the replica of a store, by closing the replication stream through which the store's
+    /// owner writes it. New replication streams for the store wait until the returned guard is dropped.
     pub async fn claim(&self, store: StoreId) -> OwnedMutexGuard<()> {
-        /// Interval at which the stream is closed again, in case a new one has started during the wait for the lock.
+        /// Interval at which the replication stream is closed again while waiting for the replica's lock, because the
+        /// store's owner may have opened a new stream that got the lock first.
         const RETRY_INTERVAL: Duration = Duration::from_millis(100);
         loop {
             self.close(store);

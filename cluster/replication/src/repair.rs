@@ -28,7 +28,8 @@ pub struct Repair<'a, S> {
 }
 
 impl<'a, S: AsyncRead + AsyncWrite + Unpin> Repair<'a, S> {
-    /// Starts a repair without sources. `is_current` is what the metadata log says about the copy on the disk.
+    /// Creates a repair of the log on `disk`. Add the other nodes' copies to [`Repair::sources`] afterwards. Set
+    /// `is_current` if the cluster's metadata says that the local copy has all acknowledged changes.
     pub fn new(disk: &'a dyn Disk, is_current: bool) -> Self {
         let changed = BTreeSet::new();
         Repair {
@@ -42,7 +43,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Repair<'a, S> {
         }
     }
 
-    /// Starts the repair of a log that its owner has opened, like [`Repair::new`].
+    /// Creates a repair of a log from which this node is serving clients. Set `is_current` if the cluster's metadata
+    /// says that the local copy has all acknowledged changes.
     pub fn of_open_log(disk: &'a dyn Disk, is_current: bool) -> Self {
         let mut repair = Repair::new(disk, is_current);
         repair.local.is_open = true;
@@ -86,8 +88,9 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Repair<'a, S> {
         Ok(())
     }
 
-    /// Extends the local log with data from outdated copies. This is the last resort, after all nodes with a current
-    /// copy have answered.
+    /// Extends the local log with data from outdated copies, which lack recent changes but can still be longer than a
+    /// local log that damage has shortened. This is the last resort, after all nodes with an up-to-date copy have
+    /// answered.
     pub async fn fetch_outdated_end(&mut self) -> io::Result<()> {
         let is_usable = |source: &&mut RemoteCopy<S>| !source.is_current && !source.has_gap();
         for source in self.sources.values_mut().filter(is_usable) {
@@ -103,9 +106,9 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Repair<'a, S> {
         complete.map(|source| source.end).max()
     }
 
-    /// Marks the local copy as complete if it reaches the end of another copy that is current and complete. Damage
-    /// after that end is cut off and removed from `damaged`, because it affects nothing that was acknowledged. The log
-    /// must not be in use.
+    /// Marks the local log as complete if it is at least as long as another copy that is known to contain every
+    /// acknowledged change. Local damage beyond the end of that copy affects nothing that was acknowledged, so it is
+    /// cut off, and its segments are removed from `damaged`. The log must not be in use.
     pub fn confirm_end(&mut self, damaged: &mut Vec<u64>) -> io::Result<()> {
         let complete = self.sources.values().filter(|source| source.knows_end());
         let Some(longest) = complete.max_by_key(|source| (source.position, source.end)) else {
@@ -131,9 +134,11 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Repair<'a, S> {
         Ok(())
     }
 
-    /// Cuts off damage in segments that no other current copy has started, and marks the rest of the log as complete.
-    /// Each copy syncs its end mark when it starts a segment. So even a copy whose exact end is unknown proves that
-    /// nothing in later segments was acknowledged. All nodes must have answered, and the log must not be in use.
+    /// Cuts off damage in segments that exist only in the local copy, and marks the rest of the log as complete.
+    ///
+    /// No acknowledged change is lost: every up-to-date copy must store a change before it is acknowledged, and durably
+    /// records the start of each segment in its end mark file. So if none of the other up-to-date copies has started a
+    /// segment, nothing in that segment was acknowledged. All nodes must have answered, and the log must not be in use.
     pub async fn give_up_unshared_segments(&mut self, damaged: &mut Vec<u64>) -> io::Result<()> {
         let disk = self.local.disk;
         let own = LogEnd::examine(disk)?;
@@ -160,15 +165,17 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Repair<'a, S> {
         }
         tracing::warn!(
             file = segment_name(first.unwrap_or(last + 1)),
-            "cut off the damaged end of a store, because no other node has these files and nothing in them was acknowledged"
+            "cut off the damaged end of a store, starting at this file; no acknowledged data is lost, because changes \
+             are only acknowledged after they are replicated, and no other node has received this file or a later one"
         );
         self.local.changed.insert(first.unwrap_or(last + 1));
         LogEnd::accept(disk)
     }
 
-    /// Turns unreadable sectors after the end of all other current copies into a torn write, so that the log can be
-    /// opened. This is needed after a power failure of all nodes, when possibly no copy can confirm where the log ends.
-    /// All nodes must have answered, and the log must not be in use.
+    /// Discards unreadable sectors at the end of the local log, if no other up-to-date copy reaches that far, so that
+    /// their content was never acknowledged. They are overwritten to look like an interrupted write, which opening the
+    /// log removes. This is needed after a power failure of all nodes, when possibly no copy can confirm where the log
+    /// ends. All nodes must have answered, and the log must not be in use.
     pub async fn give_up_unreadable_end(&mut self, damaged: &mut Vec<u64>) -> io::Result<()> {
         let disk = self.local.disk;
         let own = LogEnd::examine(disk)?;
@@ -178,7 +185,9 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Repair<'a, S> {
         if longest.segment == 0 || longest > end || damaged.last() != Some(&end.segment) {
             return Ok(());
         }
-        // These sectors may have the only copy of acknowledged changes, and the read error may be temporary.
+        // Don't overwrite the unreadable sectors if the local log is known to lack committed data, or if all other
+        // copies may have lost data too. The sectors may then hold the only copy of acknowledged changes, and the read
+        // error may be temporary.
         if own.state == EndState::Lost || !self.has_source_without_loss().await {
             return Ok(());
         }
@@ -224,8 +233,10 @@ impl LocalCopy<'_> {
         let Some(image) = source.fetch(segment, limit).await else {
             return Ok(());
         };
-        // If the owner has the log open, all data from the source is written, even over unreadable bytes. The repaired
-        // file replaces the replica's file afterwards.
+        // Unreadable local bytes before `kept_until` are only overwritten if they can be restored completely, because
+        // they may be the only copy of acknowledged changes. If this node is serving clients from the log, nothing is
+        // protected in this way: the repaired file will overwrite the replica's file, so it must get all of that file's
+        // data now.
         let kept_until = if self.is_open {
             LogOffset::default()
         } else {
@@ -243,18 +254,20 @@ impl LocalCopy<'_> {
     ) -> io::Result<()> {
         let own = LogEnd::examine(self.disk)?;
         let is_ahead = source.is_ahead_of(&own);
-        // `store repair` continues a copy in later segments but with lower positions, so that other copies take
-        // precedence over it.
+        // `dunlin store repair` writes the data that it has salvaged into new segments, but gives its batches low
+        // positions (sequence numbers), so that intact copies win over it. Don't take data from a source that looks
+        // like this.
         let yields = source.end.segment > own.valid.segment && source.position < own.position;
         if yields && !source.knows_end() {
             return Ok(());
         }
-        // A source that seems shorter can have valid batches behind damage of its own.
+        // A remote copy reports its end at its first damaged batch. So even if it seems shorter than the local log, its
+        // files can contain valid batches after that damage.
         let may_have_more =
             source.is_current && !source.knows_end() && own.state != EndState::Complete;
-        // Current copies contradict each other only if one has batches that were never committed. Both histories are
-        // then acceptable, unless a copy was rolled back. `prevails` is set if the source's history replaces the local
-        // one.
+        // `prevails` is set if the remote copy's data replaces local data that contradicts it. Two up-to-date copies
+        // only contradict each other in batches that were never committed, so either version is correct, unless a copy
+        // was rolled back to older files. A remote copy that is known to have all acknowledged changes is trusted most.
         let prevails = if source.knows_end() {
             is_ahead || own.is_copied
         } else {
@@ -268,8 +281,9 @@ impl LocalCopy<'_> {
         }
         let (first, is_same_history) = if is_ahead || prevails {
             let common = self.compare_headers(source).await?;
-            // If the headers show that the two histories diverge, they may diverge within the part that the local copy
-            // lacks.
+            // Fetch from the newest segment whose header is equal in both copies. If a later segment header differs,
+            // the copies have diverged, possibly within the data that the local copy lacks. An outdated remote copy
+            // then doesn't count as having the same history.
             (common.newest, source.is_current || !common.has_fork)
         } else {
             (own.valid.segment, true)
@@ -280,8 +294,9 @@ impl LocalCopy<'_> {
             let Some(image) = source.fetch(segment, u64::MAX).await else {
                 break;
             };
-            // The local segments that `store repair` has written are removed explicitly. They are newer than all
-            // segments of the source, so the comparison below would find no conflict with them.
+            // If all local segments are newer than the remote copy's last one, `dunlin store repair` has written them.
+            // The remote copy replaces them, so delete them here. `find_fork` below would miss them, because it only
+            // compares segments that both copies have.
             if prevails && is_ahead && segment == source.end.segment && own.oldest > segment {
                 patcher.truncate(LogOffset {
                     segment: segment + 1,
@@ -337,26 +352,28 @@ impl LocalCopy<'_> {
 struct CommonHistory {
     /// Newest segment that has the same header in both copies, or 0.
     newest: u64,
-    /// Whether the equal header proves that the content of the segment `newest` is equal too. This holds for an
-    /// attachment, which never gets another batch.
+    /// Whether the whole content of the segment `newest` is known to be equal in both copies, and not only its header.
+    /// This holds for an attachment: a segment with queued messages that is written once and never extended.
     is_newest_whole: bool,
-    /// Whether a later segment has different headers.
+    /// Whether a segment after `newest` has one header in the local copy and a contradicting one in the remote copy.
     has_fork: bool,
 }
 
 impl CommonHistory {
-    /// Returns whether a file of the other copy belongs to the local log. The other log begins with the segment
-    /// `oldest`.
+    /// Returns whether `segment` of the remote copy is known to have the content that the local log has or had in that
+    /// segment, so that it can be used for a repair. `oldest` is the first segment of the remote log.
     fn includes(&self, segment: u64, oldest: u64) -> bool {
         let is_proven = segment < self.newest + u64::from(self.is_newest_whole);
-        // The headers that are kept of dropped segments may be lost too. A log only drops committed segments, so the
-        // files before `oldest` belong to every later history, unless the promotion of an outdated replica has
-        // discarded them.
+        // Segments before one with a matching header are proven to be equal. There may be no such proof, because the
+        // saved headers of compacted segments can be lost too. Files from before the start of the remote log are then
+        // accepted anyway: they were committed, and committed data only changes if an outdated replica is promoted,
+        // which shows as contradicting headers.
         is_proven || segment < oldest && !self.has_fork
     }
 }
 
-/// Returns the offset up to which the local copy, whose end is `own`, may have acknowledged changes.
+/// Returns the offset up to which the local copy may contain changes that were acknowledged to clients. `own` is the
+/// end of the local copy.
 async fn acknowledged_end(
     own: &LogEnd,
     source: &mut RemoteCopy<impl AsyncRead + AsyncWrite + Unpin>,
@@ -370,8 +387,8 @@ async fn acknowledged_end(
     } else if source.is_current && source.reaches_mark().await {
         marked.max(source.end)
     } else {
-        // After a power failure, the end mark is only a lower limit, and this source doesn't show how much more was
-        // acknowledged.
+        // The local end mark records how far the log was written, but after a power failure it may lag behind. The
+        // remote copy can't tell how much more was acknowledged either, so assume that all local data was.
         LogOffset::MAX
     }
 }

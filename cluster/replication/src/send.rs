@@ -53,7 +53,8 @@ pub struct ReplicaSender<'a, S> {
     file: Option<(u64, Box<dyn DiskFile>)>,
     /// Whether the follower has caught up, so that it gets only data that was just written.
     is_following: bool,
-    /// Whether the follower was told to record the end of its replica.
+    /// Whether the follower was told to write an end mark: a file that records how far its replica reaches, so that a
+    /// later loss of data can be detected.
     has_end_mark: bool,
 }
 
@@ -93,9 +94,9 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
         Ok(sending)
     }
 
-    /// Sends the existing log to the follower in the background. Commits start to wait for the
-    /// follower as soon as little is missing. Afterwards, the follower has all acknowledged
-    /// changes.
+    /// Sends the existing log to the follower, with pauses that leave room for other traffic. When at most
+    /// [`MAX_MISSING_BYTES`] are left to send, commits start to wait for this follower. When the function returns, the
+    /// follower has all acknowledged changes.
     pub async fn catch_up(&mut self) -> io::Result<()> {
         while self.missing_bytes() > MAX_MISSING_BYTES {
             self.send_piece(LogOffset::MAX).await?;
@@ -264,7 +265,9 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
         }
         for segment in removed {
             self.segments.remove(&segment);
-            // Older nodes never get this request, because logs have attachments only from cluster version 4 on.
+            // `Remove` is only needed if an older segment stays, which is only the case for attachments (files with
+            // queued messages). They exist from cluster version 4 on, so nodes that are too old to know `Remove` never
+            // get it.
             if segment > first {
                 write_frame(&mut self.stream, &ReplicationRequest::Remove { segment }).await?;
             }

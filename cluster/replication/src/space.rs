@@ -7,22 +7,25 @@ use dunlin_meta::StoreId;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// Free space that replicas never use. It is needed because a restarted node no longer knows how much space the
-/// replicas have taken since the disk became full.
+/// Free space that replicas never use. The count of bytes that replicas have written to a full disk is lost at a
+/// restart, so without this floor, each restart would let them take half of the remaining space again.
 const MIN_FREE_BYTES: u64 = 1 << 20;
-/// Time and written bytes after which an [`Allowance`] is determined again.
+/// Time after which a replication stream determines its cached disk limits ([`Allowance`]) again.
 const ALLOWANCE_LIFETIME: Duration = Duration::from_secs(1);
 const ALLOWANCE_BYTES: u64 = MIN_FREE_BYTES / 4;
 
-/// Share of a full disk's remaining space that a replica may use, depending on how much its owner needs it. All
+/// Fraction of the remaining space that a replica may still use when its disk has less free space than
+/// `limits.disk_reserve`. It depends on how much the node that owns the replicated store needs this replica. All
 /// replicas together get at most half.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReserveShare {
-    /// The owner can commit without this replica.
+    /// The replica gets none of the remaining disk space, because the store's owner can commit without it.
     Nothing,
-    /// The owner needs this replica, which has to catch up first. A large store must leave room for current replicas.
+    /// The replica is needed, but is still catching up. All such replicas share an eighth of the remaining disk space,
+    /// so that copying a large store leaves room for the replicas that are up to date.
     Eighth,
-    /// The owner needs this current replica to record deliveries.
+    /// The replica may use up to half of the remaining disk space. It is up to date, and the store's owner needs it to
+    /// record deliveries, which empty the queues.
     Half,
 }
 
@@ -44,14 +47,16 @@ impl Allowance {
         }
     }
 
-    /// Counts a write, and returns whether the limits are recent enough for it.
+    /// Adds a write of `bytes` to the total, and returns whether these cached disk limits can still be used. They
+    /// expire after [`ALLOWANCE_LIFETIME`] or [`ALLOWANCE_BYTES`].
     pub fn covers(&mut self, bytes: u64) -> bool {
         self.written_bytes += bytes;
         self.written_bytes <= ALLOWANCE_BYTES && self.since.elapsed() < ALLOWANCE_LIFETIME
     }
 }
 
-/// Growth of the replicas in bytes since the disk became full.
+/// Counts how much of the disk reserve (`limits.disk_reserve`) this node's replicas of other nodes' stores have used
+/// since the free space fell below that reserve.
 #[derive(Default)]
 pub(crate) struct ReserveUse(Mutex<Growth>);
 
@@ -63,7 +68,9 @@ struct Growth {
 }
 
 impl ReserveUse {
-    /// Counts a write of `bytes` to a disk with `free_bytes`. Returns `false` if it exceeds the share.
+    /// Checks whether the replica of `store` may write `bytes` to a nearly full disk that has `free_bytes` left. If so,
+    /// counts the write. Returns `false`, and counts nothing, if the replica would exceed its fraction of the remaining
+    /// space.
     pub fn take(&self, store: StoreId, bytes: u64, free_bytes: u64, allowance: &Allowance) -> bool {
         let mut taken = self.0.lock();
         let available_bytes = free_bytes.saturating_add(allowance.held_back_bytes);
@@ -96,7 +103,8 @@ impl ReserveUse {
         }
     }
 
-    /// Subtracts what a deleted replica has taken while it was catching up.
+    /// Records that the replica of `store` was deleted. The bytes that it has written to the nearly full disk while it
+    /// was catching up no longer count against the other replicas.
     pub fn release_deleted(&self, store: StoreId) {
         let mut taken = self.0.lock();
         let freed = taken.catching_up.remove(&store).unwrap_or(0);

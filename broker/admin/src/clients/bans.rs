@@ -83,7 +83,8 @@ async fn list(call: &Call) -> Answer<Bans> {
     })
 }
 
-/// Returns a ban with dates instead of the broker's wall-clock times.
+/// Converts a ban for the API. Its times are converted from the broker's internal clock, which ignores changes of the
+/// system clock, to dates of the system clock.
 fn describe(who: &BanTarget, ban: &Ban, clock: ClockReading) -> dunlin_api::bans::Ban {
     let mut ban = ban.clone();
     ban.shift(clock.date_shift_ms());
@@ -166,7 +167,8 @@ async fn has_cluster_no_list(admin: &Admin, replies: &[NodeReply]) -> bool {
     }
     let mut others = nodes.others;
     others.retain(|node| node.failover_instance != Some(true));
-    // Node names needn't be unique, so compare the number of replies with the number of nodes.
+    // Names only filter out failover instances and unknown nodes here. They needn't be unique, so the code below counts
+    // the replies instead of matching each to its node.
     let is_node = |name: &str| others.iter().any(|node| node.name == name);
     let replied = replies.iter().filter(|reply| is_node(&reply.node)).count();
     let links = nodes.own.round_trips.iter();
@@ -180,12 +182,14 @@ async fn has_cluster_no_list(admin: &Admin, replies: &[NodeReply]) -> bool {
             )
         })
         .count();
-    // Require replies from all running nodes, but only from half of the linked ones, which include starting nodes. A
-    // start can take long, and a minority of the nodes must not block a new or updated cluster.
+    // Every node that has finished starting must have replied that it has no ban list. Of all connected nodes, which
+    // include starting ones, half are enough: a start can take long, and a minority of the nodes must not block a new
+    // or updated cluster.
     replied >= running && 2 * replied >= linked
 }
 
-/// Refuses a change while this node has no ban list, because it couldn't store the change.
+/// Waits briefly until this node has loaded or received the ban list, and otherwise refuses the request to set or lift
+/// a ban. Without the complete list, the node would be unable to save the change.
 async fn require_list(admin: &Admin) -> Answer<()> {
     let opened = admin.admissions.bans().gate().wait_until_open();
     let waited = timeout(LIST_TIMEOUT, opened).await;

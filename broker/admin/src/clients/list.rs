@@ -86,7 +86,7 @@ impl<'c> Search<'c> {
         }
     }
 
-    /// Returns whether all sessions match.
+    /// Returns whether the request sets no search criterion, so that every session matches.
     fn is_empty(&self) -> bool {
         self.search.is_none()
             && self.state.is_none()

@@ -83,8 +83,9 @@ impl Order {
     }
 }
 
-/// Returns whether a client ID or cursor is too short to be affected by the truncation of sort keys. In the default
-/// order, comparing it with a full client ID then gives the same result as comparing it with the sort key of that ID.
+/// Returns whether a client ID or cursor is shorter than the length at which client IDs are cut off in the sort keys of
+/// the client list. If so, and the list is sorted by client ID, the text can be compared directly with client IDs,
+/// without computing their sort keys.
 pub fn is_below_truncation_limit(text: &str) -> bool {
     // A long client ID is cut at a character boundary, up to three bytes early.
     text.len() < MAX_COMPARED_BYTES - 3

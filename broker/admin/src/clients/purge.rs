@@ -30,7 +30,8 @@ pub fn routes() -> Vec<Route> {
 }
 
 async fn purge_client_queue(call: &Call) -> Answer<Purged> {
-    // Don't purge the queue for another node, because it contains the messages of many sessions.
+    // Refuse the client IDs of the internal sessions that buffer messages on their way to another node. Purging one
+    // would delete the messages of many clients.
     let id = call
         .text("id")
         .filter(|id| !id.starts_with(NODE_CLIENT_ID_PREFIX));

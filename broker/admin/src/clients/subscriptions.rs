@@ -89,8 +89,8 @@ async fn list(call: &Call) -> Answer<Subscriptions> {
             .into_iter()
             .for_each(&mut add_session);
     } else if let Some(entries) = subscriptions_from_index(router, after, filter, limit + 1).await {
-        // Entries with equal sort keys collapse on the page, so count the index entries to find out whether more
-        // follow.
+        // `page` is a map, so it merges subscriptions with equal sort keys and can have fewer entries than were found.
+        // Use the number of found subscriptions to decide whether another page follows.
         has_more = entries.len() > limit;
         for (session, subscription) in entries {
             let key = sort_key_of(subscription.as_str(), &session.client_id);

@@ -55,7 +55,8 @@ pub struct Admin {
     pub disk: DiskWatch,
     /// Background checks of the stored files.
     pub scrubber: Scrubber,
-    /// Number of damaged messages that were dropped, and when this number was first seen.
+    /// Total number of queued messages that were dropped because of damage, and the time at which this total was last
+    /// seen to increase. `None` if none were dropped.
     pub last_loss: Cell<Option<(u64, Instant)>>,
     /// Notice that the broker has started without data that it had acknowledged.
     pub loss_notice: LossNotice,
@@ -79,7 +80,8 @@ pub struct Admin {
     pub is_stopping: Cell<bool>,
     /// Short descriptions of the cluster's problems for health checks, updated every second.
     pub cluster_problems: RefCell<Vec<String>>,
-    /// Capacity of the other nodes for clients, updated every second.
+    /// Whether other nodes could accept the clients that this node would turn away by reporting itself unready. Updated
+    /// every second.
     pub alternatives: Cell<Alternatives>,
 }
 
@@ -214,8 +216,8 @@ impl Admin {
         let pressure = self.router.memory_pressure();
         let is_short_of_memory = match pressure {
             MemoryPressure::Exhausted => has_alternative,
-            // Other nodes can serve all clients: they accept the new sessions that this node refuses, and relay clients
-            // whose session is here.
+            // Above its memory limit, this node only reports itself unready if another node has memory left. That node
+            // can then serve all clients: it accepts new sessions, and relays the clients whose session is here.
             MemoryPressure::Over => alternatives.has_node_with_memory,
             _ => false,
         };

@@ -55,7 +55,8 @@ pub struct Queued {
 }
 
 impl Census {
-    /// Stores the statistics of a shard. `index` is at most the number of shards that were scanned before.
+    /// Stores the statistics of the shard `index`. The first scan must store the shards in order, without gaps, because
+    /// a new shard is appended to the list.
     pub fn set(&mut self, index: usize, shard: ShardCensus) {
         match self.shards.get_mut(index) {
             Some(earlier) => *earlier = shard,

@@ -72,7 +72,8 @@ impl ActiveConfig {
         }
     }
 
-    /// Returns the configuration at startup and after the last reload.
+    /// Returns two configurations: the one with which the broker has started, and the current one, which a reload may
+    /// have replaced.
     pub fn running(&self) -> Rc<RunningConfig> {
         self.running.borrow().clone()
     }

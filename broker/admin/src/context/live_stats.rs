@@ -42,7 +42,7 @@ pub struct LiveStats {
 /// Client that has begun to publish at a much higher rate than is usual for the broker.
 pub struct Flood {
     pub client_id: Arc<str>,
-    /// Time in milliseconds since 1970.
+    /// Time at which the client's flood of messages was first detected, in milliseconds since 1970.
     pub since: u64,
     /// Usual messages per second of the broker before the flood.
     pub usual_rate: f64,

@@ -67,7 +67,8 @@ impl MqttEndpoint {
         let (terms, limits) = options_and_limits(config);
         self.context.options.store(Arc::new(terms));
         self.context.limits.store(Arc::new(limits));
-        // Open connections read the new limits when they notice a new access policy.
+        // The tokens are unchanged, but setting them creates a new access policy. Open connections only read the new
+        // limits when they notice a new policy.
         self.set_tokens(tokens);
     }
 

@@ -147,7 +147,7 @@ impl RecordCopy {
         self.is_member && self.failures == 0 && self.replied_at.is_some()
     }
 
-    /// Returns whether several requests in a row have failed.
+    /// Returns whether the other node counts as failed, because several requests for its history have failed in a row.
     pub fn has_failed(&self) -> bool {
         self.failures >= MAX_FAILURES
     }

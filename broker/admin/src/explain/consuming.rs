@@ -54,7 +54,8 @@ pub fn undeclared_subscription(admin: &Admin, client: &Client) -> Option<Step> {
 pub fn undeclared_for_topic(admin: &Admin, client: &Client, topic: &str) -> Option<Step> {
     let prefixed = format!("$queue/{topic}");
     let address = parse(&prefixed)?;
-    // Skip clients with a mount point: for their topics, unrelated wildcard subscriptions would cause a false warning.
+    // Don't warn about an undeclared queue if the client has a mount point. Ordinary wildcard subscriptions could then
+    // match the test topic below, and would be mistaken for subscriptions to `$queue/...`.
     if !mount_point(client).is_empty() || address.is_declared(&admin.feeds.feeds.catalog()) {
         return None;
     }

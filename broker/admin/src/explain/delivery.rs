@@ -188,7 +188,8 @@ fn subscribers(
 }
 
 /// Describes whether the queues of the subscribed clients have room, and whether earlier messages in them delay the
-/// message. Returns `None` if no known client gets the message. The message `passes` if any subscriber accepts it.
+/// message. Returns `None` if no known client gets the message. Set `passes` if at least one subscriber accepts the
+/// message.
 fn queues(nodes: &[Recipients], passes: bool, has_bridges: bool) -> Option<Step> {
     const TITLE: &str = "Queues";
     let clients = || {

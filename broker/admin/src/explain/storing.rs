@@ -83,8 +83,8 @@ fn drops_oldest(settings: &QueueSettings) -> bool {
     verdicts::when_stalled(settings.when_full) == Verdict::DropOldest
 }
 
-/// Describes what a queue or stream that has reached `limit` does with a message. The caller adds the name of the queue
-/// or stream to `name` and `text`.
+/// Describes what a queue or stream that has reached `limit` does with a message. The result doesn't name the queue or
+/// stream yet: the caller sets [`Storing::name`], and puts the name in front of [`Storing::text`].
 fn outcome_when_full(verdict: Verdict, limit: &str) -> Storing {
     let effect = match verdict {
         Verdict::Accept => "stores the message beyond it",
@@ -102,7 +102,8 @@ fn outcome_when_full(verdict: Verdict, limit: &str) -> Storing {
     }
 }
 
-/// Describes what a queue that has room does with a message. The caller adds the queue's name to `name` and `text`.
+/// Describes, for the `explain` API, what a queue that is not full does with a message. The result doesn't name the
+/// queue yet: the caller sets [`Storing::name`], and puts the name in front of [`Storing::text`].
 fn outcome_with_room(status: &FeedStatus) -> Storing {
     let waiting = format_thousands(status.messages);
     let (obstacle, text) = if status.consumers.is_empty() {

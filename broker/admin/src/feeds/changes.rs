@@ -20,7 +20,8 @@ use crate::call::Call;
 use crate::http::parameter::{Parameter, ParameterType};
 use crate::http::reply::{self, Answer};
 
-/// Parameter with which a caller asks for a confirmation, or gives it.
+/// Query parameter that guards a change of a queue or stream that can delete stored messages. With the value `ask`,
+/// such a change fails and returns a confirmation code. Repeating the request with that code as the value applies it.
 pub const CONFIRM: Parameter = Parameter::new(
     "confirm",
     ParameterType::Text,

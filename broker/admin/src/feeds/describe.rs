@@ -20,7 +20,7 @@ const UNLIMITED: &str = "unlimited";
 /// A queue or stream as this node knows it.
 pub struct KnownFeed {
     pub definition: Option<Arc<Definition>>,
-    /// State, with all counts 0 unless `is_here`.
+    /// Message counts and consumers of the queue or stream. All counts are 0 if another node stores its messages.
     pub status: FeedStatus,
     /// Whether this node stores the messages of the queue or stream.
     pub is_here: bool,

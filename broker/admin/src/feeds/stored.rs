@@ -11,7 +11,7 @@ pub fn preview(message: &Message) -> StoredMessage {
     describe(message, payload_preview(message.payload()))
 }
 
-/// Describes a message with its whole payload.
+/// Converts a stored message for an API response, with its whole payload instead of a preview.
 pub fn complete(message: &Message) -> StoredMessage {
     let payload = message.payload();
     describe(message, payload_excerpt(payload, payload.len()))

@@ -12,7 +12,8 @@ pub struct Parameter {
     pub about: &'static str,
     /// Whether requests without the parameter are rejected.
     pub is_required: bool,
-    /// Whether an empty value counts as a missing parameter.
+    /// Whether a request may give the parameter an empty value, as in `?search=`. The request is then treated as if it
+    /// had omitted the parameter.
     pub allows_empty: bool,
     /// Replacement, if this parameter exists only for compatibility with earlier versions.
     pub replaced_by: Option<Replacement>,

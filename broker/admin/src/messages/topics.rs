@@ -20,7 +20,8 @@ use crate::route::Route;
 const EVENT_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum number of topics in an event. Further topics are left out until they get another message.
 const MAX_TOPICS_PER_EVENT: usize = 1000;
-/// Maximum number of topics on a stream. Messages on further topics are ignored.
+/// Maximum number of different topics that one response of `GET topics`, a stream of server-sent events, reports.
+/// Messages on further topics are ignored.
 const MAX_COUNTED_TOPICS: usize = 100_000;
 
 pub fn routes() -> Vec<Route> {

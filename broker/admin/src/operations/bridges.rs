@@ -15,8 +15,8 @@ use crate::peers::replies::NodeReplies;
 use crate::queue_state::finite_limit;
 use crate::route::{NoContent, Route};
 
-/// Maximum time that a skip request waits until the blocking message is found. Below the 30 s for which a forwarding
-/// node waits.
+/// Maximum time that `POST bridges/{name}/skip` waits while the bridge looks for the message that its remote system
+/// keeps rejecting. Below the 30 s for which a node waits when it forwards an API request.
 const SKIP_TIMEOUT: Duration = Duration::from_secs(25);
 
 pub fn routes() -> Vec<Route> {

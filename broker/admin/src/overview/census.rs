@@ -22,7 +22,8 @@ const MAX_VISITED_PER_REQUEST: usize = 10_000;
 const PAUSE_PER_SESSION: Duration = Duration::from_micros(20);
 /// Number of sessions after which the background task pauses.
 const SESSIONS_PER_STEP: usize = 2000;
-/// Interval at which the background task checks whether there are too many sessions for a request.
+/// Interval at which the idle background task checks whether it has to start scanning, because there are now more
+/// sessions than an API request may scan itself ([`MAX_VISITED_PER_REQUEST`]).
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns the statistics of all sessions. With more than [`MAX_VISITED_PER_REQUEST`] sessions, they come from the
@@ -42,7 +43,8 @@ pub fn current(admin: &Admin) -> Ref<'_, Census> {
 
 /// Keeps the session statistics up to date while there are too many sessions to scan per request. Never returns.
 pub async fn run(admin: &Admin) {
-    // The first scan doesn't pause, because an API request would have to scan the remaining shards itself.
+    // Scan all shards once without the usual pauses. Until every shard has statistics, an API request has to scan the
+    // missing shards itself, which is slow with many sessions.
     for shard in 0..Listing::SHARD_COUNT {
         visit(admin, shard);
         yield_now().await;

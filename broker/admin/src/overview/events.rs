@@ -54,7 +54,8 @@ struct Reader {
 impl Reader {
     async fn read(mut self, sender: Sender<BrokerEvent>) {
         let mut own_events = self.admin.live_stats.subscribe();
-        // Other nodes only use the statistics, and long client IDs could make an overview too large for them.
+        // Only dashboards get the full overview. Another node that subscribes only needs the per-second statistics, and
+        // an overview with long client IDs could exceed the size limit of events between nodes.
         let wants_overview = !self.caller.is_node;
         if wants_overview {
             let own = collect(&self.admin).await;

@@ -23,7 +23,8 @@ use crate::route::Route;
 const INTERVAL: Duration = Duration::from_secs(5);
 /// Interval between requests to another node while a dashboard is open.
 const WATCHED_INTERVAL: Duration = Duration::from_secs(2);
-/// Number of nodes from which a newly started node also fetches their copies of other nodes' histories.
+/// Every node keeps copies of the statistics and alarms of all other nodes. A newly started node fetches these copies
+/// from this many nodes, to recover its own history and that of failed nodes.
 const COPY_SOURCES: usize = 2;
 
 const AFTER_AT: Parameter = Parameter::new(
@@ -42,7 +43,7 @@ pub fn routes() -> Vec<Route> {
     vec![Route::get("history/records", about, export).with_parameters(&[AFTER_AT, COPIES])]
 }
 
-/// Periodically fetches the histories of the other nodes, and removes expired history. Never returns.
+/// Periodically fetches the recorded statistics and alarms of the other nodes, and removes expired ones. Never returns.
 pub async fn run(admin: Rc<Admin>) {
     let stats = &admin.live_stats;
     loop {

@@ -13,8 +13,8 @@ use crate::http::parameter::{Parameter, ParameterType};
 use crate::http::reply::Answer;
 use crate::route::Route;
 
-/// Maximum time between a node's last sample and the alarm that it is unreachable. With a longer gap, the outage is
-/// shown from the alarm instead of from the sample.
+/// An outage in the charts starts at the node's last sample, if the alarm that the node is unreachable followed within
+/// this time. Otherwise, the outage starts at the time of the alarm.
 const MAX_ALARM_DELAY_MS: u64 = 60_000;
 
 const RANGE: Parameter = Parameter::new(
@@ -95,7 +95,8 @@ fn outages(records: &Records, own_name: &str, from_at: u64, now: u64) -> Vec<Out
             });
         }
     }
-    // Also list failed nodes that have no alarm yet, because the charts already lack their values.
+    // Also add an outage for each node that has stopped answering requests for its history but has no alarm yet,
+    // because the charts already lack its values.
     let copies = records.copies.values();
     for copy in copies.filter(|it| it.is_member && !it.is_instance && it.has_failed()) {
         let start = copy.record.series.last_sample_ms(now);

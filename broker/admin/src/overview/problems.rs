@@ -278,7 +278,8 @@ fn plugins(admin: &Admin) -> Vec<Problem> {
     plugins.collect()
 }
 
-/// Returns the end of a title that names the tenants for which a plugin is paused. It is empty if there are none.
+/// Returns a suffix such as " for tenants a, b" for the problem title "Plugin … is failing". Returns an empty string if
+/// the plugin is not paused for any tenant.
 fn paused_tenants_suffix(tenants: &[String], is_paused_outside_tenants: bool) -> String {
     let mut scope = match tenants {
         [] => return String::new(),

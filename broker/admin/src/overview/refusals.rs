@@ -81,7 +81,8 @@ pub fn throttled_clients(records: &[IncidentRecord], now: SystemTime) -> Vec<Pro
     throttled.iter().take(MAX_NAMED).map(problem).collect()
 }
 
-/// Groups the ongoing incidents that have a `subject`. Returns the groups that are long enough, longest first.
+/// Groups recent incidents by the client ID or address that `subject` returns for them. Returns the groups with at
+/// least [`MIN_STREAK`] occurrences, most frequent first.
 fn streaks(
     records: &[IncidentRecord],
     now: SystemTime,

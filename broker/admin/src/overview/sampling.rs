@@ -14,7 +14,8 @@ use crate::messages::drops;
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of samples after which dashboards also get an update of the full overview.
 const SAMPLES_PER_OVERVIEW: u64 = 5;
-/// Maximum number of new incidents that dashboards get per sample, so that they don't displace other events.
+/// Maximum number of new incidents, such as dropped messages or refused clients, that are sent to dashboards each
+/// second. More could displace other events.
 const MAX_DROP_EVENTS: usize = 32;
 
 /// Samples statistics every second and broadcasts them to open dashboards. Never returns.

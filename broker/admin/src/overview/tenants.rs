@@ -72,7 +72,8 @@ fn check(admin: &Admin, tenant: &TenantConfig) -> Option<Problem> {
     ))
 }
 
-/// Returns a sentence, with a leading space, that names the largest use of a tenant's storage quota on this node.
+/// Returns a sentence, with a leading space, that says what takes up most of a tenant's storage quota on this node: its
+/// retained messages, one of its sessions, or its messages in declared queues.
 fn largest_part(admin: &Admin, name: &str, account: &TenantAccount) -> Option<String> {
     let sessions = census::current(admin).of_tenant(name);
     let in_queues = account.queued_bytes.get().saturating_sub(sessions.bytes);

@@ -12,7 +12,8 @@ const API_LISTENER: &str = "$api";
 /// Attribute of an API request that contains the caller's role.
 const ROLE: &str = "role";
 
-/// Describes the caller of an API request to another node.
+/// Encodes the name, role and address of an API caller as the header of a stream, so that this node can forward the
+/// caller's request to another node. The header has the type that also describes relayed MQTT clients.
 pub fn describe(caller: &Caller) -> PreAuthenticated {
     PreAuthenticated {
         grant: Grant {

@@ -63,11 +63,11 @@ impl NodeReply {
 }
 
 impl NodeReplies {
-    /// Returns the bodies of the successful replies, and the sorted names of the nodes that didn't reply or whose
-    /// reply can't be read. Nodes that reply with an error, such as starting ones, are left out of both.
+    /// Returns the bodies of the successful replies, and the sorted names of the nodes that didn't reply or whose reply
+    /// can't be read. Other nodes that reply with an error, such as starting ones, are left out of both.
     ///
     /// # Errors
-    /// An error response, if the first reply is an error.
+    /// An error response, if this node's own reply, which is the first in the list, is an error.
     pub fn parts<T: DeserializeOwned>(mut self) -> Answer<(Vec<T>, Vec<String>)> {
         if self
             .replies

@@ -99,7 +99,8 @@ async fn accept(listener: TcpListener, startup: Rc<Startup>) {
         };
         let streams = streams.clone();
         let connection = spawn_local(async move {
-            // A revoked stream ends by itself, unless its client has stopped reading.
+            // When the token of a streaming response is revoked, the response normally ends with an error event. That
+            // event cannot be sent if the client has stopped reading, so close the connection after a timeout.
             let revoked = async {
                 context.wait_for_revocation().await;
                 sleep(REVOKED_STREAM_TIMEOUT).await;

@@ -26,11 +26,11 @@ pub fn handle(startup: &Startup, path: &str) -> Option<Reply> {
     })
 }
 
-/// Returns the text of a successful health check: `ok`, with warnings about memory pressure, failing plugins and
-/// [other problems](problems).
-/// Failing plugins don't make a node unready, because they fail on every node alike. Memory pressure does so only at
-/// its highest level or if another node can serve the clients, because offline clients that connect empty their queues
-/// and free memory.
+/// Returns the text of a successful health check: `ok`, with warnings about memory pressure, failing plugins and [other
+/// problems](problems).
+///
+/// Failing plugins are only a warning, because they fail on every node alike. Memory pressure is usually only a warning
+/// too: a node that stays ready lets offline clients reconnect and empty their queues, which frees memory.
 fn ok_text(startup: &Startup) -> String {
     let mut text = "ok".to_owned();
     let Ok(admin) = startup.admin() else {

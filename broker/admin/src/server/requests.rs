@@ -98,7 +98,8 @@ pub async fn handle(context: &ConnectionContext, request: Request<Incoming>) -> 
             let (admin, caller) = reader;
             admin.tokens.wait_for_revocation(&caller).await;
         }));
-        // A stream is the last response on its connection, so that each connection has only one reader to watch.
+        // Close the connection after a streaming response. Each connection then has at most one caller whose token must
+        // be watched for revocation.
         let close = HeaderValue::from_static("close");
         reply.headers_mut().insert(CONNECTION, close);
         if context.stream_reader.set((admin.clone(), caller)).is_err() {

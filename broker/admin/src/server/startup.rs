@@ -90,7 +90,8 @@ impl Startup {
         &self.progress
     }
 
-    /// Returns the requests for the child process that restores this node's store from a replica.
+    /// Returns the channel through which this process sends requests to the "copier": its child process that restores
+    /// this node's store from a replica, and acts as the cluster member meanwhile.
     pub fn copier(&self) -> &CopierRequests {
         &self.copier
     }
@@ -147,7 +148,7 @@ impl Startup {
         self.waiting_tokens.borrow().accepted()
     }
 
-    /// Returns whether this node is waiting for another node that has a replica of its store.
+    /// Returns whether this node cannot start until another node, which has a replica of its store, becomes available.
     pub(super) fn awaits_copy(&self) -> bool {
         matches!(&*self.stage.borrow(), StartupStage::Waiting(wait) if wait.awaits_copy)
     }
@@ -166,8 +167,9 @@ impl Startup {
         )
     }
 
-    /// Returns the metrics of a node that waits for a majority, if the request may read them. In other stages, scrapes
-    /// fail, so that monitoring sees either a node without a leader or one that is down.
+    /// Returns the metrics of a starting node that waits for a majority of its cluster, if the request may read them.
+    /// Monitoring then sees a node without a leader. In all other stages of the startup, returns `None`, so that the
+    /// scrape fails and monitoring never mistakes the node for a healthy one.
     pub async fn metrics(&self, headers: &HeaderMap) -> Option<Reply> {
         let lacks_majority =
             matches!(&*self.stage.borrow(), StartupStage::Waiting(wait) if !wait.has_leader);
@@ -176,7 +178,8 @@ impl Startup {
         }
         Some(exposition::while_starting(match self.member.get() {
             Some((cluster, router)) => cluster.metrics(router).await,
-            // While this node's store is restored from a replica, only a child process has joined the cluster.
+            // This process has no cluster metrics while a child process acts as the cluster member and restores the
+            // store. The check above has shown that there is no leader, so report only that.
             None => vec![leader_metric(false)],
         }))
     }

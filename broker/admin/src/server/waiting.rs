@@ -31,7 +31,8 @@ pub async fn handle(
     let (route, arguments) = dispatch::find(request.method(), path).ok()?;
     let question = match (route.path, arguments.into_iter().next()) {
         ("cluster", None) => WaitRequest::Status,
-        // A removal with `background` copies the data first, which needs a node that is up.
+        // Only accept a removal without query parameters. With `?background=true`, the removed node's sessions would be
+        // copied to other nodes first, which a node that is still starting cannot coordinate.
         ("cluster/remove/{member}", Some((_, member))) if request.uri().query().is_none() => {
             WaitRequest::Remove(member)
         }

@@ -148,7 +148,8 @@ async fn respond(
         }
     }
     let has_next = page.has_more && selection.is_by_name();
-    // A row with an empty name can't be a cursor. No other row sorts before the cursor `/`.
+    // The cursor of the next page is the name of the last row. An empty name (the first level of topics such as `/a`)
+    // is not a valid cursor, so use `/` instead. That skips no row, because no other name sorts before `/`.
     let next = page.rows.last().filter(|_| has_next);
     let next = next.map(|(name, _)| if name.is_empty() { "/" } else { name.as_str() });
     Ok(Topics {
@@ -208,8 +209,9 @@ fn describe(admin: &Admin, name: &str, row: &Row, recent: Option<&TopicValue>) -
     }
 }
 
-/// Returns the value to show for a topic. If the latest sample was retained but the retained message differs, the
-/// sample is outdated: a will or a message that wasn't sampled has replaced it.
+/// Chooses the value to show for a topic: `recent`, the last message that the topic history has sampled, or else the
+/// retained message. If `recent` had the retain flag but differs from the retained message, a newer message that was
+/// not sampled has replaced it, so the retained message is shown.
 fn current_value(recent: Option<&TopicValue>, retained: Option<&Message>) -> Option<TopicValue> {
     let retained = retained.map(|message| value::retained(message, ROW_PAYLOAD_BYTES));
     let (Some(recent), Some(retained)) = (recent, &retained) else {

@@ -19,7 +19,7 @@ pub struct Row {
 /// One page of rows.
 pub struct Page {
     pub rows: Vec<(String, Row)>,
-    /// Number of rows and of topics on all pages.
+    /// Number of rows on all pages. A row of a tree level can stand for several topics.
     pub total_rows: usize,
     pub total_topics: usize,
     /// Whether further rows follow this page.
@@ -29,13 +29,14 @@ pub struct Page {
 /// Rows of a result. Add all active topics first, and then the retained topics in the order of their levels.
 pub struct Rows<'a> {
     selection: &'a Selection<'a>,
-    /// Topics in the history of any node, and their rows.
+    /// Names of the topics that have recent messages on any node, so that each topic is counted only once.
     active_topics: HashSet<&'a str>,
     active_rows: HashMap<&'a str, Row>,
-    /// Rows that have only retained topics. They have no rate and are added in sorted order, so only one page of them
-    /// is kept.
+    /// Rows whose topics have a retained message, but no recent traffic. They all have the rate 0 and are added in the
+    /// order of the result, so rows beyond the first page can't appear on it and are only counted.
     retained_rows: Vec<(String, Row)>,
-    /// Name of the latest row with only retained topics, even if it is not in `retained_rows`.
+    /// Name of the row to which the previous retained topic without recent traffic belonged, even if that row is not on
+    /// the page. Further topics of the same row must not count as a new row.
     current: Option<String>,
     total_rows: usize,
     total_topics: usize,

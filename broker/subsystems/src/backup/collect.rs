@@ -30,7 +30,8 @@ const STORE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Time for which the reader of a backup may pause. The stores cannot reclaim disk space meanwhile.
 const READER_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// A backup whose content is fixed, but not copied yet. Dropping it releases the pins of all stores.
+/// A backup whose list of files is decided, but whose data is not copied yet. While it exists, each session store keeps
+/// these log segments on disk (pins them). Dropping it lets the stores delete them again.
 pub struct Backup {
     manifest: Manifest,
     /// Content of the first entries of the backup file, such as the bans. These entries belong to no store.
@@ -47,7 +48,8 @@ struct StoreStream {
 }
 
 impl Backup {
-    /// Fixes the content of a backup of all stores. `name` is the name of this node.
+    /// Starts a backup of all session stores: decides which log segments it contains, but copies no data yet. `name` is
+    /// the name of this node.
     ///
     /// # Errors
     /// A store is unavailable, is only in memory, or changes its owner meanwhile.
@@ -69,8 +71,9 @@ impl Backup {
             ..ServedStore::default()
         }];
         let mut stores = Vec::new();
-        // The store of this process comes first: a restore continues the clock of the first store, and the times in the bans
-        // come from this process's clock.
+        // The store of this process comes first. After a restore, the broker's clock resumes from the time that is
+        // saved in the first store, and the expiry times of the bans in the backup are only valid on this process's
+        // clock.
         let mut ordered = Vec::from_iter(served.as_deref().unwrap_or(&alone));
         ordered.sort_by_key(|store| store.other_node.is_some());
         for store in ordered {

@@ -18,7 +18,10 @@ pub enum BackupError {
         "a node has restarted, joined or left during the backup, or a store has failed over; try again"
     )]
     StoresChanged,
-    #[error("this node is waiting for the bans of another node; try again when it is ready")]
+    #[error(
+        "cannot start a backup, because this node is waiting for the bans of another node, and a backup must include \
+         the ban list; try again when this node is ready"
+    )]
     MissingBans,
     #[error("the backup was aborted, because its client has stopped reading it")]
     Abandoned,
@@ -41,7 +44,8 @@ pub(super) enum StoreError {
     #[error("the node is not connected to the majority of its cluster; try again when it is ready")]
     NoLease,
     #[error(
-        "the disk is almost full, so old parts of the store were deleted during the backup; free some space"
+        "the backup failed, because the disk is almost full and compaction has removed log files that it still had to \
+         copy; the broker's data is not affected: free some space, and try again"
     )]
     Compacted,
     #[error("{0} was found damaged; run `dunlin store scrub`, and try again")]

@@ -30,7 +30,7 @@ pub(super) const SEND: u8 = 2;
 pub(super) enum Reply {
     /// The log is pinned. Contains the number and length of its newest segment.
     Pinned((u64, u64)),
-    /// The backup contains these segments.
+    /// Reply to [`CUT`]: the number and the length in bytes of each log segment that the backup contains.
     Cut(Vec<(u64, u64)>),
     /// The store cannot be sent, for this reason.
     Refused(String),
@@ -49,7 +49,9 @@ impl Reply {
     }
 }
 
-/// Returns the pseudo client with which a stream to another node is opened to request that node's store.
+/// Returns the header with which this node opens a stream to fetch another node's store for a backup. Streams between
+/// nodes normally relay MQTT clients, so the header describes a client. Its reserved listener name marks the stream as
+/// a backup request.
 pub(super) fn request() -> PreAuthenticated {
     PreAuthenticated {
         listener: LISTENER.into(),
@@ -57,7 +59,8 @@ pub(super) fn request() -> PreAuthenticated {
     }
 }
 
-/// Returns whether another node has opened a stream with this description to get this process's store.
+/// Returns whether a stream from another node requests this process's store for a backup, instead of relaying an MQTT
+/// client. `client` is the header of the stream.
 pub fn is_backup_request(client: &PreAuthenticated) -> bool {
     *client.listener == *LISTENER
 }

@@ -42,14 +42,20 @@ impl LocalStore {
             }
         };
         if let Err(error) = outcome {
-            return tracing::warn!(%error, "cannot send the store of this node to a backup, so the backup fails");
+            return tracing::warn!(
+                %error,
+                "cannot send this node's sessions and messages to the node that is running `dunlin backup`, so the \
+                 backup fails; see the field `error`"
+            );
         }
         // The other node sends no further request, and closes the stream when it has read everything.
         let _ = stream.read_u8().await;
     }
 
-    /// Pins the log's segments, and replies with the current end of the log. On the `CUT` request, replies with the
-    /// segments that the backup contains. Returns the number and length of each segment.
+    /// Agrees with the collecting node on the log segments of a backup. First protects the segments from deletion, and
+    /// sends the current end of the log. Then waits until that node asks to end the backup at the current log position,
+    /// and sends the final list of segments. Returns the store, the guard that protects the segments, and the number
+    /// and length of each segment.
     async fn cut(
         &self,
         stream: &mut dyn ByteStream,
@@ -108,9 +114,11 @@ async fn send(
     Ok(stream.flush().await?)
 }
 
-/// Verifies a segment file, and has it repaired if necessary. Returns `true` if the file belongs to a backlog and stays
-/// damaged. A restore then drops some messages and counts them. `full_bytes` is the length that the backup has announced for
-/// the file, or `None` if the log was still writing the file.
+/// Verifies a segment file before it is sent, and waits for its repair if it is damaged. `full_bytes` is the length
+/// that the backup has announced for the file, or `None` if the log was still writing the file.
+///
+/// Returns `false` if the file is intact now. Returns `true` if the repair has failed, but the file only contains
+/// queued messages. The backup can then continue, and restoring it drops and counts the damaged messages.
 async fn repair(
     disk: &Arc<DiskStore>,
     segment: u64,

@@ -14,7 +14,8 @@ use crate::ports::BridgePlacement;
 pub enum QueuedMessages {
     /// The session stays, because the system may have been renamed or removed by mistake.
     Keep,
-    /// The session ends, because it would keep the failover instance of a removed node running.
+    /// Ends the session and deletes its queued messages. Used on the failover instance of a removed node, which cannot
+    /// exit while its store still has sessions.
     Delete,
 }
 
@@ -51,7 +52,12 @@ pub fn end_session(
                 "deleted the queued messages of a bridge or webhook that is no longer configured"
             ),
             Err(error) => {
-                tracing::warn!(bridge = name, %error, "cannot end the session of a removed bridge, so messages may still be queued for it: end the session with `dunlin disconnect --session '{client_id}'`");
+                tracing::warn!(
+                    bridge = name,
+                    %error,
+                    "cannot end the session of a bridge that was removed from the configuration, so its subscriptions \
+                     may keep queuing new messages: end the session with `dunlin disconnect --session '{client_id}'`"
+                );
             }
         }
     };

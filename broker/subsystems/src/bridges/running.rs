@@ -103,7 +103,8 @@ impl RunningSystem {
                     tracing::warn!(
                         bridge = name,
                         error,
-                        "bridge failed and stopped: fix the error and reload the configuration"
+                        "bridge failed and stopped, and forwards nothing until it is restarted; its session and queue \
+                         are kept: fix the cause in the field `error`, and reload the configuration"
                     );
                 }
             }
@@ -224,7 +225,8 @@ async fn wait_for_claim(placement: &dyn BridgePlacement, session: &SystemSession
     }
     tracing::info!(
         client_id,
-        "this node cannot run the bridge yet, usually because another node runs it or has its queued messages, retrying"
+        "bridge is on standby on this node, which checks every second whether it may take over; this is normal if \
+         another node runs the bridge or still stores its queued messages"
     );
     session.release_waiters();
     while !placement.claim_bridge(client_id).await {

@@ -66,7 +66,8 @@ impl SystemSession {
         receiver
     }
 
-    /// Ends the wait for the subscriptions of the remote system, because it can't start yet.
+    /// Lets the broker's startup or reload continue without waiting until this remote system has subscribed. Call this
+    /// if the system cannot start yet, for example because another node runs it.
     pub fn release_waiters(&self) {
         *self.subscribed.lock() = None;
     }

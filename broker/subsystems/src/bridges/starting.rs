@@ -29,7 +29,9 @@ impl StartingBridges {
                 tracing::warn!(
                     bridge,
                     timeout = ?SUBSCRIBE_TIMEOUT,
-                    "a bridge has not subscribed in time, accepting clients anyway: messages on topics without a subscription of the bridge are not forwarded"
+                    "a starting bridge has not subscribed to its local topics within the timeout, accepting clients \
+                     anyway: messages that are published before the bridge has subscribed to their topic are never \
+                     forwarded"
                 );
             }
         }

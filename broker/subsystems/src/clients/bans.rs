@@ -127,8 +127,9 @@ pub fn restore(
             tracing::warn!(
                 path = %path.display(),
                 %error,
-                "cannot read the bans, refusing clients until another node has sent them; if no node has them, remove \
-                 bans.json.copy, restore bans.json from a backup or write [] into it, and restart this node"
+                "cannot read the bans, refusing clients until another node has sent them. If no node has them: (1) \
+                 remove bans.json.copy, (2) restore bans.json from a backup, or write [] into it to discard all bans, \
+                 (3) restart this node"
             );
             gate.close(MissingBans::Lost);
         }
@@ -167,7 +168,8 @@ impl BanFile {
     /// Writes all bans whenever one changes. Never returns.
     pub async fn save_on_change(self: Arc<Self>) {
         let bans = self.admissions.bans();
-        // A node also stores an empty list, so that its next start needn't wait for other nodes.
+        // A single broker only writes the file after the first change of a ban. A cluster node writes it at once, even
+        // without bans, so that its next start needn't wait for the ban list of another node.
         if self.router.cluster().is_none() {
             bans.changed().await;
         }
@@ -234,6 +236,8 @@ fn records(admissions: &Admissions, now: WallTime) -> Vec<BanRecord> {
 }
 
 fn write(path: &Path, entries: &[BanRecord]) -> io::Result<()> {
-    // This needs `replace`, because the new list can look older than the stored one once the newest ban has expired.
+    // The age of a ban list is that of its newest ban, so a list looks older after that ban has expired. `replace`
+    // writes the backup copy first in this case, so that a crash cannot make the new file look like a damaged, outdated
+    // one.
     protected(path).replace(&serde_json::to_vec_pretty(entries)?)
 }

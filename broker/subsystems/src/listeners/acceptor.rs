@@ -94,7 +94,9 @@ impl Acceptor {
                 continue;
             }
             if self.context.load().transport.tls().is_some() {
-                // Packets with forged addresses must not make real clients wait.
+                // QUIC handshakes with forged source addresses could use up the handshake rate limit and delay real
+                // clients. So while the limit is exhausted, a client must first prove that it owns its address (QUIC
+                // Retry).
                 if accepted.has_unvalidated_address()
                     && self.shared.handshake_limiter.is_exhausted(Instant::now())
                 {
@@ -258,9 +260,14 @@ impl HandshakeLimiter {
 /// Reason why a stream from another node is not accepted.
 #[derive(Debug, thiserror::Error)]
 pub enum AcceptError {
-    #[error("no listener {0} on this node; configure the same [[listeners]] entries on all nodes")]
+    #[error(
+        "cannot accept a client that another node has forwarded from its listener {0}, because there is no listener \
+         {0} on this node; configure the same [[listeners]] entries on all nodes"
+    )]
     NoListener(Arc<str>),
-    #[error("the listener is closed")]
+    #[error(
+        "cannot accept a client that another node has forwarded, because the listener is closed on this node"
+    )]
     Closed,
     #[error("the connection limit is reached")]
     Full,

@@ -5,7 +5,7 @@ use dunlin_config::{AnonymousAccess, Config};
 
 use super::running::RunningListener;
 
-/// Rule for clients without a user name, if it is worth a line in the log.
+/// Log notice that tells the operator how clients without a user name are restricted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AnonymousNotice {
     /// Clients without a user name are accepted only through loopback addresses and Unix sockets.
@@ -15,7 +15,8 @@ pub enum AnonymousNotice {
 }
 
 impl AnonymousNotice {
-    /// Returns the notice for the running listeners.
+    /// Returns the log notice about clients without a user name that applies to the running listeners, or `None` if no
+    /// notice is needed.
     pub fn of(running: &[RunningListener], config: &Config) -> Option<Self> {
         let mut refused = None;
         for running in running {
@@ -45,8 +46,8 @@ impl AnonymousNotice {
                  access.password_file (see `dunlin passwd`), or set access.allow_anonymous = true"
             ),
             AnonymousNotice::Refused => tracing::info!(
-                "listeners with logins refuse clients without a user name, also from this machine; change this \
-                 with access.allow_anonymous"
+                "listeners on which users can log in refuse clients without a user name, even clients on this machine; \
+                 to accept them, set access.allow_anonymous = true"
             ),
         }
     }

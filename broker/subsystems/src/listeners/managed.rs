@@ -15,7 +15,8 @@ pub struct ManagedPolicies {
 }
 
 impl ManagedPolicies {
-    /// Updates the policy of `context` at each later change, as long as the context is in use.
+    /// Registers a listener's context, so that its access policy is updated whenever the managed users or rules change.
+    /// The registration ends when the context is dropped.
     pub fn register(&self, context: &Arc<ListenerContext>) {
         let mut contexts = self.contexts.borrow_mut();
         contexts.retain(|context| context.strong_count() > 0);
@@ -32,7 +33,8 @@ impl ManagedPolicies {
     pub fn replace(&mut self, managed: &ManagedAccess) {
         self.managed = managed.clone();
         let contexts = self.contexts();
-        // Contexts that shared a policy share its replacement.
+        // Several listener contexts can point to the same access policy. Remember each pair of old and new policy, so
+        // that such contexts also point to the same new one.
         let mut replaced: Vec<(Arc<AccessPolicy>, Arc<AccessPolicy>)> = Vec::new();
         for context in &contexts {
             let old = context.access.load_full();

@@ -121,7 +121,8 @@ impl Listeners {
         let event_filters = EventFilters::new(&self.shared.router, &contexts);
         if !event_filters.is_empty() && !config.presence.enabled {
             tracing::warn!(
-                "rules for client events have no effect, because these events are disabled: set `presence.enabled = true`"
+                "filter plugins that handle client events (connects and disconnects) have no effect, because these \
+                 events are disabled: set `presence.enabled = true`"
             );
         }
         Presence(&self.shared.router).set_rules(Arc::new(event_filters));
@@ -144,8 +145,9 @@ impl Listeners {
         Ok(())
     }
 
-    /// Applies the access rules and limits of a new configuration to connections whose listener was closed. Keeps the
-    /// old ones if the new rules are invalid or contain fewer checks.
+    /// Applies the access rules and limits of a new configuration to clients that are still connected through a
+    /// listener that a reload has removed. They keep the old policy if the new one is invalid, or has fewer authorizers
+    /// (such as ACL files and plugins) or fewer publish filters.
     fn update_closed(&mut self, config: &Config) {
         self.closed.retain(|closed| closed.connections() > 0);
         for closed in &mut self.closed {
@@ -161,8 +163,8 @@ impl Listeners {
             );
             let access = access.map(|access| access.with_managed(&self.managed.managed));
             let before = closed.access();
-            // The new configuration may have fewer rules and plugins for the closed listener. Its clients must not get
-            // more rights that way, so keep the old rules.
+            // Clients stay connected when a reload removes their listener. The same reload may also remove the ACL file
+            // or the plugins of that listener. The clients must not gain rights that way, so they keep the old policy.
             let is_less = |access: &AccessPolicy| {
                 before.is_some_and(|before| access.has_fewer_checks_than(&before))
             };
@@ -179,8 +181,9 @@ impl Listeners {
                 Err(error) => tracing::warn!(
                     listener = listener.label(),
                     error,
-                    "cannot apply new access rules to clients of a closed listener, keeping the old ones; \
-                     disconnect these clients or fix the configuration"
+                    "cannot apply new access rules to clients that are still connected through a listener that was \
+                     removed from the configuration, keeping the old ones; disconnect these clients, or restore the \
+                     ACL files and plugins that the listener used"
                 ),
             }
         }

@@ -6,10 +6,14 @@ use dunlin_auth::{AccessPolicy, Principal};
 use dunlin_router::WithholdCheck;
 use dunlin_topic::TopicName;
 
-/// Returns a check that withholds a retained message from new subscribers if none of the listeners with
-/// `check_retain_source` still lets its publisher write the topic. Messages from listeners without rules stay visible as
-/// long as such a listener exists. Messages without a publisher always stay visible. Returns `None` if no listener makes
-/// this check.
+/// Builds the function that decides whether a retained message is hidden from new subscribers, because its publisher
+/// has lost write access to the topic. Returns `None` if no listener has `check_retain_source`.
+///
+/// A message stays visible in each of these cases:
+///
+/// - A listener with `check_retain_source` still lets the publisher write the topic.
+/// - The message was published on a listener without access rules, and a listener without rules still exists.
+/// - The message has no recorded publisher.
 pub fn check(policies: impl Iterator<Item = Arc<AccessPolicy>>) -> Option<WithholdCheck> {
     let recording = policies.filter(|policy| policy.records_retain_source());
     let (checking, open): (Vec<_>, Vec<_>) = recording.partition(|it| it.checks_retain_source());

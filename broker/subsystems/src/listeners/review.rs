@@ -14,7 +14,8 @@ use tokio::task::spawn_local;
 use super::session_terms::SessionTerms;
 use crate::clients::sessions;
 
-/// Maximum number of sessions that are reviewed at once instead of in steps. They take about a millisecond.
+/// Maximum number of sessions to which changed users and access rules are applied in a single call, which then takes
+/// about a millisecond. With more sessions, a background task applies them in steps.
 const MAX_IMMEDIATE_SESSIONS: usize = 1_000;
 
 /// Reviews all sessions after each change of users or access rules.
@@ -22,12 +23,13 @@ pub struct SessionReview(Rc<Shared>);
 
 struct Shared {
     router: Arc<Router>,
-    /// Users and access rules that have not been applied to all sessions yet. `None` while no pass runs.
+    /// Changed users and access rules, which the background task is applying to one session after the other. `None`
+    /// while that task doesn't run.
     terms: RefCell<Option<SessionTerms>>,
     progress: watch::Sender<Progress>,
 }
 
-/// Number of changes that were requested, and number of those that have reached all sessions.
+/// Counts the changes of users and access rules: how many were requested, and how many are applied to all sessions.
 #[derive(Clone, Copy, Default)]
 struct Progress {
     requested: u64,
@@ -97,7 +99,7 @@ impl ReviewCompletion {
 }
 
 impl Shared {
-    /// Runs passes until all changes have reached all sessions.
+    /// Applies the changed users and access rules to every session. Starts over if they change again meanwhile.
     async fn run(self: Rc<Self>) {
         loop {
             let change = self.progress.borrow().requested;

@@ -162,8 +162,8 @@ impl RunningListener {
     /// Whether one of the listener's sockets has this address.
     pub fn has_address(&self, address: &ListenAddress) -> bool {
         let is_udp = matches!(address, ListenAddress::Udp(_));
-        // Compare the addresses as text, which omits the permissions of a unix socket. The permissions of an inherited
-        // socket are unknown.
+        // Compare the addresses as text. `==` would also compare the file mode in the address of a unix socket, which
+        // is unknown for a socket that was inherited from systemd.
         let is_its =
             |socket: &OpenSocket| socket.settings.address.to_string() == address.to_string();
         self.listener.is_quic() == is_udp && self.sockets.iter().any(is_its)
@@ -231,8 +231,8 @@ impl RunningListener {
         }
     }
 
-    /// Returns the access policies that connections of this listener use, each with the listener name that these
-    /// connections have.
+    /// Returns the access policies of this listener's connections, each with the name that the listener had when they
+    /// were accepted. There can be several, because connections outlive reloads of the configuration.
     pub fn rules(&self) -> impl Iterator<Item = (Arc<str>, Arc<AccessPolicy>)> {
         let contexts = self.sockets.iter().flat_map(OpenSocket::contexts);
         contexts.map(|context| (context.name.clone(), context.access.load_full()))

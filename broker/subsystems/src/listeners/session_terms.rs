@@ -11,9 +11,11 @@ use dunlin_router::{ClientInfo, Revocation, Router, Session};
 /// Users and access rules to apply to each session. Applying them twice has no further effect.
 #[derive(Default)]
 pub struct SessionTerms {
-    /// Listeners whose rules decide what sessions may read. With `None`, read permissions stay as they are.
+    /// Listeners from whose access rules the read permissions of each session are computed again. `None` if this change
+    /// doesn't affect read permissions.
     pub listeners: Option<Vec<Arc<ListenerContext>>>,
-    /// Access policies that must still admit the clients, each with the listener name that its connections have.
+    /// Access policies against which the login of each session's client is checked again. Each is paired with the name
+    /// of its listener, by which a session finds its policy.
     pub policies: Vec<(Arc<str>, Arc<AccessPolicy>)>,
 }
 
@@ -29,13 +31,13 @@ impl SessionTerms {
         self.policies = newer.policies;
     }
 
-    /// Updates the read permissions of a session. If its client could not log in again, disconnects it without
-    /// publishing its will. If its user was deleted, also ends the session.
+    /// Updates the read permissions of a session. If the new users and rules would refuse its client's login,
+    /// disconnects the client without publishing its will. If its user was deleted, also ends the session.
     pub fn apply(&self, router: &Router, session: &Arc<Session>) {
         if let Some(listeners) = &self.listeners {
             apply_read_permissions(router, session, listeners);
-            // Wake an idle consumer of a queue, which may now be allowed to take waiting messages. No new message may come
-            // to wake it.
+            // Wake an idle consumer of a queue, because the new rules may allow it to take messages that are already
+            // waiting. Otherwise, it would sleep until the next message arrives, which might never happen.
             if session.is_connected()
                 && router
                     .subscriptions_of(session)
@@ -62,9 +64,11 @@ impl SessionTerms {
         );
     }
 
-    /// Returns whether the client could still log in, or `None` if no policy is responsible for the client. If an older
-    /// release has stored the session without the kind of login, also infers it and sets it in `client`, so that a later
-    /// deletion of the user is recognized.
+    /// Checks a client's login again, against the access policy of the listener that the client has used. Returns
+    /// `None` if there is no such policy.
+    ///
+    /// Sessions from older releases don't record how the client has logged in. For these, this function infers the
+    /// login method and stores it in `client`, so that a later deletion of the user is recognized.
     fn login_status(
         &self,
         client_id: &str,
@@ -90,9 +94,9 @@ impl SessionTerms {
         };
         let mut found = best(&|name, _| Arc::ptr_eq(name, used));
         if !is_connected {
-            // An offline session can outlive its listener. The listeners with the same name are then responsible for it. If
-            // there are none, any listener with managed users can check a managed user, because these users are the same
-            // everywhere.
+            // The listener that an offline client has used may have been replaced by a reload or restart. Then check
+            // the login against the current listeners of that name. If there are none, a managed user can be checked
+            // against any listener that accepts managed users, because they are the same on all listeners.
             let is_managed = matches!(login, Login::Managed(_));
             found = found
                 .or_else(|| best(&|name, _| name == used))

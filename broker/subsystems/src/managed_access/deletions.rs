@@ -40,8 +40,8 @@ pub async fn finish(
         attempt.unwrap_or(Err(ManageError::Unavailable))
     };
     let is_gone = matches!(outcome, Ok(_) | Err(ManageError::NotFound));
-    // Also remove the note if the configuration now declares the name. Otherwise, removing that definition later would
-    // delete its messages.
+    // Also cancel the pending deletion if the configuration file now declares a queue or stream of this name.
+    // Otherwise, the deletion would be retried once that definition is removed, and would delete the new messages.
     if let Some(version) = deletion
         && (is_gone || declarations.is_configured(id))
     {
@@ -95,6 +95,11 @@ async fn remove_pending_deletion(store: &AccessStore, id: &FeedId, version: u64)
         Ok(next)
     };
     if let Ok((_, Err(error))) = store.change(None, prepare).await {
-        tracing::warn!(name = id.name(), %error, "cannot record that the deletion of a queue or stream is complete, retrying");
+        tracing::warn!(
+            name = id.name(),
+            %error,
+            "cannot remove the record of a finished deletion of a queue or stream, retrying; until then, its name \
+             cannot be declared again through the API"
+        );
     }
 }

@@ -54,7 +54,7 @@ pub struct Document {
     pub deleted_feeds: BTreeMap<String, u64>,
 }
 
-/// Properties of a document that outlast its users and rules.
+/// Metadata of the document of managed users and rules, which is kept even if all users and rules are deleted.
 #[derive(Clone, Default, PartialEq, Eq, Deserialize, Serialize)]
 pub struct Head {
     /// Random text chosen at the first change. Versions of documents with different origins are not comparable.
@@ -158,7 +158,8 @@ impl Document {
         own.map(|(id, _)| *id).collect()
     }
 
-    /// Returns the version of the document that deleted a queue or stream, if the queue or stream may still have messages.
+    /// Returns `Some` if an operator has deleted this queue or stream, but its messages may still be stored. The value
+    /// is the [`Document::version`] in which the deletion was recorded.
     pub fn pending_deletion(&self, id: &FeedId) -> Option<u64> {
         self.deleted_feeds.get(&feeds::key_of(id)).copied()
     }

@@ -18,9 +18,11 @@ pub const MAX_PASSWORD_BYTES: usize = 1_024;
 pub const MAX_HASH_BYTES: usize = 512;
 /// Maximum number of managed rules.
 const MAX_RULES: usize = 10_000;
-/// Maximum number of managed rules for the same clients. They are checked one by one for a message.
+/// Maximum number of managed rules for one user, for anonymous clients, or for all clients. The rules of such a group
+/// are checked one by one for each message.
 const MAX_RULES_PER_GROUP: usize = 1_000;
-/// Maximum number of managed queues and streams. Each node keeps a link to each of them.
+/// Maximum number of managed queues and streams. It is limited because every node keeps state for forwarding messages
+/// to each of them.
 const MAX_FEEDS: usize = 256;
 const MAX_NAME_BYTES: usize = 256;
 const MAX_TOPIC_BYTES: usize = 1_024;
@@ -68,12 +70,13 @@ pub enum Edit {
     },
     DeleteFeed {
         id: FeedId,
-        /// Whether the document notes the [deletion](super::deletions) until the messages are gone.
+        /// Whether to record a [pending deletion](super::deletions), which is retried until the stored messages of the
+        /// queue or stream are deleted too.
         is_recorded: bool,
     },
 }
 
-/// Removal of the rules of deleted users.
+/// Part of an [`Edit`] that deletes users or a tenant: selects the managed rules that are deleted with them.
 pub struct RuleRemoval {
     pub users: BTreeSet<String>,
     /// Deleted tenant. The rules for its topics are removed too.
@@ -154,10 +157,11 @@ impl Edit {
 }
 
 impl RuleRemoval {
-    /// Removes the rules from `document`.
+    /// Removes the rules of the deleted users and tenant from `document`. If `needs_a_rule` is set and no rule is left,
+    /// adds a placeholder rule, so that clients don't gain access to all topics.
     ///
     /// # Errors
-    /// No ID is left for the rule that must remain.
+    /// The placeholder rule cannot be added, because all rule IDs are used up.
     pub fn apply(&self, document: &mut Document) -> Result<(), EditError> {
         let had_rules = !document.rules.is_empty();
         document.rules.retain(|_, rule| !self.contains(rule));
@@ -305,7 +309,8 @@ fn patched_settings(
     };
     settings.retain(|name, _| !patch.unset.contains(name));
     settings.extend(patch.settings.clone());
-    // The definition has the topics as a list, in whichever form they were written.
+    // The `topics` setting can be written in several forms. Parse the settings to get a list, to which the patch can
+    // add topics and from which it can remove them.
     let definition =
         parse_feed(id, &settings).map_err(|error| EditError::Invalid(error.to_string()))?;
     let mut topics = Vec::from_iter(definition.topics.iter().map(|topic| topic.as_str()));

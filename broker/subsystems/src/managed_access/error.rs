@@ -10,13 +10,13 @@ use dunlin_queues::FeedId;
 /// Reason why a record is not a valid rule.
 #[derive(Debug, thiserror::Error)]
 pub enum RuleError {
-    #[error("clients: must be user, anonymous or all")]
+    #[error("clients: this field of the rule must be \"user\", \"anonymous\" or \"all\"")]
     Clients,
-    #[error("user: required if clients is \"user\"")]
+    #[error("user: required if the rule's field `clients` has the value \"user\"")]
     MissingUser,
-    #[error("user: only allowed if clients is \"user\"")]
+    #[error("user: only allowed if the rule's field `clients` has the value \"user\"")]
     UnexpectedUser,
-    #[error("access: must be read, write, readwrite or deny")]
+    #[error("access: must be one of the values \"read\", \"write\", \"readwrite\" or \"deny\"")]
     Access,
     #[error("topic: {0}")]
     Topic(#[from] InvalidFilter),

@@ -58,7 +58,8 @@ pub async fn clean_up(
     policies: Vec<(String, Arc<AccessPolicy>)>,
     mut users: BTreeSet<String>,
 ) {
-    // If a managed user has the same name, the password file has only overridden that user, so the rules stay.
+    // A user that was deleted from a password file may also exist as a managed user. That user can still log in, so
+    // don't remove the managed rules for its name.
     let document = store.document();
     users.retain(|user| !document.users.contains_key(user));
     let removal = removal(&policies, users.clone());

@@ -50,9 +50,11 @@ pub struct AccessStore {
     observers: RefCell<Vec<Observer>>,
     /// Whether this node has applied all entries that the metadata log had when the node started.
     is_caught_up: Cell<bool>,
-    /// Reason why a cluster node has started without its file.
+    /// Error with which a cluster node has failed to load `access.json` at startup. The node then gets the users and
+    /// rules from the cluster.
     load_error: Cell<Option<AccessError>>,
-    /// Signals that the file of a cluster node is outdated.
+    /// Wakes the task that rewrites `access.json` on a cluster node, after a change has arrived through the metadata
+    /// log.
     unsaved: Notify,
     /// Held during a change on a single broker, and during an import into the metadata log.
     writing: Mutex<()>,
@@ -146,7 +148,8 @@ impl AccessStore {
         Ok(())
     }
 
-    /// Records which tenants of a configuration have managed users: in the background now, and with each later change.
+    /// Applies the `[[tenants]]` of a configuration. Starts a background task that stores, together with the managed
+    /// users, which tenants they belong to. Each later change of the users updates this record too.
     pub fn set_tenants(self: &Rc<Self>, config: &Config) {
         self.tenancy.replace(configured_tenants(config));
         if self.path.is_some() && !self.is_recording.replace(true) {
@@ -260,7 +263,9 @@ impl AccessStore {
                 log.require_feeds().await?;
             }
             self.import(log).await?;
-            // The node may have replaced its own users and rules by those of the cluster, with the same version.
+            // Load the cluster's users and rules before `base` is compared with them. They can differ from this node's
+            // even if the version numbers are equal, for example if another node has imported its own `access.json`
+            // first.
             self.adopt(log).map_err(unavailable)?;
             if !log.stores_generations().await {
                 next = next.without_generations();
@@ -284,7 +289,8 @@ impl AccessStore {
         Ok(())
     }
 
-    /// Computes the record of tenants for a document's users. Returns `None` if the document already has this record.
+    /// Computes which tenants the managed users in `document` belong to. Returns `None` if `document.tenants` already
+    /// says the same.
     fn changed_tenants(&self, document: &Document) -> Option<TenantRecord> {
         let tenants = document.tenants.updated(
             document.users.keys(),
@@ -312,7 +318,9 @@ impl AccessStore {
         while self.tenancy.borrow().is_enabled() {
             if self.changed_tenants(&self.document()).is_none() {
                 match &self.log {
-                    // Keep checking: with an older cluster version, later changes add users without recording their tenants.
+                    // The record is up to date, but stay in the loop while some nodes are too old to store tenants.
+                    // Until they are updated, new users are stored without their tenant, which this task has to add
+                    // afterwards.
                     Some(log) if !log.stores_tenants().await => {}
                     _ => break,
                 }
@@ -321,7 +329,11 @@ impl AccessStore {
                     break;
                 };
                 if !std::mem::replace(&mut is_logged, true) {
-                    tracing::warn!(%error, "cannot record the tenants of managed users, retrying");
+                    tracing::warn!(
+                        %error,
+                        "cannot store which tenants the managed users belong to, retrying; until then, keep these \
+                         tenants in the configuration, or their users count as users without a tenant"
+                    );
                 }
             }
             sleep(RETRY_INTERVAL).await;
@@ -421,7 +433,9 @@ impl AccessStore {
             if let Err(error) = self.adopt(&*log) {
                 tracing::error!(
                     error = error.to_string(),
-                    "cannot apply managed users and rules, refusing new clients"
+                    "cannot apply the cluster's latest managed users and rules (those set through the API or \
+                     dashboard), refusing new clients until a later version can be applied; check that all nodes run \
+                     the same release"
                 );
             }
         }
@@ -436,7 +450,8 @@ impl AccessStore {
                 if !std::mem::replace(&mut is_logged, true) {
                     tracing::warn!(
                         error,
-                        "cannot store managed users and rules outside the metadata log, retrying"
+                        "cannot write the managed users and rules to this node's access.json, retrying; they are in \
+                         effect, and are stored in the cluster's metadata log"
                     );
                 }
                 sleep(RETRY_INTERVAL).await;

@@ -6,10 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use dunlin_auth::Tenancy;
 use serde::{Deserialize, Serialize};
 
-/// Maximum number of recorded names. Users, rules, queues and streams can take the other entries of the metadata log.
+/// Maximum number of tenant names and user names in a [`TenantRecord`]. Each is an entry in the metadata log, whose
+/// number of entries is limited and must also suffice for users, rules, queues and streams.
 const MAX_ENTRIES: usize = 5_000;
 
-/// Stored list of the tenants that have managed users, or whose data was found in the queues of a restored backup.
+/// Tenants that are stored with the managed users, so that they stay isolated even if the configuration no longer lists
+/// them. Contains each tenant that has managed users, or that has messages in a restored backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 pub struct TenantRecord {
     pub names: BTreeSet<String>,
@@ -28,9 +30,12 @@ impl TenantRecord {
         *self = std::mem::take(self).truncated_to_limit();
     }
 
-    /// Returns the record for these managed users. A tenant that is no longer `configured` stays in the record until its
-    /// last user is gone. A recorded tenant that has no user in `earlier_users` was added by a restore, and stays until it
-    /// is configured.
+    /// Computes the list of tenants to store after the managed users have changed from `earlier_users` to `users`. It
+    /// contains:
+    ///
+    /// - Each `configured` tenant that has one of `users`.
+    /// - Each tenant in `self` that is no longer configured, until its last user is deleted.
+    /// - Each tenant in `self` that had no users before, because a restore has added it, until it is configured.
     pub(super) fn updated<'u>(
         &self,
         users: impl Iterator<Item = &'u String>,
@@ -66,7 +71,9 @@ impl TenantRecord {
         if self.names.len() + self.users.len() > MAX_ENTRIES {
             tracing::warn!(
                 limit = MAX_ENTRIES,
-                "too many tenants and `users` entries to record; the unrecorded ones stay isolated only while the configuration lists them: name users USER@TENANT instead"
+                "cannot store all tenants and their `users` entries with the managed users, because there are more \
+                 than the limit; if one that is not stored is removed from the configuration, its users are no longer \
+                 confined to its topics: name users USER@TENANT instead of listing them in `users`"
             );
             self.names = self.names.into_iter().take(MAX_ENTRIES).collect();
             self.users = self

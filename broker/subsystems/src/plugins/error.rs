@@ -9,7 +9,8 @@ use dunlin_config::schema::text_file::{ReadError, SecretError};
 #[derive(Debug, thiserror::Error)]
 pub enum PluginError {
     #[error(
-        "this dunlin was built without plugins, as `cargo start` does; on a 64-bit system, you get all features with `cargo install --locked --path broker/server`"
+        "this dunlin was built without plugin support, for example by the quick build `cargo start`; on a 64-bit \
+         system, you get all features with `cargo install --locked --path broker/server`"
     )]
     NotBuilt,
     /// No built-in plugin has the name that follows `builtin:`. Contains that name and advice for the operator.
@@ -22,7 +23,7 @@ pub enum PluginError {
     #[error("{0}: {1}")]
     File(PathBuf, Box<Self>),
     /// Problem with the value of a key, the key, and the file that contains the value.
-    #[error("{0} ({1} is read from {2})")]
+    #[error("{0} (the value of {1} is read from {2}, so correct it in that file)")]
     ValueFromFile(Box<Self>, String, PathBuf),
     #[error(transparent)]
     Read(#[from] ReadError),
@@ -32,7 +33,9 @@ pub enum PluginError {
     Secret(#[from] SecretError),
     #[error("invalid JSON: {0}")]
     Json(String),
-    #[error("key set {0} has no source")]
+    #[error(
+        "key set {0} has no source of keys: set one of `url`, `file`, `secret` or `secret_file`"
+    )]
     NoKeySource(String),
     #[cfg(feature = "plugins")]
     #[error(transparent)]
@@ -43,18 +46,26 @@ pub enum PluginError {
     #[cfg(feature = "plugins")]
     #[error("{}", .0.message())]
     Inspect(dunlin_plugins::LoadError),
-    #[error("the manifest doesn't declare these grants: {0}; add them")]
+    #[error(
+        "the plugin uses grants (permissions for broker services) that its manifest doesn't declare: {0}; add them to \
+         `grants` in the manifest"
+    )]
     UndeclaredGrants(String),
     #[error("this plugin is a connector; configure it in [[connectors]]")]
     IsConnector,
     #[error("{0} is no connector, its class is {1}; configure it in [[plugins]]")]
     NotConnector(PathBuf, &'static str),
     #[cfg(feature = "plugins")]
-    #[error("{0} is set, but the plugin reports: {1}")]
+    #[error(
+        "the connector's setting {0} is set, but the plugin cannot transfer messages in that direction: {1}"
+    )]
     Direction(&'static str, dunlin_plugins::CallError),
-    #[error("map: plugin {0} is not a bridge plugin")]
+    #[error(
+        "setting `map`: plugin {0} is not a bridge plugin; name a plugin of the class `bridge`, which transforms \
+         forwarded messages"
+    )]
     NotMapper(String),
-    #[error("map: no plugin is named {0:?}")]
+    #[error("setting `map`: no plugin is named {0:?}; use the name of an entry in [[plugins]]")]
     UnknownMapper(String),
     #[cfg(feature = "plugins")]
     #[error(transparent)]

@@ -44,8 +44,8 @@ struct LoadedPlugin {
     /// Digests of the TLS files from which the plugin was loaded.
     tls_digests: [Option<[u8; 32]>; 4],
     plugin: Plugin,
-    /// The plugin as the bridge crate calls it, if it is a connector. A running connector replaces its instances when it
-    /// gets another `Arc`.
+    /// The plugin behind the interface of the bridge crate, if it is a connector. Reloads reuse this `Arc` for an
+    /// unchanged plugin, because a running connector restarts its WebAssembly instances when it gets a different `Arc`.
     connector: Option<Arc<PluginConnector>>,
     /// Whether the next reload of the configuration loads the plugin again, even if its file and settings are
     /// unchanged.

@@ -100,7 +100,8 @@ impl Broker for PluginRequests {
         {
             tracing::warn!(
                 client_id,
-                "ignoring a plugin's request to disconnect a client, because too many requests are waiting"
+                "ignoring a plugin's request to disconnect a client, because the broker's queue of plugin requests is \
+                 full; the client stays connected unless the plugin asks again"
             );
         }
     }

@@ -5,7 +5,8 @@
 pub enum CommitError {
     /// Another change came first. Nothing was changed.
     #[error(
-        "another change of users or rules came first, so this one was not applied: check them and try again"
+        "someone else has changed the users or rules at the same time, so this change was not applied: check whether \
+         it is still needed, and try again"
     )]
     Conflict,
     /// Changes are not possible at the moment. Nothing was changed.

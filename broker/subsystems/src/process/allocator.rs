@@ -14,9 +14,9 @@ pub fn allow_large_pages(allow: bool) {
     }
 }
 
-/// Makes the allocator return unused memory after 10 ms instead of a second, if `limit`, the memory limit of the process in
-/// bytes, is small. A second of fast publishing leaves about 50 MiB unused. The environment variable `MIMALLOC_PURGE_DELAY`
-/// takes precedence.
+/// If `limit`, the memory limit of the process in bytes, is small, shortens the delay after which the allocator returns
+/// freed memory to the system from one second to 10 ms. With the default delay, the allocator holds about 50 MiB of
+/// freed memory under heavy load. The environment variable `MIMALLOC_PURGE_DELAY` takes precedence.
 ///
 /// Call this before other threads exist.
 pub fn adapt_to_limit(limit: Option<u64>) {

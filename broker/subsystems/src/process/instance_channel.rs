@@ -31,7 +31,8 @@ pub enum ToInstance {
     ReopenLog,
     /// Memory use of the node and its other instances, which share `limits.memory` with this instance.
     OtherMemory { bytes: u64 },
-    /// The instance owns the sessions now, and the replica has become this data directory.
+    /// Tells the standby failover instance to start serving the failed node's sessions. The node has moved the replica
+    /// that the instance was reading to `data_dir`, which the instance now uses as its data directory.
     TakeOver { data_dir: PathBuf },
 }
 

@@ -68,7 +68,9 @@ impl Signals {
                 _ = user_defined2.recv() => {}
             }
             tracing::info!(
-                "ignoring SIGUSR1 and SIGUSR2; if persistence is enabled, the store on disk is always up to date, and the dashboard shows subscriptions"
+                "ignoring SIGUSR1 and SIGUSR2, which make Mosquitto save its database and print its subscriptions; \
+                 Dunlin needs neither: with persistence, its store on disk is always up to date, and the dashboard \
+                 shows subscriptions"
             );
         }
     }

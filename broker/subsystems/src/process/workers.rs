@@ -108,10 +108,11 @@ impl Workers {
 
 impl Workers {
     /// Assigns a connection to the worker thread with this number, modulo the number of worker threads. If that
-    /// thread's queue is full, a task waits for room. The connection's admission bounds the number of these tasks.
+    /// thread's queue is full, spawns a task that waits for room. The number of these tasks is bounded, because each
+    /// connection already counts towards the connection limit.
     pub fn assign_to(&self, number: usize, connection: NewConnection) {
         let sender = &self.senders[number % self.senders.len()];
-        // The other error occurs only at shutdown, and closes the connection.
+        // `TrySendError::Closed` is ignored: it occurs only at shutdown, and dropping it closes the connection.
         if let Err(TrySendError::Full(connection)) = sender.try_send(connection) {
             let sender = sender.clone();
             tokio::spawn(async move { drop(sender.send(connection).await) });
@@ -173,7 +174,8 @@ fn run(
         if let Some(links) = links {
             let _ = links.await;
         }
-        // Meanwhile, this worker may have begun to help another worker deliver a message to many subscribers.
+        // While waiting for the links to other nodes, this worker may have begun to help another worker deliver a
+        // message to many subscribers.
         wait_until_idle(&worker).await;
     });
 }

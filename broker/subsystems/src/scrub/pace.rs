@@ -5,7 +5,8 @@ use std::time::Duration;
 use dunlin_api::scrub::ScrubPass;
 use dunlin_config::ScrubConfig;
 
-/// Ratio of the pause after a pass to the time that its reads take, unless `scrub.interval` is shorter.
+/// The pause after a scrub pass is this many times as long as reading its files takes at `scrub.rate`, but no longer
+/// than `scrub.interval`.
 const PAUSE_FACTOR: u32 = 100;
 const MIN_PAUSE: Duration = Duration::from_secs(60);
 

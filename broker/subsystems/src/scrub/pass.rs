@@ -99,7 +99,8 @@ impl Passes {
         if self.is_requested {
             store.damage().retry();
         }
-        // Replicas come first, because the broker reads none of their files at startup.
+        // Check the replicas first. The broker has read much of its own store at startup, but none of the replicas, so
+        // damage in them is more likely to be undetected.
         let replicas = self
             .repairer
             .cluster
@@ -217,7 +218,8 @@ impl Passes {
 
     /// Waits for new settings or requests, but at most for `time` or [`TICK`]. Then continues the unfinished repairs.
     async fn wait(&mut self, time: Duration) {
-        // Ignore the result, because the caller checks both the time and the new settings or requests.
+        // It doesn't matter whether the timeout has elapsed or `orders` has changed, because the callers check both
+        // again.
         let _ = timeout(time.min(TICK), self.orders.changed()).await;
         self.repairer.follow_up().await;
     }

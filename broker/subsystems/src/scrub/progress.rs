@@ -5,7 +5,7 @@ use dunlin_api::scrub::ScrubPass;
 /// Maximum number of errors that a pass lists and logs.
 const MAX_ERRORS: usize = 16;
 
-/// Sums of all passes of a process.
+/// Counters of the scrub (the background check of stored files) since the broker has started.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ScrubTotals {
     pub passes: u64,
@@ -19,7 +19,7 @@ pub struct ScrubTotals {
 pub(super) struct Progress {
     pub running: Option<ScrubPass>,
     pub last: Option<ScrubPass>,
-    /// Number of requests that were made before the last complete pass began.
+    /// Number of operators' requests for a scrub that are fulfilled, because a complete pass has begun after them.
     pub served_requests: u64,
     pub damaged_in_replicas: Vec<String>,
     pub totals: ScrubTotals,
@@ -37,7 +37,8 @@ impl Progress {
     pub fn add_repaired(&mut self, file: String) {
         tracing::warn!(
             file,
-            "a damaged file was repaired or replaced: check the disk"
+            "a damaged file was repaired or replaced, using an intact copy or the data that was still readable; any \
+             lost messages are logged separately: check the disk"
         );
         self.totals.repaired_files += 1;
         if let Some(pass) = &mut self.running {
@@ -50,7 +51,10 @@ impl Progress {
         if let Some(pass) = &mut self.running
             && pass.errors.len() < MAX_ERRORS
         {
-            tracing::warn!(error, "cannot scrub a file, trying again later");
+            tracing::warn!(
+                error,
+                "cannot verify or repair a file in the background check of data_dir (scrub), trying again later"
+            );
             pass.errors.push(error);
         }
     }

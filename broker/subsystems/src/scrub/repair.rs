@@ -129,7 +129,8 @@ impl Repairer {
             if repair == RepairState::Failed && self.own.insert(segment, true) == Some(false) {
                 tracing::error!(
                     file = segment_name(segment),
-                    "a damaged file has no intact copy, keeping the data that is still readable or in memory: check the disk"
+                    "a damaged file has no intact copy; the broker keeps the data that it can still read from the file \
+                     or has in memory, and loses any other data in the damaged part: check the disk"
                 );
             }
         }

@@ -19,8 +19,9 @@ const CLOCK_INTERVAL: Duration = Duration::from_secs(10);
 /// Minimum change of the system clock that is logged.
 const MIN_LOGGED_CLOCK_CHANGE: Duration = Duration::from_secs(60);
 
-/// Returns a clock that continues from the last saved reading. A long downtime only counts towards expiry times after
-/// `grace`.
+/// Returns a clock that continues from the last saved reading, plus the time for which the broker was down. If that
+/// downtime is so long that the system clock may be wrong, it is left out at first, and [`count_downtime`] applies it
+/// when `grace` has passed.
 pub(super) fn resume(storage: &Storage, grace: Duration) -> Clock {
     let fresh = Clock::start();
     let Storage::Disk(disk) = storage else {
@@ -38,7 +39,9 @@ pub(super) fn resume(storage: &Storage, grace: Duration) -> Clock {
             tracing::warn!(
                 seconds = pause.as_secs(),
                 grace_seconds = grace.as_secs(),
-                "the broker was down for a long time, or the system clock is wrong; correct a wrong clock within clock_grace, or the downtime counts towards the expiry of sessions, messages and bans"
+                "the broker was down for a long time, or the system clock is wrong; when clock_grace has passed from \
+                 now, sessions, messages and bans age by this downtime and may expire: if the clock is wrong, correct \
+                 it before then"
             );
             downtime::postpone(disk, pause, start, grace);
             Duration::ZERO
@@ -55,9 +58,9 @@ pub(super) fn resume(storage: &Storage, grace: Duration) -> Clock {
     Clock::start_at(last.wall + elapsed)
 }
 
-/// Applies a postponed downtime to the expiry of sessions, messages and bans. This happens at the end of the grace period,
-/// or as soon as a corrected system clock shows that the downtime was short. Call this after the bans are loaded, and before
-/// any bans arrive from other nodes.
+/// Ages sessions, messages and bans by a long downtime of the broker, which was ignored at startup because the system
+/// clock might be wrong. First waits until `clock_grace` has passed, or until a corrected system clock shows that the
+/// downtime was short. Call this after the bans are loaded, and before any bans arrive from other nodes.
 pub async fn count_downtime(storage: Storage, router: Arc<Router>, admissions: Arc<Admissions>) {
     let (Storage::Disk(disk), Some(postponed)) = (&storage, storage.postponed_downtime()) else {
         return;
@@ -84,7 +87,8 @@ pub async fn count_downtime(storage: Storage, router: Arc<Router>, admissions: A
     downtime::finish(disk, downtime);
     tracing::info!(
         seconds = downtime.duration.as_secs(),
-        "the downtime now counts for the expiry of sessions, messages and bans"
+        "clock_grace has passed or the system clock was corrected, so the time for which the broker was down now \
+         counts for the expiry of sessions, messages and bans; those that are overdue expire now"
     );
 }
 

@@ -30,7 +30,8 @@ pub struct LossNotice {
 }
 
 impl LossNotice {
-    /// Starts to watch the file that describes losses. Call this on the main thread, after the store was opened.
+    /// Starts to check periodically whether `damaged/lost.txt` exists, which describes acknowledged data that was lost
+    /// through damage to the store. Call this on the main thread, after the store was opened.
     pub fn watch(data_dir: &Path) -> Self {
         let path = data_dir.join(DIRECTORY).join(LOSS_FILE);
         let exists = Rc::new(Cell::new(path.exists()));

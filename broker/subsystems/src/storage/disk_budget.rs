@@ -14,15 +14,17 @@ pub enum DiskBudget {
     Auto(AvailableSpace),
 }
 
-/// Disk space that the files of a node can use. The value never decreases while the process runs. So if another program
-/// fills the disk, publishers are refused, and no queue loses messages.
+/// Disk space that the files of a node can use, from which an automatic `limits.disk` is derived. The value never
+/// decreases while the process runs, because queues would drop stored messages to fit a smaller budget. If another
+/// program fills the disk, the check for a full disk refuses new messages instead.
 pub struct AvailableSpace {
     /// Data directory of the node, which contains its replicas and failover instances.
     directory: PathBuf,
     /// Bytes in `directory` besides this process's store, at the first measurement.
     others: Option<u64>,
     reserve: u64,
-    /// Number of stores that the node has at once.
+    /// Number of stores that share the space: 1 on a single broker, and `cluster.copies` in a cluster, where a node
+    /// keeps replicas besides its own store.
     stores: u64,
     bytes: u64,
 }
@@ -49,7 +51,8 @@ impl DiskBudget {
         })
     }
 
-    /// Returns the current budget in bytes.
+    /// Returns the disk budget in bytes. For an automatic budget, first measures the free disk space, and raises the
+    /// budget if the space has grown.
     pub fn measure(&mut self, store: &DiskStore) -> u64 {
         let space = match self {
             DiskBudget::Fixed(bytes) => return *bytes,
@@ -62,8 +65,8 @@ impl DiskBudget {
             .free_bytes()
             .unwrap_or(u64::MAX)
             .saturating_add(own + others);
-        // Ignore small increases. While files are written or removed, some space can be counted twice, and the value never
-        // decreases again.
+        // Ignore small increases, which may be measuring errors: while files are written or removed, some space is
+        // counted twice. Such an error would be permanent, because `space.bytes` is never lowered.
         if total > space.bytes.saturating_add(space.bytes / 16) {
             space.bytes = total;
         }

@@ -14,7 +14,8 @@ pub enum StorageError {
     #[error("data_dir {0}: {1}")]
     Open(PathBuf, String),
     #[error(
-        "data_dir {0}: cannot repair the damaged store: {1}. Remove the cause, then start again"
+        "data_dir {0}: cannot repair the damaged store: {1}. Fix this error, for example by freeing disk space, then \
+         start the broker again to repeat the repair"
     )]
     Repair(PathBuf, io::Error),
     #[error("cannot complete an interrupted restore: {0}")]

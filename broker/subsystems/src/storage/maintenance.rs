@@ -9,9 +9,11 @@ use super::reserve::Reserve;
 
 /// Interval at which an idle store is checked for disk space to reclaim.
 const IDLE_INTERVAL: Duration = Duration::from_millis(100);
-/// Pause while a client waits for messages that are not in the log yet.
+/// Time for which the maintenance thread sleeps if a client waits for queued messages that are not written to the log
+/// yet.
 const SHORT_PAUSE: Duration = Duration::from_millis(1);
-/// Interval at which the disk budget is measured and the reserve is restored.
+/// Interval at which the pager's options are updated with the current disk budget, and the space that the data
+/// directory holds back for a full disk is allocated again.
 const OPTIONS_INTERVAL: Duration = Duration::from_secs(1);
 /// Minimum interval between log lines about failed reads.
 const ERROR_INTERVAL: Duration = Duration::from_secs(10);

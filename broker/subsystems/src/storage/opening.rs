@@ -34,8 +34,8 @@ pub(super) fn open(
     Ok(store)
 }
 
-/// Reads the store with `read`, which cuts an invalid end off the log. Logs whether acknowledged changes may have been lost
-/// with that end.
+/// Opens the store with `read`, which truncates the log after its last valid batch. Before that, saves the bytes that
+/// will be removed, or repairs the store if that loses less. Logs whether acknowledged changes may have been lost.
 fn read_with_end(
     directory: &Directory,
     read: &mut dyn FnMut() -> Result<DiskStore, OpenError>,
@@ -56,7 +56,11 @@ fn read_with_end(
             match repair_unattended(directory) {
                 Ok(()) => return read(),
                 Err(error) => {
-                    tracing::warn!(%error, "cannot repair the damaged end of the log, cutting it off")
+                    tracing::warn!(
+                        %error,
+                        "cannot repair the damaged end of the log in data_dir, removing that end instead; the changes \
+                         in it are lost, even if they were acknowledged"
+                    )
                 }
             }
         }
@@ -69,7 +73,11 @@ fn read_with_end(
         match damaged::save_invalid_end(directory, end.valid) {
             Ok(copy) => kept = copy.map(|path| path.display().to_string()),
             Err(error) => {
-                tracing::warn!(%error, "cannot keep a copy of the invalid end of the log, continuing without one")
+                tracing::warn!(
+                    %error,
+                    "cannot save the unreadable last bytes of the store's log in data_dir for inspection, removing \
+                     them without a copy; the next log entry says whether data was lost"
+                )
             }
         }
     }
@@ -90,15 +98,18 @@ fn read_with_end(
                 file = torn.file,
                 offset = torn.offset,
                 bytes = torn.bytes,
-                "removed an incomplete write after a crash; its changes were not acknowledged to clients, except with durability = \"os\""
+                "removed an incomplete write after a crash; with durability = \"fsync\", its changes were not \
+                 acknowledged to clients, so nothing is lost; with durability = \"os\", clients may have got \
+                 acknowledgements for them"
             );
         } else {
             tracing::warn!(
                 file = torn.file,
                 offset = torn.offset,
                 kept,
-                "removed an incomplete or damaged write at the end of the log; this is normal after a power failure, otherwise \
-                 acknowledged messages may be lost"
+                "removed an incomplete or damaged write at the end of the log in data_dir. If the machine has lost \
+                 power, this is a normal interrupted write. If it has not, acknowledged messages may be lost: check \
+                 the disk"
             );
         }
     }
@@ -132,7 +143,11 @@ fn repair_unattended(directory: &Directory) -> io::Result<()> {
 
 fn note_loss(directory: &Directory, description: &str) {
     if let Err(error) = damaged::record_loss(directory.path(), description) {
-        tracing::warn!(%error, "cannot record the data loss in data_dir, so the alarm about it may be missing");
+        tracing::warn!(
+            %error,
+            "cannot write damaged/lost.txt, which records that a damaged store has lost data, so the alarm \"Stored \
+             data was lost\" may be missing from the dashboard; see the previous log entries for the loss"
+        );
     }
 }
 

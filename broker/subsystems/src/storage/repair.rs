@@ -26,9 +26,10 @@ const NO_COPY_MARK: &str = "no-intact-copy";
 /// Relation of a directory to the other copies of its store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CopyRole {
-    /// The store of a single broker, or a damaged copy that none of the other copies could repair.
+    /// No other copy can repair this directory. Either it belongs to a single broker, or all other nodes were asked and
+    /// none had the damaged data.
     Only,
-    /// The store of a node that can still repair it from replicas.
+    /// The directory is the own store of a cluster node, and replicas on other nodes may be able to repair it.
     Member,
     /// A replica, or the store of a failover instance.
     Replica,
@@ -70,7 +71,8 @@ impl<'a> Repair<'a> {
     ) -> io::Result<Option<Self>> {
         let copy = session_file::read(directory.path())?;
         let salvage = Salvage::plan(directory, copy, unix_millis(SystemTime::now()), progress)?;
-        // An unreadable sector can prevent a start even if it has no data.
+        // Also repair if the store fails to open although no data is damaged. An unreadable sector in an unused part of
+        // a file can cause this.
         let is_refused = || inspect(directory, &mut |_| ()).is_err_and(|error| error.is_damage());
         let is_needed = salvage.report().is_damaged() || is_refused();
         Ok(is_needed.then_some(Repair { directory, salvage }))

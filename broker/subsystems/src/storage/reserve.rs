@@ -29,7 +29,11 @@ impl Reserve {
             && !self.has_warned
         {
             self.has_warned = true;
-            tracing::warn!(%error, "cannot reserve space in data_dir, so stored messages are not delivered while the disk is completely full");
+            tracing::warn!(
+                %error,
+                "cannot set aside spare space in data_dir, retrying; the broker needs it to record deliveries, so if \
+                 the disk ever becomes completely full, stored messages are delayed until there is space again"
+            );
         }
     }
 }

@@ -49,7 +49,12 @@ pub fn keep_updated(store: &DiskStore, data_dir: &Path, keep_running: &Receiver<
                 match write(data_dir, SessionCopy::records(store)) {
                     Ok(()) => written = current,
                     Err(error) => {
-                        tracing::warn!(%error, file = SESSIONS_FILE, "cannot update the copy of the sessions, retrying")
+                        tracing::warn!(
+                            %error,
+                            file = SESSIONS_FILE,
+                            "cannot update the redundant copy of the sessions in data_dir, retrying; the sessions are \
+                             still stored, and the copy is only needed to repair the store"
+                        )
                     }
                 }
             }
@@ -108,7 +113,8 @@ fn size_and_checksum(store: &DiskStore) -> (u64, u32) {
     (bytes, checksum.finalize())
 }
 
-/// Replaces the file without a sync, because the start after a power failure writes it again.
+/// Replaces `sessions.copy`. It needs no sync, because the sessions are also in the store's log, and each start of the
+/// broker writes the file again from there.
 fn write(data_dir: &Path, records: impl Iterator<Item = Vec<u8>>) -> io::Result<()> {
     let new = data_dir.join(format!("{SESSIONS_FILE}.new"));
     let mut options = OpenOptions::new();

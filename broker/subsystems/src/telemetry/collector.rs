@@ -55,7 +55,8 @@ pub struct ExportError {
 /// Part of an accepted batch that a collector has rejected. OTLP forbids to send it again.
 pub struct Rejected {
     pub spans: u64,
-    /// Explanation, or a warning if no spans are rejected. May be empty.
+    /// The collector's reason for rejecting the spans. If `spans` is 0, it is a warning from the collector. May be
+    /// empty.
     pub message: String,
 }
 

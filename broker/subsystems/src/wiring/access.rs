@@ -106,8 +106,8 @@ pub fn load_access_policy(
             if users.has_lost_users() {
                 tracing::warn!(
                     file = %file.display(),
-                    "the password file is empty or cut off, disconnecting its missing users; their sessions are \
-                     kept until the file is complete again"
+                    "the password file is empty or cut off, judging by how it ends, and lacks users that it had \
+                     before; disconnecting these users, but keeping their sessions until a complete file is loaded"
                 );
             }
             users_to_check = Some(users.clone());

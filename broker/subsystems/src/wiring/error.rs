@@ -18,7 +18,8 @@ pub enum ListenerError {
     Bind(#[from] BindError),
     /// The port belongs to an inherited socket with this other address.
     #[error(
-        "{0}; systemd's .socket unit uses this port at {1}: configure that address here, or change the unit"
+        "{0}; systemd's .socket unit already listens on this port with the address {1}: set the listener's `address` \
+         to {1}, or change the unit"
     )]
     Inherited(Box<BindError>, ListenAddress),
     /// A reload has failed with the first error, and reopening the previous listener has failed with the second.
@@ -26,7 +27,10 @@ pub enum ListenerError {
     Reopen(Box<Self>, Box<Self>),
     #[error(transparent)]
     File(#[from] FileError),
-    #[error("{0}: this password or ACL file is not part of the configuration")]
+    #[error(
+        "{0}: internal error: a listener needs this password or ACL file, but it was not loaded with the \
+         configuration; reload the configuration"
+    )]
     UnknownFile(PathBuf),
     #[error("cannot read the password and ACL files: {0}")]
     ReadFiles(JoinError),

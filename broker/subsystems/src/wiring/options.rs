@@ -11,7 +11,8 @@ use dunlin_topic::MountPoint;
 use super::limits::bytes;
 use super::quotas::{byte_rate, message_rate, rate_rules, tenant_quotas};
 
-/// Maximum Keep Alive of MQTT in seconds. If it is configured as the limit, there is no limit.
+/// Largest Keep Alive that MQTT can express, in seconds. Configuring this value as the maximum allows clients any Keep
+/// Alive.
 const KEEP_ALIVE_MAX: u64 = 65_535;
 
 /// Returns the MQTT options and limits that apply to the clients of a listener.

@@ -63,7 +63,8 @@ impl CloseReason {
     }
 }
 
-/// Error of a link whose peer refuses the expired certificate of this node.
+/// Error of a link whose peer refuses the expired certificate of this node. The operator needn't act: the node requests
+/// a new certificate by itself as soon as it reaches a voter.
 pub const EXPIRED_MESSAGE: &str = "the certificate of this node has expired; any voter renews it";
 
 /// Error code of a connection that was dropped without a reason.

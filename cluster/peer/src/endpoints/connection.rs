@@ -31,7 +31,8 @@ pub(crate) const LARGE_MESSAGE_CONNECTION: u8 = 5;
 /// Connection for a certificate request, which doesn't belong to a link. It uses the same socket as the bulk
 /// connection.
 pub(crate) const REGISTRATION_CONNECTION: u8 = 6;
-/// Connection between a worker of the node that opens it and a worker of the peer.
+/// Number that identifies a connection between a worker of the node that opens it and a worker of the peer. It is also
+/// written into the QUIC connection ID, where this value routes packets to the workers' sockets.
 pub(crate) const WORKER_CONNECTION: u8 = WORKER_SOCKETS;
 /// Largest connection number, because QUIC connection IDs have three bits for the number.
 pub(crate) const MAX_CONNECTION_NUMBER: u8 = 0b111;
@@ -85,7 +86,8 @@ pub(crate) fn max_buffered_bytes(number: u8) -> usize {
     }
 }
 
-/// Returns the time limit for the handshake or the hello of the connection with this number.
+/// Returns the time limit for the handshake or the hello of a connection. `number` identifies the connection's purpose.
+/// Those that complete a link get more time, because its control connection already shows that the peer is running.
 pub(crate) fn handshake_timeout(number: u8) -> Duration {
     if number != CONTROL_CONNECTION && usize::from(number) < CONNECTION_COUNT {
         COMPLETION_TIMEOUT

@@ -14,8 +14,8 @@ use socket2::{Domain, Protocol, Socket, Type};
 /// connection selects the peer's socket.
 pub(crate) const SOCKET_COUNT: u8 = 4;
 
-/// Value of the last three bits of a connection ID's first byte that selects the sockets of the workers. The next two
-/// bytes, modulo the number of workers, select one of them.
+/// Marks a QUIC packet as destined for a worker thread, if the lowest three bits of the first byte of its connection ID
+/// have this value. The next two bytes of the ID, modulo the number of workers, then select the worker's socket.
 pub(crate) const WORKER_SOCKETS: u8 = 7;
 
 /// Size of the socket buffers, limited by `net.core.rmem_max` and `net.core.wmem_max`. They hold packets while a thread
@@ -128,7 +128,8 @@ mod steering {
             SockFilter::new(JUMP_IF_EQUAL, 2, 0, u32::from(WORKER_SOCKETS)),
             SockFilter::new(AND, 0, 0, u32::from(SOCKET_COUNT - 1)),
             SockFilter::new(RETURN_ACCUMULATOR, 0, 0, 0),
-            // Without workers, the result is not the number of any socket, and the kernel then selects an arbitrary
+            // The packet is for a worker: load the next two bytes of the connection ID, and turn them into the index of
+            // a worker's socket. If there are no workers, no socket has that index, and the kernel selects an arbitrary
             // one.
             SockFilter::new(LOAD_TWO_BYTES_AT_OFFSET, 0, 0, 1),
             SockFilter::new(MODULO, 0, 0, u32::from(workers.max(1))),

@@ -54,7 +54,9 @@ pub(crate) enum CertificateRefusal {
     Expired,
     /// The member that this node has asked for a certificate has an expired certificate itself.
     #[error(
-        "peer's certificate has expired by the clock of this node: check this node's clock, and make sure that cluster.join lists a voter"
+        "peer's certificate has expired by the clock of this node, so that peer cannot be trusted to issue a \
+         certificate: check this node's clock; if it is right, add the address of a voter to cluster.join on this \
+         node, because voters renew their own certificates"
     )]
     ExpiredIssuer,
     /// The node was removed from the cluster.
@@ -122,7 +124,8 @@ pub(crate) fn verify_certificate(
     }
     let is_expired = match result {
         Ok(()) => false,
-        // An expired certificate is accepted if it was valid until it expired.
+        // Expiry alone is not an error here. Verify the chain again at the last moment of its validity, and report the
+        // expiry to the caller.
         Err(webpki::Error::CertExpired { not_after, .. }) => {
             check(not_after).map_err(|_| untrusted)?;
             true

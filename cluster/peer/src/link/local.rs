@@ -18,7 +18,8 @@ pub(crate) struct LocalNode {
     pub members: Arc<Members>,
     pub endpoints: Endpoints,
     pub handler: Arc<dyn LinkHandler>,
-    /// `None` if this node doesn't use message paths.
+    /// Handlers for MQTT messages that arrive on the separate connections of workers and of large messages. `None` if
+    /// this node doesn't use such connections (message paths).
     path_handlers: Option<PathHandlers>,
     /// Software version of this node, which other nodes display.
     software: String,

@@ -6,8 +6,8 @@
 
 use quinn::PathStats;
 
-/// Number of lost probes with which the binary search between 1,200 and 6,500 bytes ends below 1,300 bytes: three probes
-/// for each of six sizes.
+/// Number of lost MTU probes from which a network counts as dropping large packets. If it drops everything above about
+/// 1,300 bytes, the binary search between 1,200 and 6,500 bytes tries six sizes and loses three probes for each.
 const MIN_LOST_PROBES: u64 = 3 * 6;
 
 /// State of path MTU discovery on one connection.

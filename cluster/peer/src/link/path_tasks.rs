@@ -29,8 +29,9 @@ use crate::transport::{MessagePath, PathHandler, ReturnPath};
 
 /// How long a worker tries to connect from its own port before it also tries from the node's listening port.
 const OWN_PORT_TIMEOUT: Duration = Duration::from_millis(500);
-/// Time limit for the attempt to connect a path before it has messages. After this time, handshake packets would be
-/// retransmitted too rarely for a peer that is starting.
+/// Time limit for the first attempt to open a worker's or the large-message connection to a peer. If it fails, the next
+/// attempt starts when there is a message to send. A longer attempt would be slow to reach a peer that is still
+/// starting, because QUIC doubles the pause between retransmissions of the handshake.
 const FIRST_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Starts the tasks of all paths on which this node sends to `peer`.
@@ -66,7 +67,9 @@ pub(crate) async fn accept(
     let hello = local.hello(link, part.hello.connection);
     part.reply(&hello).await?;
     let ended = tokio::spawn(task.exchange(added, part, handler)).await;
-    // A closed connection doesn't end the link here, because the peer may have abandoned it before it sent frames.
+    // Only fail the whole link if the connection is still open, which means that handling its frames has failed. A
+    // closed connection can be harmless: the peer may have opened it from two ports at once, or given up after a
+    // timeout. If the peer needed the connection, the peer ends the link.
     if connection.close_reason().is_none() {
         paths.fail(ended.unwrap_or_else(explain_panic));
     }
@@ -77,7 +80,8 @@ fn explain_panic(error: JoinError) -> String {
     format!("internal error: {error}")
 }
 
-/// Task of a path, for which the end of the link waits.
+/// State of a task that runs one connection for MQTT messages (a message path). When the link to the peer ends, it
+/// waits until these tasks have sent and handled their last frames.
 struct PathTask {
     peer: Arc<Peer>,
     paths: Arc<LinkPaths>,
@@ -129,7 +133,8 @@ struct OutgoingPath {
 }
 
 impl OutgoingPath {
-    /// Runs the path on its thread as soon as that thread is attached, and ends the link if the path fails.
+    /// Waits until the thread that sends on this message connection has created its QUIC endpoints, and runs the
+    /// connection there. Ends the whole link to the peer if the connection fails.
     async fn supervise(self) {
         let endpoint = tokio::select! {
             endpoint = self.local.endpoints.wait_for_path(self.path) => endpoint,
@@ -158,8 +163,8 @@ impl OutgoingPath {
             if let Ok(Ok(part)) = timeout(FIRST_ATTEMPT_TIMEOUT, self.connect(&endpoint)).await {
                 return Ok(part);
             }
-            // The peer may have no running workers, for example during failback. That is no failure as long as there
-            // are no messages for it.
+            // The first attempt has failed, perhaps because the peer has no running workers, as during failback. That
+            // does no harm while there is nothing to send, so wait until a message is queued, and only then try again.
             poll_fn(|context| self.outbox.poll_filled(context)).await;
             self.connect(&endpoint).await
         };
@@ -182,8 +187,9 @@ impl OutgoingPath {
         let (local, paths) = (&self.local, &self.task.paths);
         let (number, peer_worker) = match self.path {
             MessagePath::Large => (LARGE_MESSAGE_CONNECTION, 0),
-            // An offset from the node ID spreads the connections of nodes with few workers over all workers of the
-            // peer. The choice must be the same on every link, because the receiving worker recognises repeated frames.
+            // Choose the peer's worker. Adding this node's ID keeps nodes with few workers from all choosing the peer's
+            // first workers. The choice must not change after a reconnect: frames are then sent again, and only the
+            // worker that has received them before can discard the duplicates.
             MessagePath::Worker(worker) => {
                 let offset = u16::from(local.node().0.get() as u8);
                 (WORKER_CONNECTION, worker.wrapping_add(offset))

@@ -87,7 +87,8 @@ pub(crate) enum Phase {
     Flushing,
     /// The connections are closed. Frames that have arrived are still handled.
     Closed,
-    /// The next link may be up, so no frame of this link may be handled.
+    /// The link has ended. Frames that are still buffered must be discarded, because a new link to the same peer could
+    /// already be delivering later frames.
     Ended,
 }
 

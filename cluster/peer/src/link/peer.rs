@@ -142,8 +142,9 @@ impl Peer {
         progress.last_error = Some(reason);
     }
 
-    /// Refuses a connection from a process of the peer that a newer process has replaced. Restarted nodes have a new
-    /// process ID, so a returning ID means that two processes use the same identity.
+    /// Refuses a connection from a process that was the peer earlier, before another process connected with the same
+    /// node identity. Each start of a node picks a new random process ID. So if an earlier ID appears again, two
+    /// processes are running with the same identity.
     pub fn check_process(&self, part: &LinkConnection) -> Result<(), String> {
         if !self
             .link_state

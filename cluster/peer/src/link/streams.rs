@@ -34,8 +34,9 @@ pub(crate) async fn open(connection: &Connection) -> io::Result<LinkStream> {
 
 /// Passes streams opened by the peer to `opened`. Returns why the connection ended.
 ///
-/// quinn allocates memory for every stream that the peer may open, so the limit starts at [`INITIAL_MAX_STREAMS`] and
-/// doubles when half of it is used. A connection with a small limit never reaches this number and keeps its limit.
+/// quinn allocates memory for every stream that the peer may open, so the limit on open streams starts at
+/// [`INITIAL_MAX_STREAMS`] and doubles when half of it is used. The connection for bulk data is configured with a far
+/// lower limit, so it never gets to half of `INITIAL_MAX_STREAMS`, and its limit is never raised.
 pub(crate) async fn accept(connection: Connection, opened: impl Fn(LinkStream)) -> String {
     let open_streams = Arc::new(());
     let mut limit = INITIAL_MAX_STREAMS;

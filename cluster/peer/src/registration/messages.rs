@@ -34,10 +34,10 @@ pub(crate) enum InvalidMessage {
     #[error("the message is too long")]
     TooLong,
     /// The message ends within a frame.
-    #[error("the message is incomplete")]
+    #[error("the other node's certificate request or response is incomplete")]
     Incomplete,
     /// The message has more or fewer frames than it should.
-    #[error("the message has the wrong number of frames")]
+    #[error("the other node's certificate request or response has the wrong number of fields")]
     WrongFrameCount,
     /// The sender has no certificate and sent no secret of a join token.
     #[error("the sender has neither a certificate nor a join token")]
@@ -46,7 +46,10 @@ pub(crate) enum InvalidMessage {
     #[error("the message contains no valid public key")]
     InvalidKey,
     /// The response has no CA certificates, or too many.
-    #[error("the message contains no CA certificates, or too many")]
+    #[error(
+        "the other node's response to the certificate request contains no CA certificates, or more than this release \
+         supports"
+    )]
     InvalidTrust,
 }
 

@@ -6,14 +6,16 @@ use crate::frame::{Extent, LogBytes};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum RepairRequest {
-    /// Selects a store. This is the first request of a stream.
+    /// Requests the description of the node's copy of a store: its files, and where it ends. This is the first request
+    /// of a stream, and all later requests refer to the same copy.
     Describe { store: StoreId },
     Read {
         segment: u64,
         offset: u64,
         bytes: u64,
     },
-    /// Asks whether the described copy reaches its own end mark.
+    /// Asks whether the copy that `Describe` has selected still has all data up to its end mark, the offset that it has
+    /// recorded as written. If not, the copy has lost data.
     CheckMark {},
 }
 

@@ -70,7 +70,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RemoteCopy<S> {
         (self.position, self.end) > (other.position, other.valid)
     }
 
-    /// Returns whether nothing after the end of this copy was acknowledged.
+    /// Returns whether this copy is known to contain every acknowledged change, because it is up to date and has lost
+    /// nothing at its end.
     pub(super) fn knows_end(&self) -> bool {
         self.is_current && self.is_complete
     }

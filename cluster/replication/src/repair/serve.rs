@@ -52,7 +52,8 @@ pub async fn serve_copy(
     Ok(())
 }
 
-/// Returns the description of a copy, and whether it reaches an end mark of its own.
+/// Returns the description of a copy of a log, and whether its data reaches its end mark, the offset that it has
+/// recorded as written. An end mark that was copied from elsewhere together with the files doesn't count.
 fn describe(disk: &Arc<dyn Disk>) -> io::Result<(CopyDescription, bool)> {
     let end = LogEnd::examine(&**disk)?;
     let files = LogReplica::new(disk.clone()).files()?.into_iter();

@@ -28,7 +28,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'_, S> {
         let own = self.log.extents();
         let lengths: BTreeMap<_, _> = extents.iter().map(|it| (it.segment, it.bytes)).collect();
         let has = |segment| lengths.get(&segment).copied().unwrap_or(0);
-        // Only the end of the common history is read, so that the comparison takes the same time for all stores.
+        // Search backwards for the newest segment whose header is equal in both copies. The content of older segments
+        // is not compared, so the time needed doesn't grow with the size of the store.
         let mut newest_common = 0;
         for &(segment, _) in own.iter().rev() {
             let header = LogReplica::HEADER_BYTES;
@@ -37,7 +38,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'_, S> {
                 break;
             }
         }
-        // If only an old attachment is common, the segments after it may be the replica's last complete log.
+        // The newest common segment may be an attachment, a file with queued messages that is older than the rest of
+        // the local log. Then treat it like the other old files, and don't truncate what directly follows it in the
+        // replica, which may be the replica's last complete log.
         let is_dropped = newest_common < self.log.segment_range().0;
         let compared_from = newest_common + u64::from(is_dropped);
         let older = own.partition_point(|(segment, _)| *segment < compared_from);
@@ -78,8 +81,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'_, S> {
                 return Ok(false);
             }
         }
-        // The first differing byte is compared again. The local file may have been damaged during the comparison, and a
-        // scrub may have repaired it before `may_replace` verified it.
+        // Before truncating a segment of the replica, check that its first differing byte still differs. The difference
+        // may have come from damage in the local file, which a scrub has repaired in the meantime.
         for &(segment, bytes) in &cuts {
             let different = LogReplica::HEADER_BYTES.max(bytes + 1);
             let compared = own.iter().find(|(number, _)| *number == segment);
@@ -102,8 +105,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'_, S> {
         Ok(true)
     }
 
-    /// Returns whether a segment of the replica may be overwritten with the local file. Returns `false` if the local
-    /// file was damaged and has now been repaired, because the damage may have caused the difference.
+    /// Verifies the local file of a segment that differs from the replica's, and repairs the local file if it is
+    /// damaged. Returns whether the replica's file may be overwritten. After a repair, returns `false`, because the two
+    /// files may be equal now and must be compared again.
     async fn may_replace(&mut self, segment: u64) -> io::Result<bool> {
         match self.verify(segment).await? {
             // Even a failed repair has copied all valid data from the replica, so overwriting the replica loses
@@ -116,9 +120,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'_, S> {
         }
     }
 
-    /// Sends the missing part of a segment that lies before the end of the common history. `has` is the length of the
-    /// segment in the replica, possibly 0. This is needed for a previous owner, which lacks the segments that it has
-    /// dropped after the failover.
+    /// Sends the part of an old segment that the replica lacks, although the replica has later segments. `has` is the
+    /// length of the segment in the replica, possibly 0. This happens if the follower owned the store before a
+    /// failover, and its compaction has deleted segments that the new owner still has.
     pub(super) async fn send_missing_part(
         &mut self,
         segment: u64,
@@ -161,9 +165,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'_, S> {
         read.is_ok_and(|read| read == rest.len()) && rest.iter().all(|byte| *byte == 0)
     }
 
-    /// Returns the number of bytes at the start of a segment that are the same in the local log and
-    /// in the replica. If only the end differs, one node may have lost it in a power failure. The
-    /// common part is kept, because the replica may soon be the only one.
+    /// Returns the number of bytes at the start of a segment that are the same in the local log and in the replica. If
+    /// only the end differs, one node may have lost it in a power failure. The replica keeps the common part, because
+    /// it would be the only copy of that data if this node failed before sending it again.
     async fn common_bytes(&mut self, segment: u64, max: u64) -> io::Result<u64> {
         if max < LogReplica::HEADER_BYTES {
             return Ok(0);
@@ -199,7 +203,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'_, S> {
         match file.and_then(|file| LogReplica::checksum_of(&*file, bytes)) {
             Err(error) if is_unreadable(&error) => Ok(false),
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(false),
-            // If compaction has removed the file, the comparison starts again with the next stream.
+            // If compaction has removed the local file, fail this replication stream. Replication then reconnects, and
+            // compares the replica with the local log from the start.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 self.verify(segment).await.and(Err(error))
             }

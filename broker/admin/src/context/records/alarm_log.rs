@@ -12,7 +12,8 @@ pub struct Alarm {
     pub subject: String,
     pub title: String,
     pub text: String,
-    /// Dashboard page with details, followed by the selected item.
+    /// Location of the alarm's details in the dashboard, as path segments: the page, then the item to select on it,
+    /// such as `["clients", "sensor-1"]`.
     pub page: Vec<String>,
     pub raised_at: u64,
     /// `None` while the alarm is active.
@@ -93,7 +94,8 @@ impl AlarmLog {
         self.trim();
     }
 
-    /// Adds unknown alarms from a third node's copy of this log. They count as cleared until their node confirms them.
+    /// Adds alarms that this log lacks, from a copy that a node other than the log's owner has kept. That copy may be
+    /// outdated, so the alarms count as cleared until the owner reports them as active.
     pub fn restore(&mut self, alarms: Vec<Alarm>) {
         for mut alarm in alarms {
             if !self.alarms.iter().any(|it| it.is_same_occurrence(&alarm)) {

@@ -67,7 +67,8 @@ impl Range {
 }
 
 impl Series {
-    /// Adds a point with one sample, which was taken at `at_ms`, to all ranges.
+    /// Adds one measurement, taken at `at_ms`, to the point for that time in each chart range, from 5 minutes to 24
+    /// hours.
     pub fn add(&mut self, at_ms: u64, sample: Point) {
         for range in RANGES {
             let point = self.points_mut(range).entry(at_ms / range.step_ms);
@@ -88,8 +89,8 @@ impl Series {
         }
     }
 
-    /// Removes points that are older than their range. Points from a clock that is ahead may be at most one range in
-    /// the future.
+    /// Removes the points that no longer fit into their chart range, such as those older than an hour from the range
+    /// `1h`. Also removes points that a wrong clock has dated further into the future than the length of the range.
     pub fn expire(&mut self, now_ms: u64) {
         for range in RANGES {
             let first = range.first_step(now_ms);

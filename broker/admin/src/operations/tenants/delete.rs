@@ -119,8 +119,8 @@ async fn delete_messages(call: &Call, name: &str) -> Result<TenantDeleted, Strin
             break;
         }
         sleep(PAUSE_BETWEEN_PASSES).await;
-        // Don't count the messages that later passes find in queues and streams: the deletion itself has published
-        // them.
+        // Don't count the messages that repeated passes find in queues and streams. They are not the tenant's data, but
+        // the disconnect events and empty retained messages that the previous pass has caused.
         let found = run_deletion_pass(call, name).await?;
         total.sessions += found.sessions;
         total.retained_messages += found.retained_messages;

@@ -46,7 +46,8 @@ pub async fn on_this_node(admin: &Admin, name: &str) -> Result<TenantDeleted, St
 pub async fn in_feed(admin: &Admin, id: &FeedId, name: &str) -> Result<DeletedMessages, String> {
     let messages = match admin.feeds.feeds.delete_tenant(id, name).await {
         Ok(messages) => messages,
-        // A queue or stream without a definition ends when it is empty.
+        // No messages are left to delete: a queue or stream that is no longer declared disappears as soon as it is
+        // empty.
         Err(ManageError::NotFound) => 0,
         Err(error) => return Err(format!("{id}: {error}")),
     };
@@ -146,7 +147,8 @@ fn lift_bans(admin: &Admin, name: &str) -> u64 {
     let is_own = |target: &BanTarget| match target {
         BanTarget::Client(id) | BanTarget::Device(id, _) => tenant::of(id) == Some(name),
         BanTarget::User(user) => {
-            // Deleting a tenant doesn't remove users from password files, so their bans must stay.
+            // A user in a password file still exists after its tenant is deleted, so a ban of that user must not be
+            // lifted.
             let remains = policies
                 .iter()
                 .any(|(_, policy)| policy.has_file_user(user));
