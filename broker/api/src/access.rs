@@ -59,7 +59,8 @@ pub struct RuleRecord {
 }
 
 responses! {
-    /// State of the managed users and rules, and the effects that the next change would have.
+    /// Overview of the users and access rules that are managed through the API. Also warns of the side effects of
+    /// creating the first user or rule, and of deleting the last rule.
     pub struct Access {
         /// Number of changes so far.
         pub version: u64,
@@ -79,7 +80,8 @@ responses! {
         pub first_user_effects: Vec<String>,
         /// How creating the first managed rule would change the access to topics that the rule doesn't match.
         pub first_rule_effect: Option<String>,
-        /// What the deletion of the only rule would change.
+        /// Warning that deleting the last managed access rule would let clients use all topics; null unless exactly one
+        /// rule is left and a listener has no ACL file.
         pub last_rule_effect: Option<String>,
         /// Role of the token of this request: `read`, `operate` or `admin`.
         pub role: String,
@@ -160,7 +162,8 @@ responses! {
     } optional {
         /// Notes about rules that exist already for this name, or about an unknown tenant.
         pub warnings: Option<Vec<String>>,
-        /// Token that the API requires from now on, if the request needed none.
+        /// Admin token to send with all further API requests. Creating the first user makes the API require a token, so
+        /// the response includes one if this request was made without a token.
         pub admin_token: Option<String>,
     }
 
@@ -171,7 +174,8 @@ responses! {
         /// IDs of the managed rules that were deleted with the user.
         pub deleted_rules: Vec<u32>,
     } optional {
-        /// Notes about rules that remain or were added.
+        /// Warnings after deleting the user: ACL files that still have rules for the user's name, or a `deny` rule that
+        /// was added because the user's rules were the last ones.
         pub warnings: Option<Vec<String>>,
     }
 

@@ -71,11 +71,12 @@ responses! {
         /// Nodes that didn't reply. They fetch the ban later.
         pub missing: Vec<String>,
     } optional {
-        /// Notes about users to whom the ban doesn't apply, or about a disk that hasn't stored it.
+        /// Warnings that the banned user name may not match the intended users, or that the ban could not be saved to
+        /// disk and may be lost at a restart.
         pub warnings: Option<Vec<String>>,
     }
 
-    /// Result of lifting a ban.
+    /// Response to lifting a ban, which lists the nodes that have not been told of the change yet.
     pub struct Told {
         /// Nodes that didn't reply. They fetch the change later.
         pub missing: Vec<String>,

@@ -68,7 +68,8 @@ responses! {
         pub queue_drained_in_seconds: Option<Option<u64>>,
         /// Number of messages that were dropped in either direction, including `queue_dropped`.
         pub dropped: Option<u64>,
-        /// Time of the last delivery in milliseconds since 1970; null if there was none.
+        /// Time of the last successful delivery in milliseconds since 1970; null if there was none. The field is absent
+        /// if the node runs a release that doesn't report it.
         pub last_success_at: Option<Option<u64>>,
         /// Failed message that blocks the rest of the queue.
         pub blocking_message: Option<Option<BlockingMessage>>,

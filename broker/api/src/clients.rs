@@ -17,7 +17,8 @@ responses! {
         pub next: Option<String>,
         /// Nodes whose clients are not included.
         pub missing: Vec<String>,
-        /// Nodes in `missing` whose release cannot sort clients.
+        /// Nodes whose clients are left out because the node runs an older release that cannot sort its client list.
+        /// These nodes are also listed in `missing`.
         pub cannot_sort: Vec<String>,
     }
 
@@ -181,7 +182,8 @@ responses! {
 }
 
 impl Client {
-    /// Derives `connected` from `state`, because nodes of earlier releases don't send it.
+    /// Returns the client with the field `connected` filled in from `state`, because nodes of earlier releases don't
+    /// send `connected`.
     #[must_use]
     pub fn completed(self) -> Self {
         let connected = self.state == "connected";

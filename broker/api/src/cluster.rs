@@ -49,14 +49,15 @@ responses! {
         pub applied: Option<u64>,
         /// Round-trip times to the other nodes.
         pub round_trips: Vec<RoundTrip>,
-        /// Messages that are queued for the other nodes.
+        /// Messages that wait on this node to be forwarded, with one entry for each destination node.
         pub waiting_for: Vec<NodeQueue>,
         /// Reason why there is no link to the node.
         pub error: Option<String>,
     } optional {
         /// Number of clients that are connected to this node, and whose sessions are on other nodes.
         pub relayed: Option<u64>,
-        /// Commit from which the node was built.
+        /// Git commit from which the node's program was built; null if unknown. The field is absent if the node didn't
+        /// report it.
         pub commit: Option<Option<String>>,
         /// Node that has the replica of this node's sessions.
         pub copy: Option<Option<String>>,
@@ -162,7 +163,8 @@ responses! {
         pub sessions: Option<usize>,
         /// Number of topic filters for which the node gets messages.
         pub filters: Option<usize>,
-        /// First entry of `replicas`, the nodes that have a current replica of this node's sessions.
+        /// Name of one node that has a current replica of this node's sessions, the same as the first entry of
+        /// `replicas`; null if there is none.
         pub copy: Option<String>,
         /// Nodes that have a current replica of this node's sessions.
         pub replicas: Vec<String>,
@@ -184,8 +186,8 @@ responses! {
     pub struct OutdatedReplica {
         /// Node that has the replica.
         pub node: String,
-        /// Time up to which the replica has all changes, in seconds since 1970; null if it has all changes up to the
-        /// moment when the sessions moved away from this node or from its replica.
+        /// Time since which the replica may lack changes, in seconds since 1970. Null if the replica became outdated
+        /// because the sessions moved to another node; it then has all changes made before that move.
         pub since: Option<u64>,
     }
 

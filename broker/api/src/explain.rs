@@ -3,7 +3,7 @@
 responses! {
     /// Results of the checks on a message's way from publisher to subscriber.
     pub struct Explanation {
-        /// Whether the message passes all steps.
+        /// Whether the message would be delivered, which means that it passes every check in `steps`.
         pub arrives: bool,
         /// Index of the first step that the message doesn't pass.
         pub stops_at: Option<usize>,
@@ -12,7 +12,7 @@ responses! {
     } optional {
         /// Whether the client has no session, so that the checks used an assumed user name and listener.
         pub assumed: Option<bool>,
-        /// Unused name of a node. No release sends this field.
+        /// Obsolete field for the name of a node. It is never present in a response.
         pub node: Option<String>,
         /// Nodes that didn't reply.
         pub missing: Option<Vec<String>>,
@@ -24,12 +24,13 @@ responses! {
         pub title: String,
         /// Explanation of the result.
         pub text: String,
-        /// Whether the message passes.
+        /// Whether the message passes this check and continues on its way to the subscribers.
         pub passed: bool,
         /// Lines around the access rule that decided, if it is in a file.
         pub excerpt: Option<Excerpt>,
     } optional {
-        /// Whether the message passes, but some subscribers get it late or not at all.
+        /// Whether this check lets the message through, but has found that some subscribers would get it late or not at
+        /// all.
         pub warning: Option<bool>,
     }
 
@@ -124,8 +125,9 @@ impl Step {
         }
     }
 
-    /// Creates a step at which some subscribers get the message late or not at all. The step passes if `reaches_others`
-    /// is true, which means that other subscribers still get the message.
+    /// Creates the result of a delivery check that has found that some subscribers would get the message late or not at
+    /// all. If other subscribers still get it (`reaches_others`), the check counts as passed with a warning, and
+    /// otherwise as failed.
     pub fn obstacle(title: &str, reaches_others: bool, text: impl Into<String>) -> Self {
         Step {
             warning: Some(reaches_others),

@@ -209,7 +209,8 @@ responses! {
 
     /// Response with status 428 to a change that can delete stored messages.
     pub struct Unconfirmed {
-        /// Effect of the change.
+        /// Error message that says why the change needs confirmation, by describing how it would affect stored
+        /// messages.
         pub error: String,
         /// Settings that would get another value.
         pub changes: Vec<ChangedSetting>,

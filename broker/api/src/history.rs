@@ -5,7 +5,7 @@ responses! {
     pub struct History {
         /// Time range, such as `1h`.
         pub range: String,
-        /// Start of the first step, in milliseconds since 1970.
+        /// Start of the time interval that the first value of each series covers, in milliseconds since 1970.
         pub from_at: u64,
         /// Duration of a step.
         pub step_seconds: u64,
@@ -52,7 +52,8 @@ responses! {
         pub summary: AlarmSummary,
         /// Cause and effect of the problem, and a remedy.
         pub text: String,
-        /// Dashboard page with details, followed by the selected item.
+        /// Link to the dashboard page with details, as path segments: the name of the page, then optionally the item to
+        /// select on it, such as a client ID.
         pub page: Vec<String>,
     }
 

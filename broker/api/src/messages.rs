@@ -76,7 +76,7 @@ responses! {
     pub struct SparkplugMetric {
         /// Name of the metric.
         pub name: Option<String>,
-        /// Number that stands for the name.
+        /// Numeric alias that Sparkplug messages can send instead of the metric's name.
         pub alias: Option<u64>,
         /// Data type, such as `Int32`.
         #[serde(rename = "type")]
@@ -134,7 +134,8 @@ responses! {
     pub struct Drops {
         /// Matching entries, latest first.
         pub drops: Vec<Incident>,
-        /// Values of `reason` in all entries, including those that don't match.
+        /// All distinct values of `reason` among the recorded refusals and drops, including those that the filters of
+        /// the request exclude from `drops`.
         pub reasons: BTreeSet<String>,
         /// Number of occurrences that are not listed because the list of a node was full.
         pub omitted: u64,
@@ -164,7 +165,8 @@ responses! {
         /// Number of occurrences.
         pub count: u64,
     } optional {
-        /// Listener of the client.
+        /// Name of the listener that the client connected to; null if unknown. The field is absent if the node runs a
+        /// release that doesn't report it.
         pub listener: Option<Option<String>>,
         /// Node on which the incident has occurred.
         pub node: Option<String>,

@@ -51,7 +51,8 @@ responses! {
         /// Nodes that didn't reply.
         pub missing: Vec<String>,
     } optional {
-        /// Commit from which the node that has answered was built.
+        /// Git commit of the Dunlin build on the node that answered this request; null if unknown. The field is absent
+        /// if the node runs a release that doesn't report it.
         pub commit: Option<Option<String>>,
         /// Number of retained messages below `$SYS`.
         pub retained_system: Option<usize>,
@@ -95,7 +96,8 @@ responses! {
         pub title: String,
         /// Cause and effect of the problem, and a remedy.
         pub text: String,
-        /// Dashboard page with details, followed by the selected item.
+        /// Link to the dashboard page with details, as path segments: the name of the page, then optionally the item to
+        /// select on it, such as a client ID.
         pub page: Vec<String>,
         /// Label of the link to `page`.
         pub action: String,

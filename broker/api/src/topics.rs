@@ -20,7 +20,8 @@ responses! {
         pub topics: Vec<Topic>,
         /// Number of entries on all pages.
         pub total: usize,
-        /// Number of topics on all pages, including those below the entries.
+        /// Number of topics in the whole result, across all pages. For a level of the topic tree, this includes the
+        /// subtopics at all deeper levels.
         pub total_topics: usize,
         /// Value of `after` for the next page; null on the last page.
         pub next: Option<String>,
@@ -36,7 +37,8 @@ responses! {
     pub struct Topic {
         /// Name of the entry.
         pub topic: String,
-        /// Whether the name is a topic itself.
+        /// Whether this entry of the topic tree is a topic with messages of its own, and not only a prefix of longer
+        /// topics.
         pub is_topic: bool,
         /// Number of topics below the entry.
         pub subtopics: usize,
@@ -98,7 +100,7 @@ responses! {
         pub retained: bool,
         /// Time in milliseconds since 1970.
         pub at: u64,
-        /// Number of messages on the topic since the start of the stream.
+        /// Number of messages published to the topic since the caller opened this live feed of topic updates.
         pub count: u64,
         #[serde(flatten)]
         pub content: Payload,

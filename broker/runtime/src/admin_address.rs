@@ -27,7 +27,7 @@ pub async fn open_admin(
     match listening {
         Ok(address) => {
             let scheme = loaded.config.admin.tls.as_ref().map_or("http", |_| "https");
-            tracing::info!(url = %format_args!("{scheme}://{address}/"), "dashboard, metrics and API");
+            tracing::info!(url = %format_args!("{scheme}://{address}/"), "serving the dashboard, metrics and API");
             Ok(Some(address))
         }
         Err(error) if is_configured => Err(Error::AdminAddress(address, error)),
@@ -55,7 +55,12 @@ async fn listen_on_free_port(default: SocketAddr, startup: &Rc<Startup>) -> io::
                 // Never drop the registration file, because the admin server listens until the process ends.
                 Ok(file) => std::mem::forget(file),
                 Err(error) => {
-                    tracing::warn!(%error, %address, "cannot register the admin address for local commands; pass --admin to reach this node")
+                    tracing::warn!(
+                        %error,
+                        %address,
+                        "cannot record this node's admin address in the runtime directory, so `dunlin` commands on \
+                         this machine won't find the node; run them with --admin and this address"
+                    )
                 }
             }
         }

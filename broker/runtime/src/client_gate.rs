@@ -9,8 +9,9 @@ use dunlin_subsystems::managed_access::store::AccessBarrier;
 /// [`SessionLocator`] that refuses clients until the node has started, and then passes them to the wrapped locator.
 pub struct ClientGate {
     locator: Arc<dyn SessionLocator>,
-    /// Set when the start of the node is complete. A node that waits for its cluster already has open listeners, but
-    /// must not serve clients before its bridges have subscribed.
+    /// Makes a connecting client wait until this node has applied the latest users and access rules. Unset until the
+    /// node has finished starting, and all clients are refused until then, because the listeners may be open before the
+    /// bridges have subscribed.
     barrier: OnceLock<AccessBarrier>,
 }
 

@@ -22,16 +22,24 @@ use dunlin_subsystems::wiring::{AdminTlsError, ListenerError};
 pub enum Error {
     #[error(transparent)]
     Config(#[from] InvalidConfig),
-    /// A reload has found this configuration file empty.
+    /// A reload was refused because this configuration file is now empty. An empty file means default settings, which
+    /// could admit more clients than the running configuration does.
     #[error(
-        "{0} is empty, probably because saving it failed; the default settings could grant access to more clients; restart the broker if you want the default settings"
+        "the configuration file {0} is empty, probably because saving it failed; it was not reloaded, because an \
+         empty file means the default settings, which could admit more clients; restore the file, or restart the \
+         broker to run with the defaults"
     )]
     BlankConfig(PathBuf),
     /// The check of `--fallback-config` has found an invalid file that the configuration refers to.
     #[error(transparent)]
     ReferencedFile(#[from] SetupError),
     /// The configuration is invalid, and no earlier one can replace it.
-    #[error("{}\n--fallback-config has no accepted configuration to use instead: {cause}", .0.to_string().trim_end(), cause = .1)]
+    #[error(
+        "{}\ncannot fall back to an earlier configuration (--fallback-config), because no accepted configuration \
+         from a previous start or reload is available: {cause}",
+        .0.to_string().trim_end(),
+        cause = .1
+    )]
     NoFallback(Box<Self>, FallbackError),
     #[error(transparent)]
     Log(#[from] LogError),

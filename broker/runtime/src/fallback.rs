@@ -11,7 +11,8 @@ pub struct InitialConfig {
     pub loaded: LoadedConfig,
     /// Copy to save once the broker has started. `None` without `--fallback-config`.
     pub accepted: Option<AcceptedConfig>,
-    /// Errors of the current configuration, one per line, if `loaded` is the last accepted one instead.
+    /// Errors in the configuration files, one per line, if they were rejected and `loaded` is the saved copy of the
+    /// last valid configuration. `None` if the configuration files are in use.
     pub rejection: Option<String>,
 }
 
@@ -29,8 +30,9 @@ impl InitialConfig {
         let saved = AcceptedConfig::find(request);
         let current = loaded.and_then(|loaded| {
             let accepted = AcceptedConfig::capture(&loaded, &loaded.config.data_dir);
-            // Check the referenced files only if a different configuration is saved to fall back to. Otherwise, the
-            // start itself finds the errors, and plugins needn't be loaded twice.
+            // Check files such as certificates and plugins now, while falling back is still possible. Skip this if the
+            // saved fallback configuration is missing or identical, because it couldn't help, and the check loads every
+            // plugin an extra time.
             if saved.as_ref().is_ok_and(|saved| *saved != accepted) {
                 check_referenced_files(&loaded.config)?;
             }
@@ -82,7 +84,8 @@ pub async fn save(accepted: AcceptedConfig) {
             tracing::warn!(
                 path = %accepted.path().display(),
                 %error,
-                "cannot save the accepted configuration, so --fallback-config would use an older one or none"
+                "cannot save a copy of the running configuration; if the configuration is invalid at the next start, \
+                 --fallback-config will use an older copy, or fail if there is none"
             );
         }
     };

@@ -82,8 +82,9 @@ impl Parent {
         Ok(loaded)
     }
 
-    /// If another node still serves the sessions, follows their replica until this instance owns them. Returns the part
-    /// of the store that was read meanwhile.
+    /// If this failover instance was started as a standby, blocks until it is told to take over the sessions of another
+    /// node. Meanwhile, it keeps reading the local replica of that node's store. Returns what it has read, so that
+    /// opening the store only has to read the rest.
     ///
     /// # Errors
     /// The replica cannot be read, or the parent node has exited.
@@ -93,7 +94,8 @@ impl Parent {
         }
         let report_loaded = || {
             tracing::info!(
-                "loaded the replica of a node that is stopping or down, following it until the handover"
+                "ready to take over the sessions of a node that is stopping or down: loaded the replica of its \
+                 store, and following it until the handover of the sessions to this process"
             );
             // If the parent node has exited, the thread that reads its messages stops this process.
             let _ = (&self.socket).write_all(&[LOADED]);

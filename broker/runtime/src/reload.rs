@@ -100,7 +100,8 @@ fn finish(
     }
 }
 
-/// Copies a new configuration if the broker may need it at its next start.
+/// With `--fallback-config`, takes an in-memory snapshot of a reloaded configuration. The caller saves it, so that the
+/// next start can use it if the configuration files are invalid then.
 fn capture_for_fallback(broker: &Broker, wanted: &LoadedConfig) -> Option<AcceptedConfig> {
     let is_needed = broker.admin.config.request.allows_fallback && !wanted.is_failover;
     // The data directory of the new configuration is only used after a restart.
@@ -152,7 +153,8 @@ async fn apply(
         let mut bridges = bridges.borrow_mut();
         bridges.apply(config, listeners.plugins(), prepared)
     };
-    // Apply the access rules of the admin API before waiting for bridges, which can take seconds.
+    // Apply the tenants and the admin API's tokens and TLS settings now. They control access, so they must not wait for
+    // the bridges to subscribe, which can take seconds.
     configure_tenants(&admin.router, config);
     admin.set_configuration(&loaded);
     admin.tls.set(admin_tls);

@@ -72,7 +72,8 @@ fn end_failover_instance(error: Error) -> Result<(), Error> {
     }
     tracing::error!(
         error = error.to_string(),
-        "cannot serve the sessions of another node, exiting"
+        "this failover instance cannot serve the sessions that it took over from another node, so it exits; the node \
+         that started it keeps running, but these sessions are unavailable until they are served again"
     );
     Err(Error::FailoverEnded)
 }

@@ -51,8 +51,9 @@ pub async fn shut_down(mut broker: Broker, signals: &mut Signals) {
         };
         let mut deadline = deadline;
         if let (Some(prepared), Some(failover)) = (prepared, &broker.failover) {
-            // Moving the sessions closes a failover instance's links to other nodes, so its clients must get their
-            // DISCONNECT before the move.
+            // `set_moving(true)` keeps the sockets of clients open until their sessions have moved. A failover instance
+            // passes `false` to disconnect its clients first, because it reaches them through links to other nodes, and
+            // the move closes those links.
             admin.router.set_moving(!broker.loaded.is_failover);
             admin.router.shut_down(reason, SHUTDOWN_REASON);
             // If a connection misses this timeout, its session moves as after a crash, with all acknowledged changes.

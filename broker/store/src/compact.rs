@@ -30,10 +30,13 @@ const MIN_SEGMENTS: u64 = 2;
 
 /// Maximum number of segments that are removed together.
 const MAX_REMOVED_SEGMENTS: u64 = 32;
-/// Number of rewritten bytes after which the cleared segments are removed before further ones are rewritten.
+/// Amount of live data, in bytes, that compaction copies from old log segments to the end of the log before it pauses
+/// to delete those old segments.
 const MAX_REWRITTEN_BYTES: usize = 1024 * 1024;
-/// A follower with a full disk is assumed to have room for this fraction of the log's size. It offers half of its
-/// reserve, the reserve is an eighth of a small disk, and the disk is at least as large as the log.
+/// The log's size divided by this number estimates how many bytes a follower (a node with a replica of the log) can
+/// still store after it has reported its disk as full. Such a follower still accepts writes into half of the free space
+/// that it keeps in reserve. On a small disk, the reserve is an eighth of the disk, and the disk is at least as large
+/// as the log.
 const FOLLOWER_ROOM_DIVISOR: u64 = 16;
 
 impl DiskStore {
@@ -128,8 +131,9 @@ impl DiskStore {
         (is_large || from < journal.compaction.forced_before) && !journal.state.is_behind_log()
     }
 
-    /// Estimates how many bytes may be rewritten before the old files with that data are removed. Returns `None` if no
-    /// follower has a full disk.
+    /// Estimates how many bytes of live data compaction and the pager may copy to new files before they must delete the
+    /// old files. The limit protects followers that are nearly out of disk space, because they must store both copies.
+    /// Returns `None`, meaning no limit, if no follower reports a full disk.
     pub(crate) fn follower_room(&self) -> Option<u64> {
         let is_limited = self.log.has_full_follower();
         is_limited.then(|| self.log.bytes() / FOLLOWER_ROOM_DIVISOR)
@@ -154,12 +158,15 @@ impl DiskStore {
         repairs.any(|repair| repair == RepairState::Pending) || self.has_replaceable_damage()
     }
 
-    /// Returns whether compaction helps with a file that cannot be repaired now. Compaction removes a file whose live
-    /// data is in memory. For a file of a backlog, it drops the surrounding segments, so that the file is no longer in
-    /// the part of the log that must be intact for a start or a restore.
+    /// Returns whether a full compaction would get rid of a damaged file that cannot be repaired now. A damaged log
+    /// segment is deleted once its live data has been written again from memory. A damaged backlog file that is still
+    /// in use stays, but all log segments up to it are deleted, so a start or a restore no longer needs the file to be
+    /// intact.
     fn has_replaceable_damage(&self) -> bool {
         let (oldest, _) = self.log.segment_range();
-        // The node that the repair waits for may lack the latest changes. A crash of this process would then lose them.
+        // Don't wait for an absent node to supply intact copies of damaged log segments, because its replica may lack
+        // the latest changes. Those changes may then exist only in this process's memory, so compact now to write them
+        // again.
         if self.awaits_only_records(oldest) {
             return true;
         }
@@ -174,9 +181,9 @@ impl DiskStore {
         is_replayed || unused.any(|file| failed.contains_key(&file))
     }
 
-    /// Returns whether the pending repairs from `oldest` on wait for an absent node, and all concern segments with
-    /// records. A file of a backlog can't be repaired without the segments, which prove that the other copy has the
-    /// same history.
+    /// Returns whether damaged files with numbers from `oldest` on wait for an absent node to supply intact copies, and
+    /// all of these files are log segments, not backlog files. If a backlog file is waiting, compaction must keep the
+    /// log segments, because the repair compares them to verify that the other node's replica has the same history.
     fn awaits_only_records(&self, oldest: u64) -> bool {
         let repairs = self.log.repairs();
         let mut pending = repairs.pending();
@@ -188,8 +195,8 @@ impl DiskStore {
         !pending.iter().any(|file| attachments.contains(file))
     }
 
-    /// Requests a full compaction if that frees more space in unused files of backlogs than it writes, or removes
-    /// damage.
+    /// Requests a compaction of the whole log in two cases: the compaction gets rid of a damaged file, or the unused
+    /// backlog files, which only a compaction deletes, are larger than the live data that the compaction must rewrite.
     pub(crate) fn reclaim_files(&self) {
         let removes_damage = self.has_replaceable_damage();
         let bytes = self.unused_file_bytes();
@@ -246,7 +253,8 @@ impl DiskStore {
 
 enum Step {
     More,
-    /// The next item is a session whose pages have to be encoded without the lock.
+    /// The compaction step has reached a session with a very long backlog. The caller must encode the session's list of
+    /// backlog pages without holding the journal lock, because that takes long.
     LongSession(SessionId),
     /// All live data of the segment was appended to the log again.
     Done,

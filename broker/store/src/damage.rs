@@ -19,7 +19,8 @@ pub struct Damage {
 #[derive(Default)]
 pub(crate) struct UnreportedDamage {
     pub repaired_backlog_files: u64,
-    /// Bounded by the number of pages.
+    /// Queued messages that were lost to file damage, with one entry per damaged page. The number of pages therefore
+    /// bounds the length.
     pub losses: Vec<Loss>,
 }
 
@@ -32,7 +33,7 @@ pub(crate) struct Loss {
 
 #[derive(Default)]
 struct KnownDamage {
-    /// Bounded by the number of files in the log.
+    /// The damaged files and the state of their repair, by file number. Has at most one entry per file in the log.
     files: BTreeMap<u64, DamagedFile>,
     unreported: UnreportedDamage,
 }
@@ -42,7 +43,8 @@ struct DamagedFile {
     /// Offsets of the pages that a reader has found damaged. The file's other pages can still be read during the
     /// repair.
     damaged_pages: BTreeSet<u32>,
-    /// Offsets of the pages whose loss is counted. All readers of a stream meet the same damage.
+    /// File offsets of the damaged pages whose messages have already been counted as lost. Prevents counting them again
+    /// when another reader of the stream reaches the same page.
     lost_pages: BTreeSet<u32>,
 }
 

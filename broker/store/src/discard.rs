@@ -6,7 +6,7 @@ use dunlin_session::SessionId;
 
 use crate::DiskStore;
 
-/// End of a backlog.
+/// Selects the end of a backlog from which messages are dropped: the oldest or the newest messages.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum BacklogEnd {
     Oldest,
@@ -14,9 +14,10 @@ pub(crate) enum BacklogEnd {
 }
 
 impl DiskStore {
-    /// Drops the first page of a backlog if `excess` is at least the page's number of messages or bytes. With
-    /// `includes_tail`, a backlog without pages drops about `excess.bytes` of its tail. Returns the size of the dropped
-    /// messages.
+    /// Shortens a queue that is over its limit by `excess`. Drops the oldest page of the session's backlog, unless the
+    /// page has both more messages and more bytes than `excess`. If the backlog has no pages and `includes_tail` is
+    /// set, drops about `excess.bytes` from its tail (the messages not yet written to pages). Returns the amount
+    /// dropped.
     pub(crate) fn discard_excess(
         &self,
         session: SessionId,

@@ -44,16 +44,19 @@ pub struct DiskStore {
     // Locked to add a pin, and while segments are removed.
     pub(crate) pins: Mutex<Pins>,
     pub(crate) pager: PagerSignal,
-    /// Whether the format of new records has backlogs.
+    /// Whether the format version in which the log is written supports backlogs (queued messages that are moved out of
+    /// memory into files).
     has_backlogs: AtomicBool,
     /// Disk budget of all backlogs, in bytes.
     pub(crate) backlog_limit: AtomicU64,
     pub(crate) damaged_at_start: recovery::DamageAtStart,
     pub(crate) damage: Damage,
     pub(crate) page_cache: PageCache,
-    /// Session to which the disk budget is applied first, while that budget is used up.
+    /// While the disk budget for backlogs is used up, the session whose backlog is the first to be limited: the largest
+    /// backlog in the group that exceeds its share of the budget.
     pub(crate) largest_over_budget: Mutex<Option<Arc<Session>>>,
-    /// Downtime that is not yet added to the ages of stored data, because its grace period is still running.
+    /// Time for which the broker was not running before this start, while it doesn't count towards the expiry of stored
+    /// data yet. It only counts after a grace period, which lets an operator correct a wrong system clock.
     pub(crate) downtime: Mutex<Option<Downtime>>,
 }
 
@@ -135,8 +138,8 @@ impl DiskStore {
         self.pager.wait(timeout);
     }
 
-    /// Sets the memory use of tails from which the pager is woken, and returns whether the tails have reached that
-    /// limit.
+    /// Sets the spill limit: the pager thread is woken to write backlog messages to files when those that are only in
+    /// memory reach `limit` bytes. Returns whether they have reached the limit already.
     pub(crate) fn set_spill_limit(&self, limit: u64) -> bool {
         let journal = self.journal.lock();
         let bytes = journal.state.tail_bytes();
@@ -168,7 +171,8 @@ impl DiskStore {
         }
     }
 
-    /// Returns the time that this process or an earlier one has recorded last.
+    /// Returns the latest clock reading that was saved with [`DiskStore::record_clock`], by this process or before a
+    /// restart.
     pub fn clock(&self) -> Option<ClockReading> {
         self.journal.lock().state.clock()
     }
@@ -244,8 +248,9 @@ impl DiskStore {
         self.log.stats()
     }
 
-    /// Writes changes to the log as one record, and applies them. `large` contains the sessions of the first change if
-    /// there are very many.
+    /// Writes changes to the log as one record, and applies them to the state in memory. If the first change queues a
+    /// message for very many sessions, the caller passes the encoded list of those sessions in `large`, so that it
+    /// needn't be encoded under the lock. Otherwise `large` is `None`, and the change lists its sessions itself.
     pub(crate) fn append(
         &self,
         Journal { state, scratch, .. }: &mut Journal,

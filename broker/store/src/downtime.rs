@@ -9,7 +9,9 @@ use dunlin_time::ClockReading;
 
 use crate::DiskStore;
 
-/// Begins the grace period for a downtime that has ended at `start`. Call it before the store gets new data.
+/// Postpones the expiry that a broker downtime would cause: for the time `grace`, the `duration` of the downtime
+/// doesn't count towards the age of stored data, so that an operator can correct a wrong system clock. `start` is the
+/// time at which this process started. Call this before the store gets new data.
 pub fn postpone(store: &DiskStore, duration: Duration, start: ClockReading, grace: Duration) {
     let state = &store.journal.lock().state;
     *store.downtime.lock() = Some(Downtime {
@@ -21,12 +23,15 @@ pub fn postpone(store: &DiskStore, duration: Duration, start: ClockReading, grac
     });
 }
 
-/// Returns the downtime that is not yet added to the ages of stored data, because its grace period is still running.
+/// Returns the time for which the broker was not running before this start, if that time doesn't count towards the
+/// expiry of stored data yet. It only counts after a grace period, which lets an operator correct a wrong system clock.
 pub fn postponed(store: &DiskStore) -> Option<Downtime> {
     *store.downtime.lock()
 }
 
-/// Ends the grace period, and adds a downtime to the ages of the messages in declared queues and streams.
+/// Adds the time for which the broker was not running to the ages of the messages in declared queues and streams, so
+/// that they can expire. This ends the grace period after the start, during which an operator could correct a wrong
+/// system clock.
 pub fn finish(store: &DiskStore, downtime: Downtime) {
     let mut journal = store.journal.lock();
     for session in journal.state.with_arrivals.clone() {

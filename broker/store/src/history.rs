@@ -9,7 +9,7 @@ use crate::damage::Damage;
 use crate::page_cache::PageCache;
 use crate::page_reader::PageReader;
 
-/// Size at which an excerpt from memory ends, unless the reader asks for less.
+/// Maximum number of bytes of stream messages that one read returns from memory. A reader can ask for less.
 pub(crate) const MAX_EXCERPT_BYTES: usize = 256 << 10;
 
 /// Returns the part of a session's history that contains `offset`. A session that has ended has no messages.

@@ -17,7 +17,9 @@ pub struct StoreContents {
     /// Number and size of the log files, and whether a write was interrupted.
     pub found: RecoveryReport,
     pub state: StoreState,
-    /// Number of damaged messages that clients were receiving, for each file with some. `state` lacks them.
+    /// Number of messages lost to damage, by the number of the damaged backlog file. Only counts messages that had
+    /// already been loaded from the file into a client's queue for delivery when the broker stopped. They are missing
+    /// from `state`.
     pub damaged_in_queues: BTreeMap<u64, usize>,
 }
 

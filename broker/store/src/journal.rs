@@ -28,12 +28,13 @@ const BATCH_CHANGES: usize = 512;
 /// Number of unapplied changes from which an appending thread waits for the lock of the state, and applies them.
 const MAX_UNAPPLIED: usize = 4 * BATCH_CHANGES;
 
-/// Maximum size of a message whose publication is a routine change. The message stays in memory until its
+/// Maximum size of a published message that takes the fast path, which appends to the log at once but updates the
+/// store's state later, in batches. The size is limited because the message stays in memory until the batch with its
 /// acknowledgement is applied.
 const MAX_MESSAGE_BYTES: usize = 4096;
 
-/// Maximum number of recipients of a message whose publication is a routine change. Limits the time for applying a
-/// batch.
+/// Maximum number of recipients of a published message that takes the fast path, which appends to the log at once but
+/// updates the store's state later, in batches. Limits the time for applying a batch.
 const MAX_RECIPIENTS: usize = 8;
 
 /// Tolerated difference in milliseconds between the system clock and the elapsed time. If it is larger, the system
@@ -50,7 +51,7 @@ pub(crate) struct Journal {
     /// Sessions and messages in the log that are still needed.
     pub state: StoreState,
     pub compaction: Compaction,
-    /// Position in the log at which the time was last recorded since the store was opened.
+    /// Log position of the latest clock record that this process has written, or position 0 if it has written none.
     pub clock_at: Position,
     pub scratch: Vec<u8>,
     /// Empty buffer for [`AppendState::unapplied`].
@@ -101,7 +102,9 @@ impl SharedJournal {
         JournalGuard { intake, journal }
     }
 
-    /// Appends changes as one record. Returns `None`, and has no effect, unless they are routine changes.
+    /// Fast path for *routine changes*: the publication of a small message to a few queues, or the sending and
+    /// acknowledging of messages. Appends the changes to the log as one record, and leaves the update of the state to a
+    /// later batch. For any other changes, does nothing and returns `None`.
     pub fn append_routine(
         &self,
         log: &Log,
@@ -113,7 +116,8 @@ impl SharedJournal {
         }
         let mut intake = self.intake.lock();
         if let [Change::Published { message, .. }] = changes {
-            // The quota of a tenant must count its messages in declared queues at once.
+            // A tenant's message that may enter a declared queue must count towards the tenant's quota immediately. So
+            // reject it from this fast path, which updates the state only later.
             if intake.has_feeds && message.topic_bytes().starts_with(tenant::PREFIX.as_bytes()) {
                 return None;
             }
@@ -158,8 +162,8 @@ impl SharedJournal {
 }
 
 thread_local! {
-    /// Buffer for a record of routine changes. Each thread has its own, because a shared buffer would move between CPU
-    /// caches.
+    /// Buffer in which the fast path for published, sent and acknowledged messages encodes a log record. Each thread
+    /// has its own, because a shared buffer would move between CPU caches.
     static RECORD: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
 }
 
@@ -167,7 +171,8 @@ impl Journal {
     /// Appends a reading of the clock, unless the last reading is recent, still matches the system clock, and is the
     /// last record of the log.
     pub fn record_clock(&mut self, log: &Log, reading: ClockReading) {
-        // With an older reading, the restart of an idle broker would look like a long downtime.
+        // Even an idle broker must write the time to the log regularly. The next start measures the downtime from the
+        // last time in the log, so a stale time would make a short restart look like a long downtime.
         let is_current = |last: ClockReading| {
             reading.clock_change_since(last).unsigned_abs() <= MAX_CLOCK_DRIFT_MS
                 && reading.wall - last.wall < MAX_TRUSTED_PAUSE / 2
@@ -213,8 +218,9 @@ impl Drop for JournalGuard<'_> {
     }
 }
 
-/// Returns whether changes can be applied late and one by one. Changes that add to a backlog can't, because they must
-/// wake the pager.
+/// Returns whether changes may take the fast path, which appends them to the log now and applies them to the state
+/// later, each on its own. A message that enters a backlog may not, because it must immediately wake the thread that
+/// writes backlogs to files.
 fn are_routine(changes: &[Change<'_>]) -> bool {
     match changes {
         [

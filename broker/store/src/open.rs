@@ -55,8 +55,9 @@ impl DiskStore {
         Ok(store)
     }
 
-    /// If the log is marked as outdated, gives up what the store knows about the packet IDs of QoS 2 messages, and
-    /// skips the offsets that streams may have used since. `now_ms` is the system time.
+    /// Makes a store safe to use if its log is a replica that may lack the latest committed records, which
+    /// `dunlin_log::trim_replica` notes with an [`OutdatedMark`]. Forgets the packet IDs of QoS 2 messages, and skips
+    /// the stream offsets that the missing records may have assigned. `now_ms` is the system time.
     ///
     /// Since the copy was made, clients may have released the IDs of their QoS 2 messages and used them for new ones. A
     /// duplicate is better than a loss, so such IDs are freed.
@@ -88,8 +89,9 @@ impl DiskStore {
         OutdatedMark(disk).remove().map_err(failed)
     }
 
-    /// Records the state of queues and streams that older formats leave out. This includes empty lists of gaps: a
-    /// replica is opened before the cluster version is known, so only its records can tell that gaps are allowed.
+    /// Writes the state of declared queues and streams that older log formats cannot hold, after an upgrade of the
+    /// format. Also writes an empty list of gaps (ranges of skipped offsets) for each stream. A replica is opened
+    /// before the cluster version is known, so it can only learn from such a record that the format supports gaps.
     pub(crate) fn upgrade_feeds(&self, journal: &mut Journal) {
         let names = journal.state.stream_names.keys().copied();
         let mut changes = Vec::from_iter(names.map(Change::StreamNamed));
@@ -111,7 +113,8 @@ impl DiskStore {
     }
 }
 
-/// Returns the change that gives unused offsets to the new messages of a session, or `None` if it has no offsets.
+/// Returns the change that makes a stream skip the message offsets that lost log records may have assigned, so that new
+/// messages never reuse one. Returns `None` if the session isn't a stream with offsets.
 fn skip_lost_offsets(
     progress: &Progress,
     format: FormatVersion,
@@ -123,7 +126,8 @@ fn skip_lost_offsets(
     if format.has_gaps() {
         return Some(ProgressChange::GapsSet(gaps));
     }
-    // Older nodes can't read gaps, so the stored messages get new offsets too. Readers get them again, but skip none.
+    // Older nodes require consecutive offsets, so renumber the stored messages too, starting after the skipped range.
+    // The saved positions of readers then lie before all stored messages, so readers get duplicates but miss nothing.
     Some(ProgressChange::Numbered {
         epoch: now_ms.max(stored.epoch + 1),
         first: gaps.offset_of(stored.end),

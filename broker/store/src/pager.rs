@@ -46,10 +46,12 @@ use crate::retention::Trimmer;
 /// Sizes that determine the memory use and the files of backlogs, in bytes.
 #[derive(Clone, Copy, Debug)]
 pub struct PagerOptions {
-    /// Memory for stored messages. If they need more, queues start a backlog much earlier. In addition, tails may use
-    /// this amount, and the page cache half of it, or an eighth under memory pressure.
+    /// Memory for the queued messages of all sessions. Once the messages need more, each queue keeps at most
+    /// `page_bytes` in memory instead of `queue_bytes`, and puts the rest into its backlog. Backlog messages that wait
+    /// to be written to files may use this amount in addition, and the page cache half of it (an eighth under memory
+    /// pressure).
     pub memory_bytes: u64,
-    /// Part of one queue that stays in memory.
+    /// Maximum number of bytes of messages that one queue keeps in memory. Further messages go to its backlog on disk.
     pub queue_bytes: usize,
     /// Size of the messages of one backlog that are written to one file.
     pub file_bytes: usize,
@@ -71,8 +73,9 @@ impl PagerOptions {
         }
     }
 
-    /// Returns the options for a disk budget. A small budget reduces the other sizes, because the messages in memory
-    /// also need disk space.
+    /// Returns these options with the disk budget set to `disk_bytes`. A small budget also reduces the memory limits
+    /// and the sizes of files and pages, because messages that are held in memory take up disk space in the log as
+    /// well.
     #[must_use]
     pub fn with_disk(self, disk_bytes: u64) -> Self {
         let share = |divisor: u64, size: usize| {
@@ -91,9 +94,10 @@ impl PagerOptions {
 /// Time at which [`Pager::step`] must be called again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum NextStep {
-    /// After [`DiskStore::wait_for_pager_work`], or about every 100 ms.
+    /// Run the next step when [`DiskStore::wait_for_pager_work`] returns, or after about 100 ms at the latest.
     WhenWoken,
-    /// In about a millisecond, because a client waits for messages that aren't in the log yet.
+    /// Run the next step in about a millisecond, because a client waits for messages that aren't written to the log
+    /// yet.
     Soon,
     Now,
 }
@@ -112,7 +116,8 @@ pub struct Pager {
     reader: PageReader,
     /// Number of reads in the current step that wait for a repair.
     waiting_reads: usize,
-    /// Session whose tail was written last.
+    /// Last session whose in-memory backlog messages were written to a file. The next file starts with the following
+    /// session, so that all sessions get their turn.
     last_spilled: SessionId,
     sweep: Sweep,
     /// Failure of a read in the current step.
@@ -263,7 +268,8 @@ impl Pager {
     }
 }
 
-/// Returns whether the messages of a session are numbered, so that they may only leave from the front.
+/// Returns whether the session is a stream whose messages have offsets. Its messages may only be removed oldest first,
+/// because a removal from the middle would shift the offsets of the later ones.
 fn has_offsets(state: &StoreState, session: SessionId) -> bool {
     let progress = state
         .sessions

@@ -5,19 +5,22 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
-/// Multiple of the spill limit from which the store counts as busy.
+/// Publishers are slowed down once the backlog messages in memory reach this multiple of the spill limit, the size at
+/// which the pager starts to write them to files.
 const BUSY_FACTOR: u64 = 2;
 
 pub(crate) struct PagerSignal {
     // No other lock is taken while it is held.
     has_work: Mutex<bool>,
     wake: Condvar,
-    /// Memory use of tails from which they are written to files.
+    /// Threshold in bytes: once the backlog messages that are only in memory reach this size, the pager writes them to
+    /// files.
     spill_limit: AtomicU64,
-    /// Whether tails need far more memory than they should. Changed only while the journal is locked.
+    /// Whether the pager can't write backlog messages to files as fast as they arrive, so that those in memory have
+    /// reached a multiple of `spill_limit`. Changed only while the journal is locked.
     is_behind: AtomicBool,
-    /// Memory use of tails after the last record while the pager was behind. From `max_tail_bytes` on, messages whose
-    /// publishers can't wait aren't stored.
+    /// Bytes of backlog messages that wait in memory to be written to files. Only updated while `is_behind` is set.
+    /// Once this reaches `max_tail_bytes`, the store rejects messages from publishers that cannot be slowed down.
     tail_bytes: AtomicU64,
     max_tail_bytes: AtomicU64,
 }
@@ -39,7 +42,8 @@ impl PagerSignal {
         self.wake.notify_one();
     }
 
-    /// Notes the memory use of tails after a record.
+    /// Reports how many bytes of backlog messages wait in memory to be written to files, and wakes the pager if they
+    /// have reached the spill limit. Called after each record that may have added such messages.
     #[inline]
     pub fn note_tails(&self, bytes: u64) {
         let limit = self.spill_limit.load(Ordering::Relaxed);
@@ -56,14 +60,16 @@ impl PagerSignal {
         self.is_behind.load(Ordering::Relaxed)
     }
 
-    /// Returns whether the tails of backlogs keep growing despite the backpressure on publishers.
+    /// Returns whether the pager is so slow that the backlog messages waiting in memory to be written to files have
+    /// reached `max_tail_bytes`, although publishers are being slowed down.
     pub fn is_far_behind(&self) -> bool {
         let max_bytes = self.max_tail_bytes.load(Ordering::Relaxed);
         self.is_behind() && self.tail_bytes.load(Ordering::Relaxed) >= max_bytes
     }
 
     pub fn set_max_tail_bytes(&self, bytes: u64) {
-        // A small disk budget makes the pager's sizes tiny even if there is enough memory, so the limit has a minimum.
+        // Allow at least 16 MiB. The caller derives `bytes` from `PagerOptions`, whose memory limits are tiny if the
+        // disk budget is small, even on a machine with plenty of memory.
         self.max_tail_bytes
             .store(bytes.max(16 << 20), Ordering::Relaxed);
     }
@@ -77,8 +83,9 @@ impl PagerSignal {
         *has_work = false;
     }
 
-    /// Sets the memory use of tails that wakes the pager. Returns whether the pager was behind and has now caught up,
-    /// given that the tails need `tail_bytes`.
+    /// Sets the spill limit: the pager is woken when the backlog messages waiting in memory reach `limit` bytes. Also
+    /// compares their current size, `tail_bytes`, with the new limit, and returns `true` if this ends the backpressure
+    /// on publishers.
     pub fn set_spill_limit(&self, limit: u64, tail_bytes: u64) -> bool {
         self.spill_limit.store(limit, Ordering::Relaxed);
         if tail_bytes / BUSY_FACTOR >= limit {

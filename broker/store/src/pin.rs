@@ -13,7 +13,8 @@ impl SegmentPin {
     }
 }
 
-/// The oldest segment that each pin of a store needs.
+/// The [`SegmentPin`]s of a store, with which readers such as backups keep log segments from being deleted. Each entry
+/// is the number of the oldest segment that one reader still needs.
 #[derive(Default)]
 pub(crate) struct Pins(Vec<Weak<AtomicU64>>);
 
@@ -26,7 +27,8 @@ impl Pins {
         SegmentPin(pin)
     }
 
-    /// Returns whether a pin needs this segment.
+    /// Returns whether a reader, such as a backup, holds a [`SegmentPin`] that keeps this log segment from being
+    /// deleted.
     pub fn contain(&self, segment: u64) -> bool {
         let mut pins = self.0.iter().filter_map(Weak::upgrade);
         pins.any(|oldest| oldest.load(Ordering::Relaxed) <= segment)

@@ -32,8 +32,9 @@ impl Preload {
         })
     }
 
-    /// Returns whether the store can be opened from the preloaded part. Its files may have been damaged since they were
-    /// read.
+    /// Returns whether the store can be opened by continuing from the log records that were read in advance. Because
+    /// the files may have been damaged since then, this reads the segment headers and the newest segment again, but no
+    /// other data.
     pub fn can_open(&self, disk: &dyn Disk) -> bool {
         self.cursor.can_open(disk)
     }

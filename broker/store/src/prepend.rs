@@ -16,7 +16,8 @@ pub(crate) fn write_pages(log: &Log, deliveries: Vec<Delivery>) -> Vec<Page> {
     let entry = |(offset, delivery): (u32, Delivery)| PageEntry {
         entry: QueueEntry::from_delivery(&delivery),
         message: delivery.message,
-        // The messages are not stored yet, and only need different sources.
+        // The page writer stores messages with the same `source` only once. These messages aren't in any file yet, so
+        // give each a distinct dummy source.
         source: MessageSource::File { file: 0, offset },
     };
     let entries = Vec::from_iter((0..).zip(deliveries).map(entry));

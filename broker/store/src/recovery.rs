@@ -10,8 +10,9 @@ use crate::page_reader::PageReader;
 /// Number of damaged messages in each file, among those that clients were receiving when the store was closed.
 pub(crate) type DamageAtStart = BTreeMap<u64, usize>;
 
-/// Reads the pages that clients were receiving, and checks that the store has all messages that it refers to. `newest`
-/// is the last segment of the log.
+/// Completes the recovery after the log was replayed. Reads the messages of the backlog pages that had been loaded into
+/// queues for delivery when the broker stopped, and checks that every message that a queue refers to exists. `newest`
+/// is the number of the last log segment.
 pub(crate) fn finish(
     state: &mut StoreState,
     disk: &dyn Disk,

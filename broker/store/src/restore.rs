@@ -69,7 +69,8 @@ impl DiskStore {
             if let Some(backlog) = &record.backlog
                 && let Some(session) = router.session(&record.client_id)
             {
-                // The sum of the sizes may not fit into an `Amount` on a 32-bit system.
+                // Restore the backlog's size in several portions, because the total number of bytes may overflow a
+                // `usize` on a 32-bit system.
                 for amount in state.backlog_amounts(backlog) {
                     restored.queued += amount.messages;
                     session.restore_deferred(amount);

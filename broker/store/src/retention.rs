@@ -25,13 +25,14 @@ pub(crate) struct Trimmer {
     next_read_at: Monotonic,
 }
 
-/// Oldest messages of a backlog, as far as they may be outdated.
+/// Result of checking whether the oldest messages in a stream's backlog have exceeded the stream's retention limits.
 enum OldestMessages {
     Current,
     /// The first page must be dropped. If there are no pages, this many bytes of the tail must be dropped.
     Outdated(usize),
-    /// The first page begins with an outdated message. It must be read to see whether all its messages are outdated,
-    /// because messages from other nodes can arrive late.
+    /// The oldest message of the first page is older than the stream's maximum age. The page may only be dropped if all
+    /// its messages are, which only reading it can show: messages from other nodes can arrive late, so pages aren't
+    /// strictly ordered by time.
     Page {
         page: Page,
         is_probable: bool,

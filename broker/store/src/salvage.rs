@@ -38,7 +38,8 @@ pub struct Salvage<'a> {
 }
 
 impl<'a> Salvage<'a> {
-    /// Reads all files of a store. `now_ms` is the system time, and `progress` gets the percentage that is done.
+    /// Plans the repair of a damaged store: reads all its files and works out what can be saved, without writing
+    /// anything. `now_ms` is the system time, and `progress` gets the percentage that is done.
     ///
     /// # Errors
     /// The directory cannot be read, or a newer version has written to the store.

@@ -81,11 +81,13 @@ pub enum Bug {
     WillRemovalLost,
     /// CONNACK doesn't wait for the backup of a will, so the will is lost if the client's node is cut off.
     WillBackupNotAwaited,
-    /// A node that adopts a will doesn't report its client ID, so the client can connect before the will is published.
+    /// A node that takes over the will of a client from a failed node doesn't tell the other nodes that it holds this
+    /// client ID. The client can therefore reconnect before its old will is published.
     WillNotAwaited,
     /// A client moves to another node although its messages are still queued on the previous one.
     QueuedMessagesIgnored,
-    /// When a node claims a client ID, the existing connection is closed even if the new client has given up its attempt.
+    /// When a client ID connects to a second node, the first node closes its connection with this ID without checking
+    /// that the new connection attempt is still waiting. An abandoned attempt can thus disconnect a live client.
     ClaimNotConfirmed,
     /// A normal DISCONNECT reaches the node as one that asks for the will to be published.
     DisconnectKeepsWill,
@@ -122,7 +124,8 @@ pub enum Bug {
     ShorterLogTrusted,
     /// A follower takes over without checking its replica, so the failover instance cannot load it.
     DamagedReplicaTakesOver,
-    /// No process reads its files in the background, so a damaged replica stays current.
+    /// No process verifies its files in the background, so damage in a replica goes unnoticed and the cluster still
+    /// counts the replica as usable.
     NoScrub,
     /// The queue and the stream measure `max_age` with the system clock, so a step of that clock deletes their messages.
     SystemClockTrusted,

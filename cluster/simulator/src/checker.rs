@@ -163,7 +163,7 @@ impl Checker {
         }
     }
 
-    /// Records a published message and returns its number.
+    /// Records a message that a client is about to publish, and returns the number that identifies it.
     pub fn publishing(
         &mut self,
         publisher: SessionIndex,

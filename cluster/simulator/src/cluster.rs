@@ -41,7 +41,8 @@ pub struct Cluster {
     pub incidents: Incidents,
     /// The last planned stop, if it began in a healthy cluster and no other fault has followed.
     pub planned_stop: Option<PlannedStop>,
-    /// Node that has crashed in a healthy cluster, until it starts again or another fault follows.
+    /// The node whose crash is currently the only fault in an otherwise healthy cluster. Reset to `None` when that node
+    /// restarts or another fault is injected.
     pub crashed_alone: Option<NodeIndex>,
     pub copies: Copies,
     /// Cluster states by index of the Raft log. All nodes must have the same state at the same index.

@@ -103,7 +103,8 @@ pub struct Environment {
     pub steps: RefCell<Vec<StoreMoveStep>>,
     /// Whether sessions follow their clients. Turned off before the final checks, because a move pauses deliveries.
     pub moves_sessions: Cell<bool>,
-    /// Number of times that a stream has taken batches back from a reader on another node.
+    /// Number of times that a stream's node has asked a reader on another node to give up batches of unsent messages,
+    /// to free memory for other readers. Only used for statistics.
     pub recalls: Cell<u64>,
 }
 

@@ -30,8 +30,9 @@ pub struct Features {
     pub defers_syncs: bool,
     /// Memory for queues and for the readers of streams, in runs where it is so small that a few messages use it up.
     pub small_feed_bytes: Option<usize>,
-    /// Whether the disk budget is small, and tenants have quotas. A full budget may drop the messages of any client outside
-    /// the tenants, so these runs have their own clients.
+    /// Whether the disk budget is small, and tenants have quotas. Such runs use special clients instead of the regular
+    /// ones, whose delivery checks would fail, because a full budget may drop the messages of any client without a
+    /// tenant.
     pub has_quotas: bool,
 }
 
@@ -60,7 +61,8 @@ impl Features {
         features.with_budgets(&mut Rng::new(seed.rotate_left(32)))
     }
 
-    /// Returns whether stores get large enough to need large segments and a fast start.
+    /// Returns whether the run writes enough messages to exhaust the disk budget or the memory of declared queues and
+    /// streams. Its stores get large, so the run uses larger log segments and a shorter simulated load time.
     pub fn fills_budgets(self) -> bool {
         self.has_quotas || self.small_feed_bytes.is_some()
     }

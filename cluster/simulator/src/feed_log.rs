@@ -32,9 +32,10 @@ pub struct QueueReport {
 pub struct FeedLog {
     /// All published jobs, by their number.
     jobs: Vec<Job>,
-    /// Number of deliveries and acknowledgements of workers so far, which serves as their time.
+    /// Logical clock that orders the events of the queue's consumers: the number of deliveries and acknowledgements so
+    /// far.
     event_count: u64,
-    /// Job at each offset that a reader has got.
+    /// Map from each stream offset that a reader has received to the number of the job (test message) at that offset.
     offsets: BTreeMap<u64, u64>,
     /// Progress of each reader, by client ID.
     readers: BTreeMap<&'static str, ReaderLog>,
@@ -49,18 +50,21 @@ struct Job {
     /// Whether all workers reject the job.
     is_poison: bool,
     is_acknowledged: bool,
-    /// Whether the cluster may have taken the job twice.
+    /// Whether the cluster may have stored this job (test message) twice, for example because it was published with QoS
+    /// 1 and sent again.
     may_be_repeated: bool,
     /// Whether the promotion of an outdated replica may have lost the job, or the record of its delivery.
     is_rolled_back: bool,
     /// Whether the publisher's node had a full disk while the job was not acknowledged.
     may_be_refused: bool,
-    /// Jobs with numbers below this value may overtake this job. The broker may have refused this job, and the refusal may
-    /// have been lost with the connection, so that the job is sent again.
+    /// Jobs that were published after this one, but have a number below this value, may be delivered before it. The
+    /// broker may have refused this job just as the connection broke, so that the publisher sent it again after those
+    /// jobs.
     overtaken_below: u64,
     /// When the job was last acknowledged or delivered.
     active_at: SimTime,
-    /// Numbers of the events in which a worker first received the job, and first finished it.
+    /// Value of the logical clock `FeedLog::event_count` when a consumer first received the job. `finished_in` is the
+    /// value when a consumer first finished the job.
     delivered_in: Option<u64>,
     finished_in: Option<u64>,
     /// Offset at which a reader has first got the job.
@@ -106,7 +110,8 @@ impl FeedLog {
         }
     }
 
-    /// Records that the connection of a client has ended, so that it sends its unanswered jobs again.
+    /// Records that a publisher has lost its connection. After it reconnects, the publisher resends its unacknowledged
+    /// jobs (test messages), which may change their order.
     pub fn interrupted(&mut self, client_id: &str) {
         let published = self.jobs.len() as u64;
         for job in &mut self.jobs {
@@ -116,8 +121,9 @@ impl FeedLog {
         }
     }
 
-    /// Exempts recent jobs from the checks if a store that continues from an outdated replica has the session of their
-    /// publisher, the queue or the stream.
+    /// Exempts recent jobs (test messages) from the checks after a session store has fallen back to an outdated
+    /// replica. A job is affected if that store holds the declared queue, the stream, or the session of the job's
+    /// publisher.
     pub fn roll_back(&mut self, rollback: &Rollback) {
         let has_feed = rollback
             .clients

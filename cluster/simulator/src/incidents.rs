@@ -23,7 +23,8 @@ pub enum IncidentKind {
     Outage,
     /// The node sends its clients to other nodes for a planned stop. An outage follows.
     Stopping,
-    /// The disk of the node is full, so the node refuses messages. There is also a fault during this time.
+    /// The disk of the node is full, so the node refuses messages. An incident of the kind `Fault` is recorded for the
+    /// same period, so checks that only look for faults cover full disks too.
     FullDisk,
     /// The disk of the node is stuck or slow, so its commits wait. There is also a fault during this time.
     SlowDisk,
@@ -77,8 +78,8 @@ impl Incidents {
         incidents.filter(|it| it.kind == IncidentKind::Outage)
     }
 
-    /// Returns the outages and planned stops that overlap the time from `from` to `to`. During both, clients move to other
-    /// nodes although their messages are still queued.
+    /// Returns the outages and planned stops that overlap the time from `from` to `to`. Both can reorder a client's
+    /// messages, because the client moves to another node while its earlier messages are still queued on the old node.
     pub fn outages_and_planned_stops(
         &self,
         from: SimTime,
@@ -88,8 +89,8 @@ impl Incidents {
         incidents.filter(|it| matches!(it.kind, IncidentKind::Outage | IncidentKind::Stopping))
     }
 
-    /// Returns the end of the first [`GRACE_TIME`] without incidents from `from` on. All nodes must know by then what
-    /// happened at `from`.
+    /// Returns the time by which all nodes must know what happened at `from`: the first moment after `from` at which
+    /// the cluster has been free of incidents for [`GRACE_TIME`].
     pub fn settled_after(&self, from: SimTime) -> SimTime {
         // Incidents are ordered by their start, so one pass is enough.
         self.0.iter().fold(from + GRACE_TIME, |settled, incident| {
@@ -101,8 +102,8 @@ impl Incidents {
         })
     }
 
-    /// Returns the time from which messages may still have waited for an incident to end at `until`. This is the inverse
-    /// of [`Incidents::settled_after`].
+    /// Returns the earliest time at which a message could have been sent and still be undelivered at `until`, because
+    /// incidents less than [`GRACE_TIME`] apart kept delaying it. This is the inverse of [`Incidents::settled_after`].
     pub fn unsettled_since(&self, until: SimTime) -> SimTime {
         let mut since = until.saturating_sub(GRACE_TIME);
         loop {

@@ -123,8 +123,9 @@ impl Network {
         }
     }
 
-    /// Returns the sender and the receiver of a batch of messages, if an earlier batch of its lane was confirmed since
-    /// the last call while this batch was in flight.
+    /// Returns the sender and receiver of a link on which one batch of messages was confirmed while a later batch of
+    /// the same ordered sequence (lane) was still in flight. Returns `None` if that hasn't happened since the last
+    /// call.
     pub fn take_partly_confirmed(&self) -> Option<(NodeId, NodeId)> {
         self.state.lock().partly_confirmed.take()
     }

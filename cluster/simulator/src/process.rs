@@ -204,7 +204,8 @@ impl Process {
         self.router.may_serve(self.now().monotonic)
     }
 
-    /// Returns whether a client could get retained messages from the node. A shutdown closes all connections, also new ones.
+    /// Returns whether a client could get retained messages from the node: the node may serve clients, and is not
+    /// shutting down, which would close even a new connection at once.
     pub fn serves_retained(&self) -> bool {
         self.may_serve() && !self.router.is_shutting_down()
     }
@@ -238,8 +239,8 @@ impl Process {
         self.broker.store.as_ref()
     }
 
-    /// Returns whether the process's store has followers, and all of them are down or have no link to this node. Returns
-    /// `None` if the process has never served the store.
+    /// Returns whether this process's store has lost all its followers: it has at least one, and each is down or has no
+    /// link to this node. Returns `None` if the process has never served the store.
     pub fn has_lost_follower(&self) -> Option<bool> {
         let state = self.state().filter(|_| self.broker.has_started.get())?;
         let followers = &state.store(self.node.store_id()?)?.followers;
@@ -286,7 +287,8 @@ impl Process {
         self.broker.is_stopping.get()
     }
 
-    /// Returns whether the process only copies the store of its node back.
+    /// Returns whether this is the helper process that serves no clients, and only repairs its node's session store or
+    /// fetches it from the failover instance on another machine.
     pub fn is_copier(&self) -> bool {
         matches!(self.broker.role, Role::Copier(_))
     }

@@ -76,7 +76,8 @@ const SETTLE_TIME: Duration = Duration::from_secs(5);
 impl Plan {
     /// Seed from which runs also have a declared queue and a stream, with their clients.
     pub const FIRST_SEED_WITH_FEEDS: u64 = FIRST_SEED_WITH_FEEDS;
-    /// Seed from which each run has its own mix of features and faults, including damaged files, slow disks and wrong clocks.
+    /// First seed of the runs that choose a random mix of features and faults, including damaged files, slow disks and
+    /// wrong clocks. All higher seeds do so too.
     pub const FIRST_MIXED_SEED: u64 = FIRST_MIXED_SEED;
     /// Seed from which runs can also have little memory for queues and streams, or a small disk budget and quotas.
     pub const FIRST_SEED_WITH_BUDGETS: u64 = FIRST_SEED_WITH_BUDGETS;
@@ -127,7 +128,7 @@ struct Run {
     watchers: Watchers,
     feed_clients: Vec<FeedClient>,
     workloads: Workloads,
-    /// Whether the run injects faults, also after they are repaired.
+    /// Whether this is a run with fault injection. Stays `true` in the final phase, when all faults have been repaired.
     has_faults: bool,
     faults: Faults,
     stores: Stores,

@@ -13,9 +13,11 @@ pub type ClientIds = BTreeSet<Arc<str>>;
 /// Kind of data that a store loses when it continues from an outdated replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Loss {
-    /// The packet IDs of the QoS 2 messages that the store was receiving from clients and from other nodes.
+    /// The store only forgets the packet IDs of the QoS 2 messages that it was receiving from clients and other nodes,
+    /// so those messages may be delivered twice.
     PacketIds,
-    /// All recent changes.
+    /// The store loses all changes that the outdated replica had not received, including messages, subscriptions and
+    /// sessions.
     Changes,
 }
 
@@ -23,7 +25,8 @@ pub enum Loss {
 #[derive(Debug)]
 pub struct Rollback {
     pub loss: Loss,
-    /// Time from which messages, subscriptions and sessions are affected.
+    /// Start of the period whose messages, subscriptions and sessions may be lost or duplicated by the fallback to the
+    /// outdated replica.
     pub since: SimTime,
     /// Clients that the store has served from `since` on.
     pub clients: ClientIds,

@@ -53,7 +53,8 @@ pub enum ViolationKind {
     WillAfterReconnect,
     /// A will replaced the retained "online" message of a later connection.
     WillRetainedAfterReconnect,
-    /// The will of a connection attempt without CONNACK followed the "online" message of a later connection.
+    /// A device gave up a connection attempt before CONNACK, connected again and published its "online" status. The
+    /// will of the abandoned attempt arrived after that status.
     AbandonedAttemptWill,
     /// The newest connection of a client was taken over, after an earlier attempt had ended without CONNACK.
     AbandonedAttemptTakeover,
@@ -71,7 +72,8 @@ pub enum ViolationKind {
     NeedlessCopy,
     /// A current copy of a log is still damaged long after the last fault, or differs from another one.
     NotRepaired,
-    /// A client event is missing, or the events of a client ID don't alternate.
+    /// A `$SYS` event about a client's connect or disconnect is missing, or the events of one client ID don't alternate
+    /// between connected and disconnected.
     PresenceWrong,
     /// A message or an event has crossed the boundary of a tenant.
     TenantsMixed,
@@ -83,7 +85,8 @@ pub enum ViolationKind {
     JobLost,
     /// A worker got a message before the previous one with its key was finished.
     JobReordered,
-    /// A message that all workers reject is not exactly one dead letter, or another one is a dead letter without any fault.
+    /// The dead letters of the queue are wrong: a message that all consumers reject didn't become exactly one dead
+    /// letter, or a normal message became a dead letter in a run without faults.
     DeadLettersWrong,
     /// The reader of the stream has missed a message.
     StreamGap,

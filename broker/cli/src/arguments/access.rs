@@ -111,7 +111,8 @@ pub struct PasswordOptions {
 /// Options for random passwords.
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 pub struct GenerateOptions {
-    /// Generate missing passwords and print them once; random passwords use a fast hash
+    /// Generate a random password for each user without one, and print it once; generated passwords are too strong to
+    /// guess, so they are stored with a fast hash, which speeds up logins
     #[arg(long)]
     pub generate: bool,
     /// Write generated passwords to this new file, which only you can read, instead of printing them

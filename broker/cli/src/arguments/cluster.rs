@@ -43,7 +43,7 @@ pub enum ClusterCommand {
         /// Remove nodes even if their persistent sessions and queued messages get lost
         #[arg(long)]
         with_sessions: bool,
-        /// Ignore nodes that are not members of the cluster
+        /// Skip the named nodes that are not members of the cluster, instead of failing the removal
         #[arg(long)]
         if_member: bool,
         /// Cancel the removal of nodes whose data is still being copied

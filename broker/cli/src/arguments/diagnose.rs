@@ -44,7 +44,8 @@ impl ExplainQuestion {
     pub fn client_and_topic(&self) -> (&str, &str) {
         match &self.topic {
             Some(topic) => (&self.client, topic),
-            // With one positional argument, clap stores the topic in `client`. The user name is then the client ID.
+            // With `--user`, the client ID may be omitted and defaults to the user name. The only positional argument
+            // is then the topic, but clap puts it into the first positional field, `client`.
             None => (self.user.as_deref().unwrap_or_default(), &self.client),
         }
     }

@@ -36,7 +36,7 @@ pub struct ServeOptions {
     /// Data directory
     #[arg(long, value_name = "DIRECTORY")]
     data_dir: Option<String>,
-    /// Join the cluster of this node, using a new data directory
+    /// Join an existing cluster through the member at this address; requires a new data directory
     #[arg(long, value_name = "HOST:PORT")]
     join: Option<String>,
     /// File with the join token of the cluster

@@ -29,7 +29,8 @@ pub struct ApiConnection {
     tls: Option<ClientConnection>,
 }
 
-/// Socket that probes the broker while it waits for data.
+/// TCP connection to the admin API. While a read waits for data, it sends `GET /livez` on a second connection to detect
+/// a frozen broker.
 struct ProbedSocket {
     stream: TcpStream,
     peer: SocketAddr,

@@ -10,7 +10,8 @@ use crate::error::{Result, bail, format_err};
 pub struct Credentials {
     given: Option<String>,
     found: FoundTokens,
-    /// Number of found tokens that the broker has rejected.
+    /// Number of admin tokens, among those found on this machine, that the broker has rejected. Also the index of the
+    /// next token to try.
     refused: Cell<usize>,
 }
 

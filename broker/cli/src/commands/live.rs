@@ -110,7 +110,8 @@ pub(super) fn follow<E: DeserializeOwned>(
         }
     }
     bail!(
-        "the broker closed the stream because it is stopping or the limit of one hour was reached; run the command again"
+        "the broker stopped sending live updates, because it is shutting down or because it ends every live view \
+         after one hour; run the command again to continue"
     )
 }
 

@@ -84,8 +84,8 @@ fn wait_for_results(client: &ApiClient, path: &str, started: &Scrubs) -> Result<
     }
 }
 
-/// Returns whether the scrub result of a node is still pending. After a restart, the first scrub of a node replaces the
-/// requested one.
+/// Returns whether the command must keep waiting for a node's scrub result: the requested scrub hasn't finished, or the
+/// node has restarted, and is running its first scrub, whose result is used instead.
 fn is_result_pending(node: &NodeScrub) -> bool {
     node.requested || (node.last.is_none() && node.running.is_some())
 }
@@ -105,7 +105,10 @@ fn report(options: &ApiOptions, scrubs: &Scrubs, remedy: &str) -> Result<()> {
             .is_some_and(|last| last.errors.is_empty())
     };
     if !scrubs.missing.is_empty() || !scrubs.nodes.iter().all(is_checked) {
-        bail!("some files were not checked: remove the cause, and run the command again");
+        bail!(
+            "some files were not checked, because a node reported an error or sent no result (see the output above); \
+             fix the error or start the node, and run the command again"
+        );
     }
     Ok(())
 }

@@ -93,7 +93,10 @@ fn read(path: &Path, checks_all: bool) -> Result<(StoreContents, EndState)> {
             .first()
             .map(|file| format!("{file} is damaged or missing"));
         if let Some(damage) = describe_lost_end(&end).or(document) {
-            bail!("{shown}: {damage}. {}", advice(path));
+            bail!(
+                "the store in {shown} failed the check: {damage}. {}",
+                advice(path)
+            );
         }
         let damaged = contents.damaged_backlogs(&directory);
         let damaged = damaged.with_context(|| format!("{shown}: cannot read a backlog"))?;

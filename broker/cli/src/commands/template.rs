@@ -41,7 +41,9 @@ fn test(text: &str, options: &TemplateTest, sample: &Sample<'_>) -> Result<()> {
     let mut scope = Scope::default();
     if let Some(filter) = &options.filter {
         if !sample.matches(filter)? {
-            bail!("the topic doesn't match {filter}; set another one with --topic");
+            bail!(
+                "the topic of the sample message doesn't match --filter {filter}; set a matching topic with --topic"
+            );
         }
         scope = scope.with_filter(filter);
     }

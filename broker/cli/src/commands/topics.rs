@@ -78,7 +78,8 @@ fn format_values(answer: TopicValues) -> String {
     if let Some(value) = &answer.retained {
         out += &format!("Retained: {}\n", value_cell(&value.content, value.bytes));
     }
-    // If the latest value was retained, uses the retained message, which is more complete than the recorded value.
+    // If the latest message was retained, show the Sparkplug metrics of the retained message instead, because the topic
+    // history may have only the start of the payload.
     let latest = answer
         .values
         .first()

@@ -41,8 +41,8 @@ pub async fn serve_clients(
     let mut ready = Box::pin(become_ready(parts, loaded, startup, starting));
     let outcome = timeout(CLUSTER_WAIT, &mut ready).await.ok();
     let mut is_ready = outcome.transpose()?.is_some();
-    // Only a node that still waits for its cluster opens its listeners before it is ready, so that clients are refused
-    // and try another node.
+    // If the cluster isn't what delays the start, finish starting before the listeners open. A node that waits for its
+    // cluster opens them early instead, so that clients get a refusal and try another node.
     if !is_ready && parts.core.cluster.not_ready_reason().is_none() {
         (&mut ready).await?;
         is_ready = true;

@@ -140,8 +140,9 @@ fn warn_unused_store(loaded: &LoadedConfig, router: &Router) {
         tracing::error!(
             data_dir = %data_dir.display(),
             unused = %unused.display(),
-            "the store is empty, but an earlier version left another store next to data_dir; if that store belongs to \
-             this broker, stop the broker and replace data_dir with it"
+            "the store in `data_dir` is empty, but an earlier version of Dunlin left a store in the directory logged \
+             as `unused`; to get its sessions and retained messages back, if they belong to this broker, stop the \
+             broker and replace the whole `data_dir` directory with that one"
         );
     }
 }

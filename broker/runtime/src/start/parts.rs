@@ -174,7 +174,8 @@ fn restore_bans(
     Ok(Some(file))
 }
 
-/// Loads the managed users, rules, queues and streams, and applies them and their changes.
+/// Loads the users, access rules, queues and streams that are managed through the API. Applies the users and rules to
+/// the listeners and bridges, now and after every later change.
 fn open_managed_access(
     loaded: &LoadedConfig,
     cluster: &Cluster,

@@ -31,14 +31,15 @@ const MIN_INTERVAL: Duration = Duration::from_millis(20);
 /// Time that each session adds to the interval between checks of the disk budget, so that these checks take a small
 /// share of the time.
 const INTERVAL_PER_SESSION: Duration = Duration::from_micros(10);
-/// Factor by which the interval between checks is longer while much of the disk budget is free. The checks then only
-/// protect the space that is promised to tenants.
+/// Factor by which the disk budget is checked less often while less than half of it is used. The only job of a check is
+/// then to stop queues from growing into the disk space that is reserved for the quotas of tenants.
 const RELAXED_FACTOR: u32 = 5;
 /// Maximum number of pages that one check of the disk budget drops.
 const MAX_DROPS: usize = 8192;
 
-/// Groups that can lose messages. If the largest owner can't drop any, each group in this order drops at most as many
-/// bytes as it has grown since the last check.
+/// Order in which the groups of backlogs lose messages if the disk budget is exceeded and the largest offending backlog
+/// cannot be shortened, because its policy is to refuse messages. Each group then drops at most as many bytes as it has
+/// grown since the last check.
 const GROUPS_IN_DROP_ORDER: [OwnerGroup; 4] = [
     OwnerGroup::OverQuota,
     OwnerGroup::Sessions,
@@ -105,7 +106,9 @@ impl Pager {
         self.close_queues(closed);
     }
 
-    /// Drops what exceeds the budget, and limits the sessions. Returns the declared queues that are full.
+    /// Enforces the disk budget once it is used up: drops the backlog messages that exceed it, and sets the backlog
+    /// size in bytes from which a client session counts as full. Returns the declared queues that must be marked as
+    /// full.
     fn handle_full_budget(
         &mut self,
         owners: &mut Owners,
@@ -145,22 +148,26 @@ impl Pager {
                 .sort_by_key(|owner| (Reverse(owner.bytes), owner.session.id));
         }
         let used = self.store.backlog_space().used;
-        // The used disk space also rises without new messages, when fewer backlogs share a file. The ceiling isn't
-        // raised for that, so the excess is dropped the next time that backlogs grow.
+        // Update `ceiling`, the disk use above which messages are dropped. Disk use can also rise without new messages,
+        // when backlogs that shared one copy of a message get separate copies. That alone doesn't raise the ceiling, so
+        // the bytes above it are dropped the next time that backlogs grow.
         if !has_handled_growth || has_excess {
             ceiling = ceiling.min(used).max(space.limit);
         } else {
             ceiling = used.max(space.limit);
         }
 
-        // If the largest owner can't drop messages, the owners that are within their shares are limited too.
+        // If the disk budget is exceeded and the largest offending backlog may not drop messages, every group of
+        // backlogs must stop growing, even groups that use less than their share of the budget.
         let is_stuck = used > space.limit && !can_drop;
         let is_limited = |other: OwnerGroup| is_stuck || group == Some(other);
         let mut max_session_bytes = None;
         if is_limited(OwnerGroup::Sessions)
             && let Some(first) = owners.of(OwnerGroup::Sessions).next()
         {
-            // A full backlog may still accept some messages, which must not raise the size at which it counts as full.
+            // The size limit for sessions is the current size of the largest backlog. A full backlog may still accept a
+            // few messages, so keep the earlier limit if it is lower. Otherwise the limit would creep up with each
+            // check.
             let earlier = before.and_then(|before| before.max_session_bytes);
             let keeps_limit = space.used > space.limit && first.when_full != WhenFull::DropOldest;
             max_session_bytes = match earlier {
@@ -186,8 +193,9 @@ impl Pager {
             .collect()
     }
 
-    /// Shortens the largest backlogs of a group, page by page, until the used disk space is at `ceiling` or `max_bytes`
-    /// are dropped. Returns whether the group has more to drop.
+    /// Drops pages from the largest backlogs in `group`, one of the categories among which the disk budget is shared,
+    /// until the used disk space is down to `ceiling` or `max_bytes` are dropped. Returns whether the group has more to
+    /// drop.
     fn shorten_group(
         &mut self,
         owners: &mut Owners,
@@ -229,12 +237,14 @@ impl Pager {
                 heap.push((owner.bytes, Reverse(at)));
             }
         }
-        // An owner of only a part of a backlog may have more to drop later, because its messages can only be dropped
-        // once they are in written pages.
+        // Report more work if the group includes some tenants' share of a declared queue or stream. Those messages can
+        // only be dropped once they are written to files, so a later check may find more to drop.
         has_dropped || owners.of(group).any(|owner| owner.part.is_some())
     }
 
-    /// Drops a page of an owner, or about `wanted` bytes. Returns the dropped bytes, or `None` if there are none now.
+    /// Drops one page of messages from a backlog, or about `wanted` bytes if the messages aren't in a page or only
+    /// those of some tenants are dropped. Returns the number of bytes dropped, or `None` if nothing can be dropped at
+    /// the moment.
     fn drop_from(&mut self, owner: &Owner, wanted: usize) -> Option<u64> {
         let session = &owner.session;
         if let Some(filter) = &owner.part {
@@ -300,8 +310,9 @@ impl Pager {
 }
 
 impl BudgetCheck {
-    /// Returns by how much the largest owner has grown since this check of the budget, if its policy is to drop new
-    /// messages. With that policy, an owner keeps the messages that it has accepted before it was marked as full.
+    /// Returns by how many bytes the largest backlog has grown since the budget check in `self`, if its policy is
+    /// `DropNew`, or else 0. That growth is tolerated, because such a backlog keeps the messages that it accepted
+    /// before it was marked as full.
     fn growth_before_closing(&self, largest: Option<&Owner>) -> u64 {
         match (largest, self.largest) {
             (Some(owner), Some((id, bytes)))
@@ -326,7 +337,9 @@ fn droppable_sizes(owners: &Owners) -> GroupSizes {
     sizes
 }
 
-/// Returns the queues of a group that are at least as large as the average one, if together they reach `max_bytes`.
+/// Returns the queues to mark as full so that `group`, a category of the disk budget, stays within `max_bytes`. Returns
+/// none while the total size of the group's queues is below `max_bytes`, and otherwise each queue that uses at least an
+/// equal share of `max_bytes`.
 fn queues_over_limit(owners: &Owners, group: OwnerGroup, max_bytes: u64) -> Vec<Arc<Session>> {
     let used = owners
         .queues
@@ -341,8 +354,8 @@ fn queues_over_limit(owners: &Owners, group: OwnerGroup, max_bytes: u64) -> Vec<
     large.map(|(session, ..)| session.clone()).collect()
 }
 
-/// Returns the queues that are about as large as the largest owner of a group, or with `are_all_full` all that have a
-/// backlog.
+/// Returns the queues to mark as full in `group`, a category of the disk budget: those at least half as large as the
+/// group's largest backlog. If `are_all_full` is set, returns every queue of the group that has a backlog.
 fn largest_queues(owners: &Owners, group: OwnerGroup, are_all_full: bool) -> Vec<Arc<Session>> {
     let largest = owners.of(group).next().map_or(0, |owner| owner.bytes);
     let min_bytes = if are_all_full {

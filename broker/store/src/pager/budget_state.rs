@@ -15,8 +15,9 @@ pub(super) struct Budget {
     pub before: Option<BudgetCheck>,
     /// Declared queues that are full because of the budget.
     pub closed: Vec<Arc<Session>>,
-    /// Position in a backlog before which a tenant's messages are already erased, by session and tenant. `None` stands
-    /// for the messages outside the protected tenants.
+    /// For each backlog from which the disk budget drops the messages of particular tenants, the position at which
+    /// dropping continues. The key is the session and the tenant's name, or `None` instead of a name for all messages
+    /// except those of tenants that the budget exempts.
     pub erased_until: BTreeMap<(SessionId, Option<Box<str>>), u64>,
 }
 
@@ -25,12 +26,15 @@ pub(super) struct BudgetCheck {
     /// Used disk space above which messages are dropped. It is at least `limit`, and higher by the excess that is
     /// tolerated.
     pub ceiling: u64,
-    /// Whether the group that exceeds its share of the disk budget still had messages to drop after the check.
+    /// Whether this check of the disk budget ended before it had dropped all excess messages, so that the next check
+    /// must continue dropping.
     pub has_excess: bool,
     pub deferred_total: u64,
-    /// Size of the owners in each group that may lose messages.
+    /// Total bytes of the backlogs whose policy allows dropping messages, for each category of the disk budget (client
+    /// sessions, declared queues and streams, and so on).
     pub droppable: GroupSizes,
-    /// Session and size of the largest owner in the group that exceeds its share.
+    /// Session ID and size in bytes of the largest backlog within the category of backlogs (such as client sessions)
+    /// that uses more than its share of the disk budget.
     pub largest: Option<(SessionId, u64)>,
     /// Size from which a session is full.
     pub max_session_bytes: Option<u64>,

@@ -18,7 +18,8 @@ use super::{NextStep, Pager, amount_of, has_offsets};
 const MAX_READS: usize = 64;
 const MAX_SKIPS: usize = 4096;
 
-/// Topic of the messages that stand for removed ones. No other topic is shorter.
+/// Topic of the empty placeholders that replace erased messages in a stream. It has only one character, so that a
+/// placeholder is never larger than the message that it replaces.
 const PLACEHOLDER_TOPIC: &str = "$";
 
 /// Tenants whose messages are removed.
@@ -152,9 +153,10 @@ impl Pager {
         }
     }
 
-    /// Writes the messages that a session has outside its pages to files. Once that is done, returns the position after
-    /// the last message. The messages that a declared queue has loaded into memory stay there, because the queue's host
-    /// removes them.
+    /// Writes the in-memory messages of a declared queue or stream to backlog files, because a tenant's messages can
+    /// only be erased from pages in such files. Returns the position after the last message, or `None` if the call must
+    /// be repeated. Messages that a declared queue has loaded for delivery stay in memory, where the task that serves
+    /// the queue erases them.
     fn move_into_pages(&mut self, session: &Session) -> Option<u64> {
         let journal = self.store.journal.lock();
         let has_offsets = has_offsets(&journal.state, session.id);
@@ -180,7 +182,9 @@ impl Pager {
         Some(end)
     }
 
-    /// Returns the next page that may have messages that match `filter`, or else the last page that was examined.
+    /// Returns the next backlog page from `position` on that may have messages matching `filter`. If the search finds
+    /// none within `MAX_SKIPS` pages, returns the last page examined, so that the caller can continue after it. The
+    /// caller tells the two cases apart by testing the page against `filter`.
     fn next_candidate(
         &self,
         session: SessionId,
@@ -279,7 +283,7 @@ struct Candidate {
     page: Page,
     /// Index of the page in its backlog.
     at: usize,
-    /// Position that follows the page.
+    /// Position of the first message after this page, in the message sequence of the declared queue or stream.
     end: u64,
     has_offsets: bool,
 }
@@ -321,7 +325,9 @@ fn placeholder(original: &PageEntry) -> PageEntry {
 }
 
 fn placeholder_for_damage(neighbour: &PageEntry, page: &Page, index: u32) -> PageEntry {
-    // No message begins within the list of a page, so this source is unique.
+    // Messages with the same source (file and offset) are written to a file only once, so each placeholder needs a
+    // source of its own. These offsets point into the list of entries at the start of the page, where no message
+    // begins.
     let source = MessageSource::File {
         file: page.file,
         offset: page.offset + index,

@@ -6,7 +6,8 @@ use dunlin_router::Erasure;
 pub(super) struct RunningErasure {
     pub request: Erasure,
     pub position: u64,
-    /// Position of the first message that has arrived after the request, once the older ones are all in pages.
+    /// Backlog position at which the erasure stops: that of the first message that arrived after the operator's
+    /// request. `None` until all older messages have been written from memory to backlog files.
     pub end: Option<u64>,
     pub erased: u64,
 }

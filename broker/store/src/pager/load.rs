@@ -148,8 +148,9 @@ impl Pager {
         true
     }
 
-    /// Drops the oldest pages of a backlog if all their messages are purged or exceed the queue's limit. With
-    /// `includes_tail`, also drops such messages from the tail. Otherwise they are first loaded into the queue.
+    /// Drops the oldest pages of a backlog without reading them, as long as all their messages are purged or exceed the
+    /// queue's limit. With `includes_tail`, also drops such messages from the tail (the newest part of the backlog, not
+    /// yet written to pages). Without it, excess messages of the tail are loaded into the queue and dropped there.
     fn discard_excess(&self, session: &Session, includes_tail: bool) {
         for _ in 0..MAX_DISCARDS {
             let excess = self.paging.excess(session);
@@ -163,8 +164,9 @@ impl Pager {
         }
     }
 
-    /// Loads the first page of a session's backlog into its queue, or else a part of the tail. Returns `false` if these
-    /// messages are not available yet.
+    /// Moves the oldest messages of a session's backlog into its queue: the first page (a block of messages in a file),
+    /// or, if there is no page, about one page's worth of the messages that are still in memory. Returns `false` if the
+    /// messages cannot be read yet.
     pub(super) fn load_next(&mut self, session: &Session) -> bool {
         let journal = self.store.journal.lock();
         let Some(backlog) = journal.state.backlog(session.id) else {

@@ -6,7 +6,8 @@ use dunlin_session::{MessageId, SessionId};
 
 use super::Pager;
 
-/// Maximum distance from its expected index at which a page is searched. A page that has moved further stays as it is.
+/// Maximum number of places by which a page may have shifted in its backlog's list of pages while it was being copied
+/// to a new file. If the page isn't found within this distance, the backlog keeps the old page and ignores the copy.
 const MAX_SHIFT: usize = 2048;
 
 /// A file that is being assembled in memory.
@@ -16,12 +17,15 @@ pub(super) struct NewFile {
     replacements: Vec<Replacement>,
 }
 
-/// The origin of a new page's messages.
+/// Describes what a page in the new file replaces in a session's backlog: old pages, messages that were only in memory,
+/// or both.
 struct Replacement {
     session: SessionId,
-    /// Successive old pages whose messages are at the start of the new page.
+    /// Consecutive old pages of the backlog that the new page replaces. Their messages were copied into the new page,
+    /// ahead of those in `from_tail`.
     pages: Vec<Page>,
-    /// Index that the first of `pages` had in its backlog when it was read.
+    /// Index in the backlog's list of pages at which to start looking for the old pages to replace. They were at this
+    /// index when they were read, but may have shifted since.
     hint: usize,
     from_tail: Vec<MessageId>,
     /// Index of the new page in the file.
@@ -48,8 +52,9 @@ impl NewFile {
 }
 
 impl Pager {
-    /// Returns whether a file should get no more backlogs. The limit is above what one backlog can add, so that other
-    /// backlogs with the same messages can share the file.
+    /// Returns whether a new file is large enough that no further backlog should be added to it. The threshold is 1.5
+    /// times `file_bytes`, the most that one backlog adds. So a file always has room for further backlogs with the same
+    /// messages, which it then stores only once.
     pub(super) fn is_full(&self, file: &NewFile) -> bool {
         file.writer.bytes() >= self.options.file_bytes / 2 * 3
     }
@@ -123,8 +128,9 @@ impl Pager {
         }
     }
 
-    /// Records that `page` replaces successive pages, or follows all others if `old` is empty. Returns `false` if the
-    /// backlog no longer has these pages. They are searched from the index `hint` towards the front, where pages leave.
+    /// Records that `page` replaces the consecutive pages `old` in a session's backlog, or is appended if `old` is
+    /// empty. Returns `false` if the backlog no longer has the old pages. The search for them starts at index `hint`
+    /// and tries lower indices first, because pages shift forward as earlier ones are delivered.
     pub(super) fn replace_pages(
         &self,
         session: SessionId,

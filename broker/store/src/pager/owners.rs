@@ -16,10 +16,12 @@ use dunlin_topic::tenant;
 use super::erase::TenantFilter;
 use crate::{BacklogSpace, DiskStore};
 
-/// A backlog, or the part of one that belongs to some tenants.
+/// Unit to which the disk budget is applied: the whole backlog of a session, or only the messages of certain tenants in
+/// the backlog of a declared queue or stream.
 pub(super) struct Owner {
     pub session: Arc<Session>,
-    /// `None` for the whole backlog.
+    /// Selects the tenants whose messages in the session's backlog this entry covers, or `None` if it covers the whole
+    /// backlog.
     pub part: Option<TenantFilter>,
     pub group: OwnerGroup,
     /// Size of the messages. One that several backlogs share counts for each.
@@ -27,15 +29,17 @@ pub(super) struct Owner {
     pub when_full: WhenFull,
 }
 
-/// All owners at one moment.
+/// Snapshot of all backlogs and their disk use, for one check of the disk budget.
 #[derive(Default)]
 pub(super) struct Owners {
-    /// Owners that have a backlog and are not protected, largest first.
+    /// The non-empty backlogs that the disk budget may limit, largest first. Excludes those of tenants within their
+    /// quota, which are exempt from the budget.
     pub list: Vec<Owner>,
     /// Disk space of each group.
     pub sizes: GroupSizes,
-    /// Queues that can be marked as full, each with its group and size: declared queues including their dead letters,
-    /// and queues for other nodes while space is promised to tenants.
+    /// Queues that the disk budget can mark as full, each with its budget category and its size in bytes. These are the
+    /// declared queues, whose size includes their dead letters. If a part of the budget is reserved for the quotas of
+    /// tenants, the queues of messages for other nodes are listed too.
     pub queues: Vec<(Arc<Session>, OwnerGroup, u64)>,
 }
 
@@ -46,13 +50,14 @@ struct QuotaStatus {
     is_protected: bool,
     /// Whether the tenant's messages in the queues for other nodes are exempt from the disk budget too.
     is_protected_in_transit: bool,
-    /// Bytes by which the tenant exceeds its quota when its streams are included, minus the part that is already
-    /// attributed to a stream.
+    /// Bytes by which the tenant's stored messages, including those in streams, exceed its quota. While the streams are
+    /// visited, each one is assigned a part of this excess to drop, and that part is subtracted here.
     excess: u64,
 }
 
 impl Owners {
-    /// Visits all sessions to find the owners, and sets whether each session is exempt from the disk budget.
+    /// Visits all sessions to collect their backlogs and sizes for a check of the disk budget. Also sets whether each
+    /// session is exempt from the budget.
     pub fn find(store: &DiskStore, router: &Router, paging: &Paging, space: BacklogSpace) -> Self {
         let promised = promised_to_tenants(router.tenants().quotas().into_iter(), space.limit);
         let mut quota_statuses = quota_statuses(store, router, promised > 0);
@@ -88,8 +93,8 @@ impl Owners {
             space.limit - promised,
         );
 
-        // Sessions share many messages, so their total size is computed as the used space that no other group accounts
-        // for.
+        // Adding up the backlog sizes of client sessions would count shared messages several times. So take their total
+        // as the used disk space minus what declared queues, streams and exempt tenants use.
         let rest = space.used.saturating_sub(owners.sizes.total());
         if owners
             .list
@@ -127,7 +132,9 @@ impl Owners {
         }
     }
 
-    /// Adds a queue for another node. Like a declared queue, it refuses messages, so it must leave room for the quotas.
+    /// Adds the queue of messages for another node to the disk budget's lists. When full, this queue refuses new
+    /// messages and never drops old ones, so space that it has taken cannot be reclaimed. Like a declared queue, it
+    /// must therefore be stopped before it grows into the space reserved for the quotas of tenants.
     fn add_node_queue(
         &mut self,
         store: &DiskStore,
@@ -200,8 +207,9 @@ impl Owners {
         }
     }
 
-    /// Adds the owners of a declared queue or stream. Returns the bytes that count for `group`, which excludes those of
-    /// protected tenants and those above a tenant's quota.
+    /// Divides the backlog of a declared queue or stream among the categories of the disk budget. Messages of tenants
+    /// that are exempt from the budget, and stream messages above a tenant's quota, have their own categories. Returns
+    /// the size of the remaining messages, which count towards the category `group`.
     fn add_feed(
         &mut self,
         store: &DiskStore,
@@ -272,8 +280,8 @@ fn quota_statuses(
         let stored = account.stored_bytes();
         let in_transit = store.journal.lock().state.node_queues.bytes_of(&name);
         let status = QuotaStatus {
-            // There is a margin, because a tenant at its quota exceeds it by the messages that were already on their
-            // way.
+            // A tenant stays exempt from the disk budget until it stores twice its quota. It needs this margin because
+            // messages that are already in transit when it reaches the quota are still stored.
             is_protected: do_quotas_fit && stored / 2 <= quota,
             is_protected_in_transit: do_quotas_fit && stored + in_transit < quota,
             excess: (stored + account.stream_bytes.get()).saturating_sub(quota),

@@ -34,7 +34,8 @@ impl Pager {
             SelectionStep::LoadFirst => Some(self.load_next(session)),
             SelectionStep::Search(position) => Some(self.search_at(session, selector, position)),
             SelectionStep::Unload => {
-                // No files are written while the log is behind, because they would only wait in its buffer in memory.
+                // Wait while the log's write buffer is full of uncommitted data. A new backlog file is written through
+                // that buffer too, so moving messages to a file now would free no memory.
                 if self.store.log.is_behind() {
                     return Some(false);
                 }
@@ -134,8 +135,8 @@ impl Pager {
                 for message in content.iter() {
                     match message {
                         Some(_) => is_taken.push(choices.next() == Some(true)),
-                        // The selector hasn't seen the damaged messages. They are always taken, and then reported as
-                        // lost.
+                        // A damaged message can't be offered to the queue's `selector`. Always remove it from the page,
+                        // so that it is reported as lost.
                         None => is_taken.push(true),
                     }
                 }
@@ -170,7 +171,9 @@ impl Pager {
         Some(content)
     }
 
-    /// Splits a page, moves one part to the front of the backlog, and loads it from there.
+    /// Loads the messages of a page that are flagged in `is_taken` into a declared queue, and leaves the others in the
+    /// backlog. The log can only record the loading of a backlog's first page, so the flagged messages are first split
+    /// off into a page of their own at the front.
     fn take_from_page(
         &mut self,
         session: &Session,

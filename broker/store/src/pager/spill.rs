@@ -10,17 +10,20 @@ use super::new_file::NewFile;
 use super::{Pager, amount_of, take_bytes};
 use crate::page_reader::is_written;
 
-/// Number of small pages that are worth merging with a tail of about their size. Each message of a slowly growing
-/// backlog is then written again whenever the backlog has become four times as long, up to the size of a page.
+/// Minimum number of small pages at the end of a backlog for merging them into one page with newly written messages.
+/// With 3 old pages plus the new messages, all of similar size, a merge quadruples the page size, so a message is
+/// rewritten only a few times before its page is full.
 const MERGED_PAGES: usize = 3;
 
 impl Pager {
-    /// Writes one file if the tails need too much memory. Returns whether it did.
+    /// Writes one backlog file if the backlog messages that are only in memory (the *tails*) have reached their memory
+    /// limit. Returns whether it wrote a file.
     pub(super) fn spill(&mut self) -> bool {
         if !self.store.set_spill_limit(self.spill_limit()) {
             return false;
         }
-        // Backlogs take turns, and none is visited twice for one file.
+        // Fill one new file with the in-memory messages of the backlogs, round-robin: start after the session that was
+        // written last, wrap around, and visit each session at most once.
         let mut file = NewFile::default();
         let first = self.last_spilled;
         for (mut after, until) in [(Excluded(first), None), (Unbounded, Some(first))] {
@@ -45,19 +48,23 @@ impl Pager {
         true
     }
 
-    /// Returns the memory that tails may use. The limit grows with the number of tails, so that their pages aren't
-    /// tiny.
+    /// Returns how many bytes of backlog messages may wait in memory before they are written to a file. The limit grows
+    /// with the number of backlogs that have such messages, because each backlog gets its own pages, which would be
+    /// tiny if many backlogs shared a small limit.
     fn spill_limit(&self) -> u64 {
         let tails = self.store.journal.lock().state.with_tail.len() as u64;
         let for_all = tails * self.options.page_bytes as u64 / 16;
         let at_least = 2 * self.options.file_bytes as u64;
-        // Tails reach twice the limit while publishers are faster than the disk.
+        // Under memory pressure, allow only a third of `memory_bytes`, because the backlog messages in memory can reach
+        // twice the returned limit while publishers are faster than the disk.
         let is_short = self.router.memory_pressure() > MemoryPressure::Normal;
         let at_most = self.options.memory_bytes / if is_short { 3 } else { 1 };
         for_all.min(at_most).max(at_least)
     }
 
-    /// Returns the last pages of a backlog if they should be written again, together with a tail of this size.
+    /// Returns the small pages at the end of a backlog that should be merged into one page with the `bytes` of new
+    /// messages that are about to be written. Merging keeps a slowly growing backlog from consisting of many tiny
+    /// pages.
     fn pages_to_merge(&self, backlog: &Backlog, mut bytes: usize) -> Vec<Page> {
         let mut count = 0;
         loop {

@@ -24,7 +24,8 @@ const MAX_STEP_ITEMS: usize = 1024;
 const MAX_SPARSE_FILES: usize = 64;
 /// Upper bound for the bytes of a file that belong to no page.
 const FILE_OVERHEAD_BYTES: u64 = 256;
-/// Maximum size of the files that are moved or wait for their removal while a follower is full.
+/// Limit on the total size of old backlog files that are being rewritten or await deletion, while a follower is nearly
+/// out of disk space. The follower must store both the old files and their replacements for a while.
 const MAX_BYTES_WITH_FULL_FOLLOWER: u64 = 16 << 20;
 
 impl Pager {
@@ -33,8 +34,9 @@ impl Pager {
     pub(super) fn expedite_expiry(&mut self, now: Now) -> bool {
         let has_expired = self.store.journal.lock().state.files.has_expired(now.wall);
         let is_running = self.sweep.search_from.is_some() || !self.sweep.expired.is_empty();
-        // Expired pages in the middle of a stream are never dropped and would start sweeps all the time, so a new sweep
-        // has to wait for a part of its interval.
+        // A sweep (the periodic scan for expired pages) can't drop pages from the middle of a stream, because that
+        // would shift its offsets. Such pages keep `has_expired` true, so wait a quarter of the interval between sweeps
+        // instead of sweeping without pause.
         let is_due = now.monotonic + INTERVAL * 3 / 4 >= self.sweep.next_at;
         if has_expired && !is_running && is_due && self.sweep.moved.is_empty() {
             self.sweep.next_at = now.monotonic;
@@ -43,7 +45,8 @@ impl Pager {
         has_expired && is_running
     }
 
-    /// Starts or continues a sweep. Returns whether it has more to do.
+    /// Runs one step of the periodic scan of all backlogs that drops expired pages and rewrites mostly unused files.
+    /// Returns whether there is more to do.
     pub(super) fn sweep(&mut self) -> bool {
         let now = self.router.now();
         if let Some(from) = self.sweep.search_from {
@@ -106,7 +109,8 @@ impl Pager {
         if !sparse.is_empty() {
             sparse.append(&mut small);
         }
-        // Pages are copied before their old files are removed. The copies must leave room for recording deliveries.
+        // Rewriting a file needs extra space until the old file is deleted. So choose only as many files as fit into
+        // the free space of this node's disk and of the followers, which the log also needs to record deliveries.
         let own_room = log.free_bytes().unwrap_or(u64::MAX);
         sweep.fits_full_follower = follower_room.is_some();
         let fitting =
@@ -136,13 +140,16 @@ impl Pager {
         }
     }
 
-    /// Returns how many bytes of files may be rewritten while a follower's disk is full, or `None` if none is full.
+    /// Returns how many bytes of mostly unused backlog files may be rewritten now. A follower that is nearly out of
+    /// disk space must store the new files before the old ones are deleted. Returns `None`, meaning no limit, if no
+    /// follower reports a full disk.
     fn follower_room(&self) -> Option<u64> {
         let room = self
             .store
             .follower_room()?
             .min(MAX_BYTES_WITH_FULL_FOLLOWER);
-        // The follower still has the old files of earlier sweeps, which wait for their removal.
+        // Subtract the backlog files that were rewritten earlier but aren't deleted yet, because they still take up
+        // space on the nearly full follower.
         Some(room.saturating_sub(self.store.unused_file_bytes()))
     }
 
@@ -155,9 +162,11 @@ impl Pager {
             // Expired messages keep their offsets in a stream.
             let has_offsets = has_offsets(&journal.state, id);
             let pages = session.backlog.as_ref().map(|backlog| &backlog.pages);
-            // Only the first session continues in the middle of its pages.
+            // Resume the search at the page where the previous step stopped. `take` resets the index, so all later
+            // sessions are searched from their first page.
             let start = std::mem::take(&mut first_page);
-            // The last iteration has no page, and counts the session itself as a searched item.
+            // The range has one more iteration than there are pages, so that even a session without pages uses up some
+            // of `remaining`, the work limit of this step.
             for at in start..=pages.map_or(0, PageList::len) {
                 if remaining == 0 {
                     sweep.search_from = Some((id, at));
@@ -196,7 +205,8 @@ impl Pager {
         }
     }
 
-    /// Drops the expired messages with which tails begin.
+    /// Drops the expired messages at the front of each backlog's tail, the part that is in memory and not yet written
+    /// to a backlog file.
     fn drop_expired_in_tails(&mut self, now: Now) {
         let mut from = Bound::Unbounded;
         loop {
@@ -261,7 +271,8 @@ impl Pager {
 
     fn move_pages(&mut self) {
         if self.store.log.has_full_follower() && !self.sweep.fits_full_follower {
-            // The files were chosen before a follower's disk became full. The next sweep chooses fewer files.
+            // A follower has run low on disk space since this sweep chose the files to rewrite, so it may have no room
+            // for the copies. Cancel the rewrite; the next sweep chooses only as many files as fit.
             self.sweep.moved.clear();
             self.sweep.evacuated.clear();
             return;
@@ -278,8 +289,9 @@ impl Pager {
                 self.sweep.sparse.contains(&page.file),
                 "no room was planned for the copy of this page"
             );
-            // If the page has left its backlog since the search, `write_file` ignores the copy.
-            // A page that can't be read now stays where it is.
+            // Copy the page into the new file. If the page has been delivered or dropped since it was listed in
+            // `moved`, `write_file` doesn't add the copy to the backlog. A page that can't be read now stays in its old
+            // file.
             self.add_page(&mut file, session, at, &[page], &[]);
         }
         self.write_file(file);

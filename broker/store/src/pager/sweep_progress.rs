@@ -10,11 +10,14 @@ use dunlin_time::Monotonic;
 #[derive(Default)]
 pub(super) struct Sweep {
     pub next_at: Monotonic,
-    /// Used bytes of the files that were mostly unused or small at the last sweep.
+    /// Backlog files that the previous sweep found mostly unused or small, as a map from file number to bytes in use.
+    /// The next sweep rewrites such a file only if its bytes in use haven't changed.
     pub candidates: BTreeMap<u64, u64>,
-    /// Files whose pages are moved.
+    /// Numbers of the mostly unused, small or damaged backlog files that this sweep empties by copying their remaining
+    /// pages to new files.
     pub sparse: BTreeSet<u64>,
-    /// Whether the files in `sparse` were chosen to fit on a follower with a full disk.
+    /// Whether this sweep limited the number of files that it rewrites, so that the copies fit into the remaining space
+    /// of a follower whose disk is nearly full.
     pub fits_full_follower: bool,
     /// Files beyond repair whose intact pages were moved already.
     pub evacuated: BTreeSet<u64>,

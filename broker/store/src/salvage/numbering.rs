@@ -6,18 +6,21 @@ use dunlin_journal::{FormatVersion, Gaps, Offsets, Progress, SessionRecord};
 
 use super::part::{Part, PartKey};
 
-/// Offsets of a session at the last moment at which they were certain, and their conversion for the repaired session.
+/// Assigns offsets to the messages of a stream during a repair. Starts from the offsets that were recorded before the
+/// first damaged part of the log, so that surviving messages keep their offsets where possible.
 #[derive(Clone, Default)]
 pub(super) struct Numbering {
-    /// Old number of the first message of each part.
+    /// For each page or single queue entry of the stream, the sequence number that its first message had before the
+    /// damage.
     numbers: HashMap<PartKey, u64>,
-    /// Old numbers that have been neither kept nor skipped.
+    /// Range of the sequence numbers from before the damage that the repair has not processed yet, that is, neither
+    /// assigned to a surviving message nor skipped as lost.
     old: Offsets,
     /// Numbers of the kept messages.
     new: Offsets,
     gaps: Gaps,
-    /// Whether a message without a known offset was kept. Offsets must increase, so all later messages need new offsets
-    /// too.
+    /// Whether the numbering has jumped ahead to offsets that were never used, because the repair has met a surviving
+    /// message whose original offset is unknown. Offsets must increase, so all later messages get new offsets too.
     has_jumped: bool,
 }
 
@@ -44,7 +47,8 @@ impl Numbering {
         })
     }
 
-    /// Keeps `count` messages of a part, starting with the one at `index`.
+    /// Assigns offsets in the repaired stream to `count` messages that have survived the damage. `part` is the page or
+    /// queue entry that contains them, and `index` is the position of the first one in it.
     pub fn keep(&mut self, part: &Part, index: u64, count: u64, now_ms: u64) {
         let number = self.numbers.get(&part.key()).map(|first| first + index);
         match number {
@@ -64,7 +68,9 @@ impl Numbering {
             self.new.epoch = now_ms;
         }
         if !format.has_gaps() && !self.gaps.is_empty() {
-            // This format can't record gaps, so all messages need new offsets.
+            // This log format requires consecutive offsets, so it can't skip those of lost messages. Renumber all
+            // messages after the highest offset used so far, and set a new `epoch`, the time that identifies a
+            // numbering.
             self.new.epoch = now_ms.max(self.new.epoch + 1);
             let count = self.new.end - self.new.first;
             self.new.first = std::mem::take(&mut self.gaps).offset_of(self.new.end);

@@ -9,13 +9,14 @@ use dunlin_log::{Attachment, Disk, MemoryDisk, SegmentImage, Successor, segment_
 
 /// Maximum number of files that are kept in memory.
 const MAX_CACHED_FILES: usize = 4;
-/// Size from which a new file is written.
+/// Size in bytes at which the repair finishes the backlog file that it is filling, and starts the next one.
 const FILE_BYTES: usize = 4 << 20;
 
 /// Reads whole files, so that an unreadable block only costs the messages in it.
 pub(super) struct PageSource<'a> {
     disk: &'a dyn Disk,
-    /// The latest files, with `None` for those that have no content.
+    /// The most recently loaded backlog files, newest first: each file's number and a reader for its copy in memory, or
+    /// `None` if the file has no readable content.
     cached: VecDeque<(u64, Option<Attachment>)>,
 }
 
@@ -49,7 +50,8 @@ impl<'a> PageSource<'a> {
     }
 }
 
-/// Destination of the repaired store. By default, it only counts bytes.
+/// Destination to which a repair writes the new log and backlog files. `Output::default()` is a dry run that writes
+/// nothing and only counts the bytes.
 #[derive(Default)]
 pub(super) struct Output<'s, 'a> {
     log: Option<&'s mut Successor<'a>>,

@@ -137,7 +137,8 @@ fn write_records(
 struct NewSession {
     record: SessionRecord,
     pages: Vec<NewPage>,
-    /// Messages behind the last page. They become pages if another page follows.
+    /// The session's backlog messages that come after the last page (a block of messages in a file) added so far. They
+    /// are written to pages of their own before another page is added, to keep the order.
     tail: Vec<PageEntry>,
     numbering: Option<Numbering>,
     now_ms: u64,
@@ -177,7 +178,8 @@ impl NewSession {
 
     fn add_entry(&mut self, part: &Part, entry: &QueueEntry, state: &StoreState) {
         if entry.message.is_none() {
-            // The client has the message, and only its packet ID is still in use.
+            // This entry only reserves the packet ID of a QoS 2 message that the client has received. Drop it if the
+            // client ID was lost and the session was given a new name, because the client can't return to that session.
             if !self.is_renamed {
                 self.record.queue.push_back(entry.clone());
             }

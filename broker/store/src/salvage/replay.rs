@@ -176,8 +176,8 @@ impl<'a> Replay<'a> {
         }
     }
 
-    /// Creates a session whose first record is lost, or was compacted. In the second case, a snapshot or its end
-    /// follows.
+    /// Creates a placeholder for a session that a record refers to, but whose creation record was lost or removed by
+    /// compaction. After a compaction, a later record either has a snapshot of the session or ends the session.
     fn expect_session(&mut self, session: SessionId) {
         if self.result.state.sessions.contains_key(&session) || self.ended.contains(&session) {
             return;
@@ -218,7 +218,9 @@ impl<'a> Replay<'a> {
         }
     }
 
-    /// Applies a change to an uncertain backlog. Returns `true` if the change must not be applied to the state as well.
+    /// Applies a change to the session's [`UncertainBacklog`], which replaces the normal backlog once log records of
+    /// the session may have been lost. Returns `true` if the change is fully handled, so that the caller must not apply
+    /// it to the store's state as well.
     fn apply_to_uncertain(&mut self, change: &Change<'_>) -> bool {
         let (Change::PageStored { session, .. }
         | Change::PageLoaded { session, .. }
@@ -248,7 +250,9 @@ impl<'a> Replay<'a> {
                     let queued = Cow::Owned(vec![QueuedDelivery { session, entry }]);
                     Some(Change::Enqueued { message, queued })
                 };
-                // A declared queue can load messages from any place in the tail, other sessions only from its front.
+                // The change moves messages into the queue from the backlog's tail (its newest messages, not yet in
+                // pages). A declared queue can pick any messages of the tail, while other sessions always take the
+                // oldest ones.
                 let record = self.result.state.sessions.get(&session);
                 let entries = if record.is_some_and(|record| {
                     record
@@ -264,8 +268,9 @@ impl<'a> Replay<'a> {
             }
             Change::PageLoaded { loaded, .. } => {
                 backlog.load_page(&loaded.page, loaded.first);
-                // The page is inserted into the state first, because the state can only load a page that its backlog
-                // has.
+                // This session's pages are tracked in `backlog`, not in the store's state. The caller applies
+                // `PageLoaded` to the state next, which requires the page to be in the session's backlog there, so
+                // insert it first.
                 let stored = Change::PageStored {
                     session,
                     replaced: 0..0,
@@ -380,7 +385,9 @@ impl<'a> Replay<'a> {
         self.remove_paged_entries(&mut session.parts, recorded, source)
     }
 
-    /// Removes the entries whose messages are also in a page that only the copy of the session has.
+    /// Removes duplicates from a session's messages. A page that is known only from the [`SessionCopy`], the spare copy
+    /// of the session data outside the log, may contain messages that the log still lists as single queue entries.
+    /// Those entries are removed from `parts`.
     fn remove_paged_entries(
         &self,
         parts: &mut Vec<Part>,

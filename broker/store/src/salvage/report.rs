@@ -33,7 +33,8 @@ pub struct SessionLoss {
     pub client_id: Box<str>,
     pub lost_messages: usize,
     pub kept_messages: usize,
-    /// Whether the real client ID is lost, so that the session has become a queue without a definition.
+    /// Whether the session's client ID was lost. The repair then saves the messages in an undeclared queue named
+    /// `lost-` plus the session ID, which only an operator can open.
     pub is_renamed: bool,
 }
 

@@ -49,7 +49,8 @@ impl SessionCopy {
         self.0.read(record, 1, &mut Vec::new())
     }
 
-    /// Returns whether the copy has a session that was created after the last record of a state.
+    /// Returns whether this spare copy of the session data knows a newer session than `state`, which was read from the
+    /// log. If so, the log has lost its latest records.
     pub fn is_ahead_of(&self, state: &StoreState) -> bool {
         self.0.last_session > state.last_session
     }

@@ -14,21 +14,26 @@ use super::part::{Part, PartKey};
 
 #[derive(Default)]
 pub(super) struct UncertainBacklog {
-    /// Parts that left the backlog during a gap in the log. Each group comes with the ID of the message that follows it
-    /// in the queue.
+    /// Pages and entries that were still listed in the backlog when a newer message entered the queue, so lost log
+    /// records must have removed them. They are kept in case they weren't delivered. Each list comes with the ID of
+    /// that newer message, before which it is put back into the queue.
     overtaken: Vec<(Option<MessageId>, Vec<Part>)>,
-    /// Pages of the backlog, and between them the entries that left the tail during a gap in the log.
+    /// The older part of the backlog, in order: its pages, and single messages that lost log records must have moved to
+    /// pages that are now unknown.
     body: VecDeque<Part>,
     pub tail: VecDeque<QueueEntry>,
-    /// Whether all changes so far agree with the indices of `body`.
+    /// Whether the page indices in all replayed log records have matched the positions of the pages in `body`. Once
+    /// they differ, records were lost, and pages are no longer removed by index.
     is_aligned: bool,
-    /// Messages that have left the queue, with [`QueueEntry::shared`].
+    /// Messages that were delivered and removed from the queue, each as a pair of its ID and its [`QueueEntry::shared`]
+    /// flag.
     pub delivered: HashSet<(Option<MessageId>, bool)>,
     pub numbering: Option<Numbering>,
 }
 
 impl UncertainBacklog {
-    /// Continues from the state of a session before a gap.
+    /// Starts to track a session's backlog when the replay reaches a damaged part of the log. `record` is the state of
+    /// the session just before the damage.
     pub fn of(record: &SessionRecord) -> Self {
         let backlog = record.backlog.as_deref().cloned().unwrap_or_default();
         UncertainBacklog {
@@ -40,7 +45,8 @@ impl UncertainBacklog {
         }
     }
 
-    /// Applies a change that adds a page, which may replace others.
+    /// Replays a `PageStored` log record: inserts `page` into the backlog in place of the pages at the indices
+    /// `replaced`. `from_tail` lists the messages that moved into the page from the backlog's in-memory tail.
     pub fn store_page(&mut self, replaced: Range<usize>, from_tail: &[MessageId], page: Page) {
         if !from_tail.is_empty() {
             self.take_front(from_tail);
@@ -72,13 +78,15 @@ impl UncertainBacklog {
         self.body.insert(index, Part::Page(page));
     }
 
-    /// Returns the index of the first old page that `page` replaces. `messages` is the number of messages that `page`
-    /// has taken over from old pages.
+    /// Finds the pages that were merged or rewritten into the new `page`, and returns the index of the first one in
+    /// `body`. `replaced` has their indices according to the log record, which may be wrong after lost records.
+    /// `messages` is the number of messages that `page` took over from them.
     fn find_replaced(&self, replaced: &Range<usize>, page: &Page, messages: u64) -> Option<usize> {
         if replaced.is_empty() {
             return None;
         }
-        // The rest of a split page takes the place of the whole one.
+        // When a declared queue takes some messages out of a page, the others form a new page with the same file and
+        // offset. So an old page at that file and offset is the one being replaced.
         let is_same_list = |old: &Page| (old.file, old.offset) == (page.file, page.offset);
         if let Some(index) = self
             .body
@@ -119,7 +127,8 @@ impl UncertainBacklog {
         }
     }
 
-    /// Removes a page that has moved into the queue, where it begins with the message `first`.
+    /// Replays the loading of a page into the session's queue, by removing the page from the backlog. `first` is the ID
+    /// that the page's first message has in the queue.
     pub fn load_page(&mut self, page: &Page, first: MessageId) {
         match self.body.iter().position(|part| part.page() == Some(page)) {
             Some(index) => {
@@ -130,7 +139,8 @@ impl UncertainBacklog {
         }
     }
 
-    /// Removes and returns entries that move from the tail into the queue.
+    /// Replays the loading of messages from the backlog's tail (its newest messages, not yet in pages) into the
+    /// session's queue. Removes their entries from the tail, and returns them.
     pub fn load_tail(&mut self, messages: &[MessageId]) -> Vec<QueueEntry> {
         let entries = self.take_front(messages);
         self.mark_overtaken(
@@ -140,7 +150,8 @@ impl UncertainBacklog {
         entries
     }
 
-    /// Notes that a message has entered the queue directly, so it follows the whole backlog.
+    /// Notes that a new message went straight into the session's queue. That only happens when the backlog is empty, so
+    /// everything still listed in the backlog is older, and is ordered before this message.
     pub fn bypass(&mut self, message: Option<MessageId>) {
         self.body.extend(self.tail.drain(..).map(Part::Entry));
         self.mark_overtaken(self.body.len(), message);
@@ -153,8 +164,9 @@ impl UncertainBacklog {
         }
     }
 
-    /// Removes and returns entries that were the first ones of the tail. Older entries must have left the tail during a
-    /// gap in the log.
+    /// Removes and returns the entries of `messages`, which a log record describes as the oldest in the backlog's tail
+    /// (the messages not yet in pages). If the tail still has older entries, the records that removed them were lost,
+    /// so they are moved to `body`.
     fn take_front(&mut self, messages: &[MessageId]) -> Vec<QueueEntry> {
         let taken = self.take(messages);
         let first = messages.first().copied();
@@ -170,7 +182,8 @@ impl UncertainBacklog {
         taken
     }
 
-    /// Removes and returns entries from any place in the tail.
+    /// Removes and returns the entries of `messages` from the backlog's tail (its newest messages, not yet in pages),
+    /// wherever they are in it.
     pub fn take(&mut self, messages: &[MessageId]) -> Vec<QueueEntry> {
         let take = |id: &MessageId| {
             let index = self
@@ -182,8 +195,8 @@ impl UncertainBacklog {
         messages.iter().filter_map(take).collect()
     }
 
-    /// Adds the pages from a copy of the backlog for which `is_wanted` returns `true`, each after its predecessor in
-    /// the copy.
+    /// Adds missing pages to this backlog from `copied`, the list of pages in the spare copy of the session data. Only
+    /// adds a page if `is_wanted` returns `true` for it, and inserts it after the page that precedes it in `copied`.
     pub fn add_pages(&mut self, copied: &[Page], is_wanted: impl Fn(&Page) -> bool) {
         let present: HashSet<_> = self.body.iter().map(Part::key).collect();
         let mut following = HashMap::<Option<PartKey>, Vec<Part>>::new();
@@ -207,7 +220,8 @@ impl UncertainBacklog {
         self.body = body.into();
     }
 
-    /// Returns all messages of the session, oldest first.
+    /// Merges the session's `queue` and this backlog into one list, oldest first. Each element is a single message or a
+    /// page of messages.
     pub fn into_parts(self, mut queue: VecDeque<QueueEntry>) -> Vec<Part> {
         let is_needed = |part: &Part| match part {
             Part::Entry(entry) => !self.delivered.contains(&(entry.message, entry.shared)),

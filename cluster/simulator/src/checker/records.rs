@@ -43,7 +43,8 @@ pub struct Published {
     pub may_be_repeated: bool,
     /// Whether the disk with the publisher's session was full before the acknowledgement.
     pub may_be_refused: bool,
-    /// Whether the publisher's persistent session lost its connection before the acknowledgement.
+    /// Whether the publisher has to send the message again, because its persistent session lost the connection before
+    /// the message was acknowledged.
     pub is_resent: bool,
 }
 
@@ -55,7 +56,8 @@ pub struct Session {
     pub is_persistent: bool,
     pub subscriptions: BTreeMap<&'static str, Subscription>,
     pub received: BTreeSet<u64>,
-    /// When the session last received a new message that a fault may have held back.
+    /// When the session last received, for the first time, a message that a fault may have delayed. Delivery deadlines
+    /// count from this time, because the session was then still catching up.
     pub caught_up_at: SimTime,
     /// Numbers of the messages received with the RETAIN flag.
     pub retained: BTreeSet<u64>,
@@ -63,7 +65,9 @@ pub struct Session {
     pub newest: BTreeMap<(SessionIndex, &'static str, u8), u64>,
     /// Messages that an outdated replica of the session's store may lose or deliver again.
     pub rolled_back: BTreeSet<u64>,
-    /// Messages that may have been on their way to the session's store when it lost its packet IDs.
+    /// Numbers of the messages that this session may receive twice, even with QoS 2: they may have been in transit to
+    /// the session's store when that store fell back to an outdated replica and forgot which packet IDs it had
+    /// received.
     pub repeatable: BTreeSet<u64>,
     pub memberships: Vec<Membership>,
     /// When the session last received each message of the shared subscription that was delivered with QoS 1.
@@ -84,9 +88,11 @@ pub struct SessionEnd {
     pub node: NodeIndex,
     /// When the client stopped receiving.
     pub at: SimTime,
-    /// When the connection was closed.
+    /// Latest time at which the broker may have noticed that the connection was gone. Later than `at` if the client
+    /// abandoned the connection without closing it.
     pub noticed_at: SimTime,
-    /// Number of an event after which no node had the session. Only recorded for members of the shared subscription.
+    /// Value of the checker's event counter when it first saw that no node has this session any more. Only recorded for
+    /// sessions that had joined the simulation's shared subscription (`SHARED_FILTER`).
     pub removed_at: Option<u64>,
 }
 
@@ -108,8 +114,8 @@ impl Published {
 }
 
 impl Session {
-    /// Returns the QoS with which the session should have received a message, or `None` if the session doesn't miss the
-    /// message.
+    /// Returns the QoS with which the session should have received a message but hasn't. Returns `None` if the session
+    /// has received the message, or if no guarantee requires that it does.
     pub fn missing_qos(&self, number: u64, message: &Published) -> Option<Qos> {
         // Messages that clear a topic have no payload, so they contain no number by which a receiver could identify
         // them.

@@ -98,8 +98,9 @@ impl Checker {
         value.map_or(Ok(()), |value| self.check_retained_was_delivered(value))
     }
 
-    /// Checks that all sessions that subscribed after a retained message was acknowledged have received it.
-    /// Subscriptions with QoS 0 are not checked, and neither are messages from before many nodes were down.
+    /// Checks that all sessions that subscribed after a retained message was acknowledged have received it. Skips
+    /// subscriptions with QoS 0. Also skips the message if at least half of the nodes were down at once after its
+    /// acknowledgement, because nodes may then serve clients without having all retained messages.
     fn check_retained_was_delivered(&self, number: u64) -> Result<(), Violation> {
         let message = &self.messages[number as usize];
         let sessions = self.sessions.iter().zip(0..);

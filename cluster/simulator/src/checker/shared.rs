@@ -8,8 +8,9 @@ use crate::incidents::{GRACE_TIME, Incidents};
 use crate::violation::{Violation, ViolationKind};
 
 impl Checker {
-    /// Records which ended sessions of the shared subscription no node has any more. Such a session cannot explain the loss
-    /// of a later message. `is_removed` gets the client ID of each ended session.
+    /// Marks each ended member of the shared subscription as removed once its session is gone from all nodes, which
+    /// `is_removed` reports for a client ID. The broker can't route later messages to a removed member, so the checks
+    /// no longer excuse a missing message as sent to that member.
     pub fn note_removed_members(&mut self, is_removed: impl Fn(&str) -> bool) {
         for session in &mut self.sessions {
             if let Some(end) = &mut session.end
@@ -86,7 +87,9 @@ fn may_have_lost(
     incidents: &Incidents,
 ) -> bool {
     let Some(end) = session.end else {
-        // An outdated replica can also undo an UNSUBSCRIBE, so former members count.
+        // A message that was routed to this session may be lost if the session's store fell back to an outdated
+        // replica. That also applies after the session has left the shared subscription, because the replica may lack
+        // the UNSUBSCRIBE.
         return !session.memberships.is_empty() && session.rolled_back.contains(&number);
     };
     if end
@@ -116,7 +119,8 @@ fn may_have_lost(
     if granted_qos.min(message.qos) == Qos::ExactlyOnce {
         return true;
     }
-    // The queue of a clean session is only in the memory of its node. An outage that the session survived lost nothing.
+    // A clean session loses its queued messages only if its node has the outage that ends the session. So ignore
+    // outages that were over more than `GRACE_TIME` before the session ended.
     let from = from.max(end.at.saturating_sub(GRACE_TIME));
     let until = incidents.settled_after(end.noticed_at.max(message.active_at));
     incidents

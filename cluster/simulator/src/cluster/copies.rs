@@ -30,9 +30,11 @@ struct StoreCopies {
 /// Effect of the loss of a machine on the session stores.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum MachineLossEffect {
-    /// A store would have no copy, or only one that lacks changes which were acknowledged with a current replica.
+    /// Losing the machine would lose data that the cluster guarantees to keep: some session store would have no copy
+    /// left, or only a copy that lacks changes that were acknowledged as replicated.
     Fatal,
-    /// A store would only have an outdated replica, and has had no current one since this time.
+    /// Losing the machine would lose the changes that some session store has made since this time, because the store's
+    /// only other copy is a replica that has been outdated since then.
     ChangesSince(SimTime),
     None,
 }

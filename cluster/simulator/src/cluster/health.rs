@@ -109,7 +109,8 @@ impl Cluster {
         }
     }
 
-    /// Records the end of the faults from which nodes have recovered, and of all incidents of replaced instances.
+    /// Ends the recorded fault of each node that has recovered. Also ends all recorded incidents of each failover
+    /// instance that has been removed for good.
     pub(super) fn end_recovered_faults(&mut self) {
         for index in 0..self.nodes.len() {
             if self.is_replaced(index) {

@@ -69,7 +69,8 @@ pub(super) enum Membership {
 pub(super) enum Predecessor {
     /// The new node takes the place of this member, and gets its store.
     Replace(NodeId),
-    /// An operator removes this member before the new node joins, so its store stays in a failover instance.
+    /// An operator removes this lost member before the new node joins. The new node therefore doesn't inherit the
+    /// member's session store, which a failover instance on another machine continues to serve.
     Remove(NodeId),
 }
 

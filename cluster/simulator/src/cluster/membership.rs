@@ -48,8 +48,8 @@ impl Cluster {
         Err(ViolationKind::NotRecovered.because("the first node is not the leader after 5 s"))
     }
 
-    /// Returns whether a machine is neither a member of the cluster nor waiting to become one. A machine that takes the
-    /// place of a lost machine can only join once the lost machine's node is marked as down.
+    /// Returns whether a machine can ask to join the cluster now. It must be neither a member nor already joining, and
+    /// if it takes the place of a lost machine, the lost machine's node must be marked as down.
     pub fn can_join(&self, index: MachineIndex) -> bool {
         let state = &self.machines[index];
         let is_up = |(Predecessor::Replace(id) | Predecessor::Remove(id))| {
@@ -125,8 +125,8 @@ impl Cluster {
         views.all(|other| other == voters).then_some(voters)
     }
 
-    /// Returns the effect that the loss of a machine would have. The loss is also fatal if no majority of the voters would
-    /// remain.
+    /// Returns how much data the cluster would lose if this machine were destroyed. The result is `Fatal` if a session
+    /// store would lose guaranteed data, or if no majority of the Raft voters would remain.
     pub fn effect_of_losing(&self, index: MachineIndex) -> MachineLossEffect {
         let id = self.nodes[index].id();
         let keeps_majority = self.voters().is_some_and(|voters| {
@@ -143,8 +143,9 @@ impl Cluster {
         }
     }
 
-    /// Destroys a machine with all its data. With `is_removed`, an operator removes its node before the next machine
-    /// joins, which otherwise replaces it.
+    /// Destroys a machine with all its data. If `is_removed` is set, an operator removes the lost node from the cluster
+    /// before a new machine joins. Otherwise, the new machine joins as the lost node's replacement and inherits its
+    /// store.
     pub fn lose_machine(&mut self, index: MachineIndex, is_removed: bool) {
         self.record_fault(index);
         self.end_processes(index, true);

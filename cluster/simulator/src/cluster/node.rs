@@ -42,7 +42,8 @@ pub struct Instance {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Phase {
-    /// The instance has not served clients yet. This is part of the outage of the previous owner, and no new one.
+    /// The failover instance has not served clients yet. This time counts towards the outage of the node whose store it
+    /// takes over, not as a separate outage of the instance.
     Starting,
     Started,
     /// The instance was removed from the cluster, and another node has served its store since.

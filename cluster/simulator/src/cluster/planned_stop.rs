@@ -24,8 +24,10 @@ pub struct PlannedStop {
 }
 
 impl PlannedStop {
-    /// Checks a CONNECT that `node` has refused at `now`, after the client has waited for `waited`. `delayed_at` is the
-    /// last time at which a full link refused a frame, or the session's store held acknowledgements for `min_copies`.
+    /// Checks that `node` was right to refuse a CONNECT at `now`, after the client had waited for `waited`. During the
+    /// planned stop of the node with the client's session, other nodes must delay their CONNACK until the session has
+    /// moved. `delayed_at` is the last time at which something could slow that move: a congested link, or a store that
+    /// waited for the number of replicas that `cluster.min_copies` requires.
     ///
     /// # Errors
     /// The node did not hold the CONNECT, or held it although the session was available again.
@@ -39,7 +41,9 @@ impl PlannedStop {
         delayed_at: Option<SimTime>,
     ) -> Result<(), Violation> {
         let mut since_stop = incidents.during(self.started_at, now);
-        // The remaining nodes may have lost their majority, or may have joined after the stop.
+        // Accept the refusal if the client had no session on the stopping node, if the planned stop began too long ago,
+        // or if another node has had an incident since. The remaining nodes may then lack a majority, or not know of
+        // the stop.
         if !self.client_ids.contains(client_id)
             || now - self.started_at > EXPECTED_BACK_WITHIN
             || since_stop.any(|it| it.node != self.node && it.node < self.machines)

@@ -67,9 +67,12 @@ pub struct Message {
     pub active_at: SimTime,
     /// Whether the acknowledgement came on a later connection.
     pub is_resent: bool,
-    /// Watchers for which an outdated replica may have lost the message, or the record of its delivery.
+    /// Indices of the watchers (subscribers to all device topics) that may miss this message or receive it twice,
+    /// because a store fell back to an outdated replica.
     pub rolled_back_for: BTreeSet<usize>,
-    /// Watchers to which the message may have been on its way through a store that lost its packet IDs.
+    /// Indices of the watchers (subscribers to all device topics) that may receive this message twice, even with QoS 2.
+    /// A store that was forwarding it to them fell back to an outdated replica, and forgot which packet IDs it had
+    /// received.
     pub repeatable_for: BTreeSet<usize>,
 }
 
@@ -110,7 +113,8 @@ impl Connection {
 
     /// Returns whether `node` may have had the session. A connection can be relayed to any node.
     pub fn may_be_owned_by(&self, node: NodeIndex) -> bool {
-        // A persistent session can move to the relaying node until that node notices the end of the connection.
+        // For a persistent session, also count the node that the client is connected to. That node may have taken over
+        // the session from `owner` at any time before it noticed the end of the connection.
         node == self.owner || !self.is_owner_known || self.is_persistent && node == self.node
     }
 }

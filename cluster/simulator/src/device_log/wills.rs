@@ -13,7 +13,9 @@ use crate::violation::{Violation, ViolationKind, Violations};
 /// lease in simulations is 10 seconds.
 const MAX_ADOPTION_TIME: Duration = Duration::from_secs(13);
 
-/// Time for which a will waits for a response of all nodes, plus the time to confirm it with its backup nodes instead.
+/// Longest delay before a node publishes a will while another node is unreachable. The node asks all nodes about the
+/// client ID and waits one second for their responses. After that, responses from a majority and from the nodes with a
+/// backup of the will are enough, which takes a little longer to check.
 const MAX_PUBLICATION_DELAY: Duration = Duration::from_millis(1_200);
 
 /// Checks that a watcher has received each will as often as it should, and not after its device was online again.
@@ -110,9 +112,10 @@ pub fn check_retained(records: &Records, node: NodeIndex, number: usize) -> Resu
     Err(kind.because(format!("node {node} retains {will} instead of {online}")))
 }
 
-/// Returns how many deliveries of a will may stem from failed attempts to relay its CONNECT. A node that fails before
-/// CONNACK may have accepted the will, and the relaying node then sends CONNECT again. These copies must arrive before
-/// the "online" message of the connection, unless they wait on a node that is down.
+/// Returns how many of the first deliveries of a will are excused as duplicates. If a node fails after it has accepted
+/// a forwarded CONNECT but before CONNACK, the will may be published, and the forwarding node sends the CONNECT again.
+/// Such a duplicate must arrive before the "online" message that the device publishes after CONNACK, unless the
+/// duplicate was queued on a node that was down.
 fn duplicates_from_failed_relays(
     records: &Records,
     received: &Received,
@@ -142,7 +145,8 @@ fn duplicates_from_failed_relays(
     }
 }
 
-/// Returns the first "online" message of a later connection that arrived before a will.
+/// Looks for a will that arrived too late: returns the number of the first "online" message that the watcher received
+/// before `will`, although the device published it on a newer connection than the will's.
 fn online_message_before_will(
     records: &Records,
     received: &Received,
@@ -185,15 +189,16 @@ impl EndedConnection<'_> {
         }
     }
 
-    /// The will of a clean session may be lost if two nodes have outages. The client's node has an outage before all nodes
-    /// have the will. Another node, which may have the only other copy, has an outage at about the same time or before it
-    /// has adopted the will. After the adoption, the will is only lost if a third node, which should keep the new backup, is
-    /// affected too.
+    /// Returns whether the will of a clean session is allowed to be lost. That takes outages of two nodes: the client's
+    /// node, and another node, which may hold the only backup of the will. The second outage must begin before the
+    /// backup node has had time to take the will over. A later second outage only counts if a third node, which may
+    /// hold the new backup, has an incident too.
     fn may_be_lost(&self) -> bool {
         let (owner, incidents) = (self.connection.owner, self.incidents);
         let mut outages = incidents.outages(self.connection.opened_at, self.delivery_deadline());
         let has_second_outage = outages.any(|outage| {
-            // A node that is cut off cannot replace a backup, although it still has a lease.
+            // Look for the second outage from the start of the fault that caused this one. A node that is cut off from
+            // the network keeps serving clients for a while, but already can't copy their wills to a new backup node.
             let faults = incidents.during(outage.start, outage.start);
             let since = faults.filter(|it| it.node == owner).map(|it| it.start);
             let since = since.min().unwrap_or(outage.start);
@@ -231,8 +236,8 @@ impl EndedConnection<'_> {
         })
     }
 
-    /// A will may be published twice if its node is marked as down while it still waits for an unreachable node to confirm
-    /// the will.
+    /// Returns whether a second node may have published the will again after `published_at`. That happens if the
+    /// client's node is marked as down while it still waits for an unreachable node to confirm the first publication.
     fn may_be_adopted_after(&self, published_at: SimTime) -> bool {
         let mut outages = self
             .incidents
@@ -240,7 +245,8 @@ impl EndedConnection<'_> {
         outages.any(|it| it.start >= published_at && self.connection.may_be_owned_by(it.node))
     }
 
-    /// A will may be published twice if its node is marked as down while the will still waits for the node's slow disk.
+    /// Returns whether a second node may have taken over the will and published it again. That happens if the client's
+    /// node is marked as down while its slow disk is still committing the first publication.
     fn may_be_adopted_before_commit(&self) -> bool {
         // A node only notices an abandoned connection when its client connects again.
         let published_by = if self.connection.is_left_open {
@@ -263,8 +269,9 @@ impl EndedConnection<'_> {
         })
     }
 
-    /// A will may be published twice if its node completes a planned stop while the will still waits for a node that has just
-    /// failed, such as the replica that `cluster.min_copies` requires.
+    /// Returns whether a second node may have taken over the will and published it again after a planned stop of the
+    /// client's node. That happens if the stop ends while the first publication still waits for a node that has just
+    /// failed, such as a replica that `cluster.min_copies` requires, so that the backup of the will is never removed.
     fn may_be_adopted_after_stop(&self) -> bool {
         let incidents = self.incidents.during(self.end.at, self.end.at);
         let mut stops = incidents.filter(|incident| {
@@ -290,7 +297,9 @@ impl EndedConnection<'_> {
         let is_closed_by_stop = self.end.how == Ending::Closed
             && stops
                 .any(|it| it.kind == IncidentKind::Stopping && it.node == self.connection.owner);
-        // A relayed attempt can end on the node with the session long before the relaying node refuses the client.
+        // If the client never got CONNACK, use the first delivery as evidence of when the will was published. The node
+        // with the session may have ended the connection attempt long before the node that forwarded the CONNECT
+        // refused the client, which is the recorded end.
         let published_at = first_delivery.filter(|_| !self.connection.is_accepted());
         let mut outages = self
             .incidents

@@ -78,7 +78,8 @@ impl FeedLog {
                     "job {number} was delivered before job {before} with the same key was finished"
                 )));
             }
-            // A dead letter releases its key, although a worker that was cut off may finish it later.
+            // Later jobs with the same ordering key needn't wait for a job that became a dead letter, even if a
+            // consumer that had lost contact with the queue's node still finishes that job afterwards.
             if let Some(finished_in) = job.finished_in
                 && !report.dead_letters.contains(&number)
             {

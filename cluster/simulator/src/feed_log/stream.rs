@@ -3,7 +3,8 @@
 use super::FeedLog;
 use crate::violation::{Violation, ViolationKind};
 
-/// Minimum length of the gap that an outdated replica leaves in the offsets. No run has this many jobs.
+/// Minimum number of offsets that a stream skips when it falls back to an outdated replica, to avoid reusing offsets of
+/// lost messages. No run publishes this many messages, so a jump this large can't be mistaken for missed messages.
 const MIN_GAP: u64 = 100_000;
 
 impl FeedLog {
@@ -12,14 +13,15 @@ impl FeedLog {
         self.readers.entry(reader).or_default().next_offset = None;
     }
 
-    /// Records that a reader's acknowledgement comes too late, because the job was still on its way when the node stopped.
+    /// Records that a reader received the stream message at `offset` while its node had an outage. The node may never
+    /// get the acknowledgement, so the message may be delivered again.
     pub fn read_after_stop(&mut self, reader: &'static str, offset: u64) {
         let log = self.readers.entry(reader).or_default();
         log.unconfirmed.get_or_insert(offset);
     }
 
-    /// Records a job that a reader has got. With `has_faults`, a new connection may begin with jobs whose acknowledgements
-    /// were lost.
+    /// Records that a stream reader has received the job (test message) `number` at `offset`. If the run `has_faults`,
+    /// a new connection may repeat jobs whose acknowledgements were lost.
     ///
     /// # Errors
     /// The job doesn't follow the previous one, or contradicts an earlier delivery.
@@ -45,7 +47,8 @@ impl FeedLog {
         let job = self.job_mut(number)?;
         let first = *job.offset.get_or_insert(offset);
         let may_be_repeated = job.may_be_repeated || job.is_rolled_back;
-        // If the reader has skipped jobs next to a gap, `check_stream` finds them.
+        // Accept a large jump in the offsets, which a fallback to an outdated replica causes on purpose. If the jump
+        // also hides missed messages, `check_stream` reports them at the end of the run.
         let follows_gap = self.may_have_gaps && offset >= expected + MIN_GAP;
         let (kind, cause) = if offset > expected && !follows_gap {
             (ViolationKind::StreamGap, format!("{expected} is next"))

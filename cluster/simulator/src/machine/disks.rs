@@ -24,8 +24,9 @@ pub struct NodeDisks {
     pub store: FaultyDisk,
 }
 
-/// All data on a machine. Each log has its own disk, and `own.store` determines the free space of the machine. Moves of
-/// a log between the fields are atomic and durable.
+/// All data on a simulated machine. Each log is on a simulated disk of its own, and the disk with the node's own
+/// session store (`own.store`) reports the free space for the whole machine. Moving a disk from one field to another
+/// simulates an atomic, durable rename of a directory.
 #[derive(Clone)]
 pub struct DataDirectory {
     pub own: NodeDisks,

@@ -47,7 +47,8 @@ impl SyncWait {
         }
     }
 
-    /// Returns whether the thread may continue.
+    /// Returns whether the simulated duration of the disk's latest sync has passed, so that the thread that synced may
+    /// continue.
     pub fn is_over(&mut self, hardware: &Hardware, now: SimTime) -> bool {
         let syncs = self.disk.syncs();
         if syncs != self.syncs {

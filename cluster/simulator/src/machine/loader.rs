@@ -21,9 +21,11 @@ pub struct Loader {
     pub ready_at: SimTime,
     /// Part of the log that was read in advance.
     pub preload: Preload,
-    /// Time for which the process keeps the store if it becomes a failover instance.
+    /// If the process becomes a failover instance, the minimum time for which it serves the store before it hands the
+    /// store back to the original node.
     pub min_run_time: Duration,
-    /// Whether a copier has compared the store with its other copies.
+    /// Whether the store was already compared with its replicas on other nodes, by the helper process that fetches and
+    /// repairs a store before the node starts (`Role::Copier`).
     pub is_checked: bool,
     failures: u32,
 }

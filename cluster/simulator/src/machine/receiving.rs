@@ -64,7 +64,8 @@ pub async fn receive_replica(
         }
         Ok(replica)
     };
-    // Errors are caused by injected bugs, by a full disk, or by a previous owner. The sender tries again.
+    // Only log the error, because the sender tries again. Errors are expected here: from injected bugs, from a full
+    // disk, or from a sender that no longer owns the store that it tries to replicate.
     if let Err(error) = node
         .receive_replica(stream, reserve, min_copies, open)
         .await

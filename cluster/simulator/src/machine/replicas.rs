@@ -19,7 +19,8 @@ pub struct Transfer {
     /// Number of bytes that the replica already had when the stream began.
     pub repeated_bytes: u64,
     writes: u64,
-    /// Previous content of the files that the stream has truncated or removed.
+    /// Previous content, by name, of the replica's files that were truncated or deleted during this replication
+    /// connection. Used to detect data that is sent although the replica already had it.
     discarded: BTreeMap<String, Vec<u8>>,
 }
 
@@ -27,7 +28,8 @@ pub struct Transfer {
 #[derive(Clone)]
 pub struct ReplicaDisk {
     pub disk: FaultyDisk,
-    /// Disk that determines the free space.
+    /// Disk whose free space is reported for the replica. Each simulated log has its own disk, so one disk stands for
+    /// the capacity of the whole machine.
     pub space: FaultyDisk,
     pub transfer: Arc<Mutex<Transfer>>,
     pub bug: Option<Bug>,
@@ -35,7 +37,8 @@ pub struct ReplicaDisk {
 
 impl ReplicaDisk {
     fn file(&self, name: &str, file: Box<dyn DiskFile>) -> Box<dyn DiskFile> {
-        // The end mark is not part of the stream.
+        // Only count writes to log segments. The replica writes other files, such as the one that marks the end of the
+        // log, by itself, and doesn't receive them from the store's owner.
         if !is_segment(name) {
             return file;
         }
@@ -47,8 +50,8 @@ impl ReplicaDisk {
         })
     }
 
-    /// Treats damaged and missing files as empty when repeated bytes are counted. The stream may send such files completely,
-    /// even while a scrub repairs them.
+    /// Excludes damaged and missing files from `repeated_bytes`, the count of bytes that were sent although the replica
+    /// already had them. The store's owner may send such files in full, even while a scrub repairs them.
     pub fn treat_damaged_files_as_empty(&self) -> io::Result<()> {
         let newest = segment_numbers(&self.disk)?.pop().unwrap_or(0);
         for segment in 1..=newest {
@@ -62,7 +65,8 @@ impl ReplicaDisk {
         Ok(())
     }
 
-    /// Remembers the content of a file that is about to shrink.
+    /// Saves the content of a file that is about to be truncated or deleted, to detect if the same bytes are sent to
+    /// the replica again.
     fn discard(&self, name: &str) {
         let content = self.disk.content(name).unwrap_or_default();
         self.transfer
@@ -119,7 +123,8 @@ impl ReplicaFile {
             Some(content) => content.get(offset as usize..).unwrap_or_default(),
             None => {
                 overwritten.resize(self.file.len()?.saturating_sub(offset) as usize, 0);
-                // Bytes that the replica cannot read don't count as repeated.
+                // If the old bytes are unreadable, the replica needs them again, so don't count them as sent
+                // needlessly.
                 let read = self.file.read_at(offset, &mut overwritten).unwrap_or(0);
                 &overwritten[..read]
             }

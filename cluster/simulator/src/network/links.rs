@@ -48,7 +48,8 @@ impl NetworkState {
         self.linked.insert(pair);
         let mut notifications = Vec::new();
         let link = self.direction_state((one, other)).link + 1;
-        // Both nodes are notified of the link at the same time, so that neither receives a frame before.
+        // Use the same delay for both nodes, so that neither can receive a frame before it has been told that the link
+        // is up.
         let delay = self.rng.delay(self.conditions.delay);
         for (at, peer) in [(one, other), (other, one)] {
             let direction = self.direction_state((at, peer));
@@ -63,7 +64,7 @@ impl NetworkState {
             };
             let direction = (at, peer);
             if was_up {
-                // Node `at` has not noticed yet that the previous link ended.
+                // Node `at` still thinks that the previous link is up, so report that link's end before the new link.
                 self.record_disconnect(direction);
                 notifications.push((at, Notification::Disconnected(peer)));
             }

@@ -16,7 +16,7 @@ use crate::network::pipe::{Pipe, Side};
 use crate::rng::Rng;
 use crate::time::SimTime;
 
-/// Number of bytes of each frame in the log.
+/// Maximum number of bytes from the start of each frame that the simulator prints in its debug output.
 const LOGGED_FRAME_BYTES: usize = 96;
 
 /// One direction between two nodes: the sender, then the receiver.

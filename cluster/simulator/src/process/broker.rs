@@ -76,7 +76,8 @@ static CREDENTIALS: LazyLock<Arc<NodeCredentials>> = LazyLock::new(|| {
 pub enum Role {
     /// The regular node of a machine.
     Node,
-    /// A failover instance, which keeps its store at least for this time.
+    /// A failover instance, which serves the store of a failed node. The value is the minimum time before it hands the
+    /// store back to that node.
     Instance(Duration),
     /// The process that copies the store of the machine's node back from a failover instance, or else repairs it.
     Copier(Option<FailoverRecord>),
@@ -97,7 +98,7 @@ pub struct Broker {
     pub clocks: ProcessClock,
     pub node: Arc<Node>,
     pub router: Arc<Router>,
-    /// The session store. A copier has none.
+    /// The session store. `None` in the helper process that only fetches or repairs the store's files (`Role::Copier`).
     pub store: Option<Arc<DiskStore>>,
     pager: Option<RefCell<Pager>>,
     /// Publishes messages that don't come from a client connection, such as delayed wills.

@@ -50,7 +50,8 @@ pub async fn start(broker: &Broker) {
     }
 }
 
-/// Makes messages age by each forward jump of the system clock, by shortening `max_age` for a moment.
+/// Simulates the bug that the queue and the stream measure the age of messages with the system clock. Whenever that
+/// clock jumps forward, shortens `max_age` by the size of the jump for two seconds, so that messages expire early.
 async fn age_by_system_clock(feeds: Feeds, clock: Clock, max_age: Duration) {
     loop {
         let before = clock.read();
@@ -101,7 +102,8 @@ fn catalog(max_age: Option<Duration>, bug: Option<Bug>) -> Catalog {
     all.map(declare).into()
 }
 
-/// Returns a queue and a stream that the tenants share, and a queue that never has a worker.
+/// Returns the queue and stream definitions for runs with tenant quotas: a queue and a stream that the tenants share,
+/// and a queue that never has a consumer.
 fn catalog_with_quotas() -> Catalog {
     let queue = || Settings::Queue(QueueSettings::default());
     let stream = Settings::Stream(Settings::DEFAULT_RETENTION);

@@ -46,6 +46,11 @@ pub async fn check_store(broker: &Broker, depth: CheckDepth) -> io::Result<Store
         .as_ref()
         .map(|store| store.damaged_files())
         .unwrap_or_default();
-    let report = |reason: String| tracing::warn!(reason, "this node cannot serve its sessions yet");
+    let report = |reason: String| {
+        tracing::warn!(
+            reason,
+            "this node cannot serve its sessions yet, waiting for another node to check or repair its store"
+        )
+    };
     check_own_store(&broker.node, &disk, depth, &damaged, report).await
 }

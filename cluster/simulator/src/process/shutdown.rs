@@ -36,7 +36,8 @@ pub async fn shut_down(broker: &Broker) {
     broker.is_stopping.set(true);
     node.start_draining();
     let prepare = async {
-        // A simulated instance shares the list of instances with its parent, so it would wait for itself.
+        // Only a regular node waits for the failover instances on its machine to stop. In the simulator, a failover
+        // instance sees the same list of instances, which includes itself, so it would wait for its own exit.
         if broker.role == Role::Node {
             broker.coordinator.stop(DRAIN_TIMEOUT).await;
         }
@@ -65,7 +66,8 @@ pub async fn shut_down(broker: &Broker) {
     if broker.has_bug(Bug::StopNotAnnounced) {
         return;
     }
-    // The server waits for the thread of the metadata log instead.
+    // Poll until the Raft metadata log has shut down. The real broker waits for that log's thread here, but the
+    // simulator has no threads.
     node.start_shutdown();
     while node.view().await.is_some() {
         sleep(POLL_INTERVAL).await;

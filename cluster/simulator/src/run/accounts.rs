@@ -19,9 +19,9 @@ use crate::violation::{Violation, ViolationKind};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Time for which a figure in an account may differ from the real size by the same amount before this is a violation. Short
-/// differences are normal: a message is charged before it is stored, and the copy of a moving session is charged before it
-/// is listed.
+/// Longest time for which a tenant's usage counter, such as its queued bytes, may be off from the measured usage by an
+/// unchanging amount before that is a violation. Brief errors are normal: a message is counted before it is stored, and
+/// the copy of a moving session is counted before it is listed.
 const MAX_DIFFERENCE_TIME: Duration = Duration::from_secs(5);
 
 /// Part of the queue of a clean session that its tenant isn't charged for.
@@ -42,7 +42,8 @@ enum UsageMetric {
 /// Value of each usage metric of each tenant on one node.
 type UsageMetrics = BTreeMap<(String, UsageMetric), u64>;
 
-/// Amount by which a usage metric in a tenant's account exceeds the real size.
+/// Mismatch between one of a tenant's usage counters on a node and the usage measured from the node's sessions and
+/// messages. `excess` is the counter minus the measured value.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Difference {
     node: NodeIndex,
@@ -54,12 +55,14 @@ struct Difference {
 #[derive(Default)]
 pub struct Accounts {
     next_at: SimTime,
-    /// Differences in the last sample, each with the time since which it has been in all samples.
+    /// Mismatches between tenants' usage counters and their measured usage in the last sample, each with the time since
+    /// which it has persisted.
     differences: BTreeMap<Difference, SimTime>,
 }
 
 impl Accounts {
-    /// Compares the accounts if that is due, and reports differences that last.
+    /// Once per `INTERVAL`, compares each tenant's usage counters with the usage measured from the stored data, and
+    /// reports mismatches that persist as violations.
     pub fn sample(&mut self, world: &mut World) {
         let cluster = &world.cluster;
         if cluster.now < self.next_at {
@@ -81,7 +84,7 @@ impl Accounts {
     }
 }
 
-/// Checks that all accounts are exact.
+/// Checks that the usage counters of all tenants equal the usage measured from the sessions and messages on each node.
 ///
 /// # Errors
 /// Describes the first difference.
@@ -126,7 +129,8 @@ impl UsageMetric {
         }
     }
 
-    /// Returns the name under which the statistics count the comparisons of values above 0.
+    /// Returns the label in the run's statistics that counts how often a tenant's counter for this metric was checked
+    /// against a measured value above 0.
     fn name(self) -> &'static str {
         match self {
             UsageMetric::Sessions => "accounts compared: sessions",
@@ -181,7 +185,8 @@ fn differences(cluster: &Cluster, counts: &mut EventCounts) -> Vec<Difference> {
     differences
 }
 
-/// Returns the real sizes on a node, or `None` if some page can't be read now.
+/// Measures each tenant's actual usage on a node by adding up its sessions and its queued and retained messages.
+/// Returns `None` if a backlog page can't be read now.
 fn measure(process: &Process) -> Option<UsageMetrics> {
     let mut figures = UsageMetrics::new();
     let mut add = |name: &str, figure, amount: usize| {

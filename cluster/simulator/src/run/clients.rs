@@ -326,8 +326,9 @@ impl Clients {
             });
             let processes = nodes.iter().filter_map(|node| node.process.as_ref());
             let mut holders = processes.filter(|process| process.has_session(client_id));
-            // If the client has received a new CONNACK, a node that serves this client ID has the new session, and not the
-            // ended one.
+            // The ended session is gone if every node that still has a session with this client ID has a newer one.
+            // That is the case if the client has reconnected and the node is serving it, because the reconnect replaced
+            // the old session.
             holders.all(|process| has_reconnected && process.serves(client_id))
         });
     }

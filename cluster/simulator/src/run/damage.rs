@@ -24,7 +24,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub struct DiskDamage {
     /// Earlier copies of the data directories, to which machines are rolled back.
     backups: BTreeMap<MachineIndex, DataDirectory>,
-    /// Number of voters when nodes last ran, or 0 if they disagreed.
+    /// Number of Raft voters, as last seen while at least one node was running. 0 if the running nodes had different
+    /// lists of voters.
     voters: usize,
     next_check: SimTime,
 }
@@ -102,8 +103,8 @@ impl DiskDamage {
         }
         let holders = holders(cluster, log);
         let other = rng.pick(&holders);
-        // Only damage a second copy if the first one is current. An outdated replica may lack the data that the second copy
-        // loses.
+        // Sometimes damage the same log on a second machine, at another position. Only do so if the copy that was just
+        // damaged is up to date, because otherwise it may lack the data that the second machine loses.
         if are_equal
             && holders.contains(&machine)
             && kind.is_local()
@@ -146,7 +147,8 @@ impl DiskDamage {
         Some(())
     }
 
-    /// Counts the voters, and ends the faults of the logs that are intact again.
+    /// Updates `self.voters`, which decides whether enough copies of the Raft log exist to damage one. Also marks
+    /// damaged logs as repaired once they are intact again or deleted.
     pub fn observe(&mut self, world: &mut World) {
         let cluster = &mut world.cluster;
         if cluster.nodes.iter().any(|node| node.is_running()) {
@@ -192,8 +194,9 @@ fn has_other_copy(cluster: &Cluster, voters: usize, machine: MachineIndex, log: 
     }
 }
 
-/// Returns whether the damage concerns data that a running owner has not acknowledged yet. If its replica fails too, the
-/// owner may acknowledge that data without an intact copy.
+/// Returns whether this damage would hit the newest log file of a store that the machine is serving, while some data in
+/// it may not be safe on a replica. If the replica then failed as well, the node could acknowledge data of which no
+/// intact copy exists.
 fn could_damage_only_copy(
     cluster: &Cluster,
     (machine, log): (MachineIndex, LogId),
@@ -216,9 +219,9 @@ fn could_damage_only_copy(
     place.name == segment_name(log.end().segment) && (has_deferred || loses_later_writes)
 }
 
-/// Returns whether the damage concerns the end of the log of a stopped owner whose replica is about to be declared outdated.
-/// In that case, no node can know that the replica has all acknowledged data, so the correct behaviour of the owner is to
-/// wait for the operator's decision.
+/// Returns whether this damage would hit the newest log files of a stopped node that had lost contact with its replica.
+/// The node may have acknowledged data that the replica lacks, and the damage would destroy the only evidence of that.
+/// The node would then rightly wait for an operator, so the run could not recover.
 fn could_damage_unreplicated_log_end(
     cluster: &Cluster,
     (machine, log): (MachineIndex, LogId),

@@ -34,7 +34,8 @@ pub struct Device {
     /// State of a persistent session while there is no connection.
     saved_session: SavedSession,
     state: State,
-    /// When the device stops to wait: for its next attempt, for CONNACK, or for the end of its connection.
+    /// Time at which the device's current wait ends: the pause before its next connection attempt, the wait for
+    /// CONNACK, or the wait for its connection to close.
     deadline: SimTime,
     last_node: Option<MachineIndex>,
     /// Connections that the device has given up without closing them, as if it had lost power.
@@ -65,7 +66,8 @@ impl Device {
         }
     }
 
-    /// Sometimes publishes or ends the connection. Then does what is due.
+    /// Sometimes publishes a message or ends the connection, at random. Then, if the device's deadline has passed,
+    /// starts a new connection attempt or gives up the current wait.
     pub fn random_action(&mut self, world: &mut World) {
         if let State::Open(index, client) = &self.state
             && client.is_connected()

@@ -33,9 +33,11 @@ pub struct Faults {
     repairs: Vec<(SimTime, Repair)>,
     /// Faults that are aimed at a step in the move of a store, with their time and their machine.
     aimed: Vec<(SimTime, MachineIndex)>,
-    /// Time at which the replication of a machine resumes, and that machine, which is destroyed shortly afterwards.
+    /// A planned fault: the time at which a machine's stalled replication resumes, and that machine. The machine is
+    /// destroyed shortly after this time, while the replicas of its stores are still catching up.
     lose_while_catching_up: Option<(SimTime, MachineIndex)>,
-    /// Decides which links break after a confirmation, and at which steps faults are aimed.
+    /// Random generator for precisely timed faults. Decides whether a link breaks just after a batch of messages was
+    /// confirmed on it, and which steps of a store's move between nodes are hit by a fault.
     rng: Rng,
 }
 
@@ -152,8 +154,8 @@ impl Faults {
                 }
             }
             fault @ (Fault::ClockStep | Fault::ClockDrift) => {
-                // After a restart, the process cannot distinguish the jump of the clock from the time for which the machine
-                // was off.
+                // In one of three cases, also cut the machine's power. That is the harder case, because the restarted
+                // process cannot tell the jump of the clock from the time for which the machine was off.
                 if world.rng.one_in(3) {
                     self.kill(world, node, true);
                 }
@@ -215,7 +217,8 @@ impl Faults {
             world
                 .cluster
                 .log(|| format!("machine {machine}, store {store}: {name}"));
-            // Without an earlier fault, the step is part of the start of the cluster.
+            // Sometimes schedule a fault to hit this step of a store's move. Only do so while another fault is active,
+            // because otherwise the step belongs to the initial start of the cluster, not to a failover.
             let is_aimed = self.may_overlap && self.are_active() && self.rng.one_in(16);
             if self.are_enabled && is_aimed {
                 let mut machines = world.cluster.machines_with(store);
@@ -313,8 +316,8 @@ impl Faults {
         }
     }
 
-    /// Keeps the stores on a machine without a current replica for a while. Often destroys the machine meanwhile, or just
-    /// when the replicas catch up.
+    /// Stalls the replication of a machine's stores for a while, so that their replicas become outdated. In two of
+    /// three cases, also destroys the machine, either during the stall or while the replicas catch up.
     fn stall_replication(&mut self, world: &mut World, owner: MachineIndex) {
         world.checker.counts.add("stalled replications");
         let until = world.cluster.now + Duration::from_millis(1_500 + world.rng.below(8_000));
@@ -343,7 +346,8 @@ impl Faults {
             1 => self.cut_all_power(world),
             2 => self.kill(world, machine, power_lost),
             3 | 4 => {
-                // The node returns with its damaged store before a failover.
+                // Crash the node, damage its store and restart it immediately, so that it is back before another node
+                // can take the store over.
                 world.cluster.crash(machine, power_lost);
                 self.damage.inject(world, machine, kind, own_log);
                 return world.cluster.start(machine);
@@ -373,7 +377,8 @@ impl Faults {
         }
     }
 
-    /// Sometimes copies a data directory, if the run rolls them back.
+    /// Sometimes saves a copy of a random machine's data directory, if this run includes the fault that replaces a data
+    /// directory with an older copy.
     pub fn maybe_back_up_data_directory(&mut self, world: &mut World) {
         let rollback = Fault::Damage(DamageKind::RolledBackDirectory);
         if self.are_enabled && self.mix.contains(&rollback) && world.rng.one_in(6) {

@@ -30,10 +30,12 @@ const CLIENTS: [(&str, Role, bool); 7] = [
     ("reader", Role::Reader, true),
 ];
 
-/// Further clients of runs with little memory for feeds. A reader that hangs must give its memory to the others.
+/// Extra stream readers that acknowledge slowly. They are only added in runs where streams have little memory, to check
+/// that a stalled reader doesn't keep that memory from the other readers.
 const SLOW_READERS: [(&str, Role, bool); 1] = [("reader-slow", Role::SlowReader, true)];
 
-/// Padding of jobs in runs with little memory for feeds. The last two exceed the batch of a reader.
+/// Sizes by which test messages are padded in runs where declared queues and streams have little memory. The last two
+/// sizes are larger than the batch of messages that a stream reader fetches at once.
 const PADDING_BYTES: [usize; 6] = [0, 0, 500, 500, 3_000, LARGE_JOB_BYTES];
 
 /// Size of a job that exceeds the smallest amount of memory that a queue can be assigned.

@@ -28,7 +28,9 @@ impl FullDisks {
         }
     }
 
-    /// Records that the session of a client is connected again, possibly on another node, which may accept its messages.
+    /// Stops expecting a refusal of the messages of a client that has reconnected, because it may resend them to
+    /// another node whose disk has room. `is_publisher_of` returns whether that client published the message with a
+    /// given number.
     pub fn reconnected(&mut self, is_publisher_of: impl Fn(u64) -> bool) {
         self.published.retain(|number, _| !is_publisher_of(*number));
     }

@@ -66,7 +66,8 @@ pub fn check(cluster: &Cluster, log: LogId) -> Result<(), String> {
     Ok(())
 }
 
-/// Returns whether a log is intact. Also checks damaged copies that are outdated now, because they may become current again.
+/// Returns whether a log that was damaged is intact again on all machines. This includes replicas that have fallen
+/// behind, because the cluster may bring them up to date and rely on them later.
 pub fn is_repaired(cluster: &Cluster, log: LogId) -> bool {
     let damaged = cluster
         .machines

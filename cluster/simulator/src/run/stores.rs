@@ -9,7 +9,8 @@ use crate::violation::ViolationKind;
 
 /// Time that a takeover may need in addition to `cluster.takeover` and to loading the store.
 const TAKEOVER_MARGIN: Duration = Duration::from_secs(5);
-/// Number of bytes that one stream may send although the replica has them, because new data can equal old data by chance.
+/// Number of bytes that one replication connection may overwrite with identical bytes before that counts as needless
+/// copying. A few are tolerated, because new data can match the replica's old data by chance.
 const MAX_REPEATED_BYTES: u64 = 1024;
 
 #[derive(Default)]
@@ -36,7 +37,8 @@ impl Stores {
         };
         let settings = cluster.environment.settings;
         let load_time = settings.load_time(&cluster.machines[node].machine.data.borrow().own.store);
-        // The follower also waits for as long as the node would need to load its store after a restart.
+        // Count the load time twice: the follower first gives the crashed node enough time to restart and load its
+        // store, and then has to load the store itself.
         let limit = settings.takeover + 2 * load_time + TAKEOVER_MARGIN;
         if cluster.now > *self.takeover_due_at.get_or_insert(cluster.now + limit) {
             let description = format!(

@@ -37,7 +37,8 @@ pub struct World {
     pub watchers_subscribed_at: [SimTime; WATCHER_COUNT],
     /// When each persistent session received its first CONNACK.
     pub sessions_begun_at: BTreeMap<String, SimTime>,
-    /// Persistent sessions that began too late to be in an outdated replica that is promoted.
+    /// Client IDs of the persistent sessions that may be lost, because they were created after the last update of an
+    /// outdated replica from which their store has continued.
     pub rolled_back_sessions: BTreeSet<String>,
     /// When each client has received its CONNACKs.
     pub accepted_at: BTreeMap<String, Vec<SimTime>>,
@@ -152,7 +153,8 @@ impl World {
         }
     }
 
-    /// Destroys a machine with all its data, unless the guarantees make no promise for that case. Returns whether it did.
+    /// Destroys a machine with all its data, and returns `true`. Does nothing and returns `false` if that could lose
+    /// more than the checks can excuse, such as the last copy of a store or the Raft majority.
     pub fn lose_machine(&mut self, machine: MachineIndex) -> bool {
         let damage = self.cluster.effect_of_losing(machine);
         match damage {
@@ -164,7 +166,9 @@ impl World {
             MachineLossEffect::ChangesSince(_)
                 if self.cluster.environment.settings.replication.min_copies > 1 => {}
             MachineLossEffect::ChangesSince(degraded_at) => {
-                // The store also acknowledges older messages that other nodes have queued for it.
+                // The loss can include messages published before the replica became outdated, because incidents may
+                // have kept them queued on other nodes until then. So go back to the time since which messages may have
+                // been delayed.
                 let since = self.cluster.incidents.unsettled_since(degraded_at);
                 if self.watchers_subscribed_at.iter().any(|at| *at >= since) {
                     return false;

@@ -18,7 +18,8 @@ pub fn promote(api: &ApiClient, name: &str, is_confirmed: bool) -> Result<String
     let mut stores = status.unavailable_stores.iter();
     let Some(store) = stores.find(|store| store.owner == name) else {
         bail!(
-            "{name} has no unavailable sessions, so there is nothing to promote; see `dunlin cluster status`"
+            "no replica was promoted: the cluster doesn't list the sessions of {name} as unavailable, and promoting \
+             an outdated replica is only for sessions that no node can serve; see `dunlin cluster status`"
         );
     };
     let Some(replica) = &store.outdated_replica else {

@@ -9,14 +9,14 @@ use crate::commands::api_client::ApiClient;
 use crate::commands::output::parse;
 use crate::error::Result;
 
-/// Time to keep waiting for session moves after the number of clients whose session is on another node has last fallen.
+/// The command stops waiting for sessions to move to their clients' nodes when it has seen no progress for this long.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
 /// Polling interval while sessions move to the nodes that their clients are connected to.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// Deviation from the average number of clients, in percent, that is not worth disconnecting clients for.
 const TOLERANCE_PERCENT: usize = 5;
-/// Average number of clients per node below which reconnects are too random to spread evenly. Nodes then redirect only
-/// the clients above the average.
+/// Average number of clients per node from which the command relies on a load balancer to spread reconnecting clients
+/// evenly. With fewer clients, chance dominates, so each node only redirects the clients that it has above the average.
 const MIN_PREDICTABLE_CLIENTS: usize = 10;
 
 /// Moves sessions to the nodes that their clients are connected to, and then makes nodes with too many clients redirect
@@ -24,8 +24,9 @@ const MIN_PREDICTABLE_CLIENTS: usize = 10;
 pub fn rebalance(api: &ApiClient) -> Result<String> {
     let mut nodes = ready_nodes(api)?;
     if let Some(node) = nodes.iter().find(|node| node.relayed > Some(0)) {
-        // A client is counted on the node with its session, so sessions must first move to their clients' nodes. Any
-        // `shed` request starts these moves, even one for 0 clients.
+        // A client is counted on the node with its session, so sessions must first move to the nodes that their clients
+        // are connected to. The broker starts these moves whenever it is asked to redirect clients, so ask it to
+        // redirect 0.
         redirect_clients(api, node, 0)?;
         nodes = wait_for_moves(api)?;
     }
@@ -55,8 +56,8 @@ fn clients_to_keep(clients: &[usize]) -> Option<usize> {
     if average < MIN_PREDICTABLE_CLIENTS {
         return (most > average).then_some(average);
     }
-    // A load balancer spreads the redirected clients over all nodes, including their old ones. The result is only even
-    // if all nodes keep the same number.
+    // A load balancer spreads the redirected clients evenly over all nodes, including their old ones. So if any node is
+    // further from the average than the tolerance, every node keeps only as many clients as the emptiest node has.
     let tolerance = (average * TOLERANCE_PERCENT).div_ceil(100);
     (most > average + tolerance || fewest + tolerance < average).then_some(fewest)
 }

@@ -190,8 +190,8 @@ fn check_removal(status: &Cluster, node: &Member, with_sessions: bool) -> Result
     if can_copy_first(node) {
         return Ok(());
     }
-    // A node also serves the sessions of failed nodes, which the status lists as "FAILED beside
-    // NODE". These sessions are safe if another node has a replica.
+    // The node may also serve the sessions of failed nodes, in failover instances with names such as "node-2 beside
+    // node-1", where node-2 has failed. These sessions are safe if another node has a replica.
     let failover_suffix = format!(" beside {name}");
     let is_served_here = |it: &&Member| it.id == node.id || it.name.ends_with(&failover_suffix);
     let served = status.nodes.iter().filter(is_served_here);
@@ -218,7 +218,11 @@ fn wait_for_voters(api: &ApiClient) -> Result<()> {
             return Ok(());
         }
         if begin.elapsed() > VOTERS_TIMEOUT {
-            bail!("timeout while waiting for new voters, see `dunlin cluster status`");
+            bail!(
+                "the node was removed, but the remaining nodes did not update their set of Raft voters in time; \
+                 check `dunlin cluster status` before you remove another node, or the cluster could lose its \
+                 majority"
+            );
         }
         sleep(POLL_INTERVAL);
     }

@@ -59,7 +59,10 @@ fn find_stream(options: &ApiOptions, search: StreamSearch<'_>) -> Result<String>
 /// deliver no messages.
 fn require_same_broker(api: &ApiClient, host: &str, port: u16) -> Result<()> {
     if host != "localhost" && !host.parse().is_ok_and(|it: IpAddr| it.is_loopback()) {
-        bail!("{host} is not this machine, so the address of its HTTP API is unknown");
+        bail!(
+            "streams are looked up through the broker's HTTP API, and its address on the remote host {host} is \
+             unknown without --admin"
+        );
     }
     let Listeners { listeners, .. } = parse(&api.get("listeners")?)?;
     let suffix = format!(":{port}");

@@ -122,7 +122,10 @@ fn commit(disk: &DiskStore) -> Result<()> {
     while disk.uncommitted_bytes() > 0 {
         let is_written = disk.commit()?;
         if let Some(why) = disk.low_space_reason().filter(|_| !is_written) {
-            bail!("cannot finish the import: {why}, and import into a new directory");
+            bail!(
+                "cannot finish the import: {why}. When the disk has enough free space, run the import again with a \
+                 new data directory"
+            );
         }
     }
     Ok(())

@@ -58,7 +58,9 @@ pub fn send(
     ApiClient::new(&options.api)?.request(method, &path, body.as_ref())
 }
 
-/// Adds the expected version and a Boolean parameter to the path of a change.
+/// Returns the URL path for an API request that changes users or rules. Adds the query parameter `version` from
+/// `--if-version`, which makes the request fail if someone else has made a change, and the parameter named `flag` with
+/// the value `true`.
 pub fn change_path(options: &ChangeOptions, path: &str, flag: Option<&str>) -> String {
     let version = options.if_version.map(|version| version.to_string());
     let mut parameters = vec![("version", version.as_deref())];

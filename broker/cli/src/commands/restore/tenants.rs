@@ -11,7 +11,8 @@ use dunlin_topic::tenant;
 /// Tenants of a backup.
 pub struct Tenants {
     pub known: BTreeSet<String>,
-    /// Suffixes `NAME` of users named `USER@NAME` that may be tenants, although the backup doesn't confirm it.
+    /// Names that may be tenants: each appears after the `@` in a user name, but nothing else in the backup shows that
+    /// it is a tenant.
     pub possible: BTreeSet<String>,
 }
 
@@ -38,14 +39,16 @@ pub fn record_tenants(
         .any(|rule| rule.topic.starts_with(tenant::PREFIX));
     let had_tenants = !known.is_empty() || merged.has_tenant_feeds || has_tenant_rules;
     if had_tenants && document.tenants.is_empty() {
-        // Treats the suffix of each `USER@NAME` as a tenant. That locks out no user, because the original broker had
-        // tenants and so admitted `USER@NAME` only into the tenant `NAME`.
+        // Treat the `NAME` of each user `USER@NAME` as a tenant, and add it to `unrecorded`, the tenants to write into
+        // the document. These users can log in as before, because a broker with tenants only ever admitted them as
+        // clients of the tenant `NAME`.
         unrecorded.extend(endings.iter().cloned());
         known.extend(endings.iter().cloned());
     }
     if !unrecorded.is_empty() && document.version == 0 {
-        // A cluster ignores an access document with version 0. The origin is derived from the time of the backup, so
-        // that it is equal on all nodes that restore a part of it.
+        // A cluster ignores a document of users and rules with version 0, so give it version 1. It also needs an
+        // `origin`, the ID of its history of changes. Derive that from the time of the backup, so that all restored
+        // nodes get the same ID.
         document.version = 1;
         document.head.origin = format!("{began_at:016x}");
     }

@@ -60,7 +60,8 @@ impl Record {
     }
 }
 
-/// Iterator over the records of a text whose line breaks are `\n`. Ends with a record that fails [`Record::check_width`].
+/// Iterator over the CSV records of a text whose line breaks are `\n`. If a record has too many columns (see
+/// [`Record::check_width`]), the iterator returns that record and then stops.
 pub struct Records<'a> {
     reader: Reader,
     rest: &'a str,

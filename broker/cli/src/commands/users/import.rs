@@ -192,8 +192,9 @@ fn hash(secret: &mut Secret) -> Result<(), HashError> {
     Ok(())
 }
 
-/// Returns the body of an import request, and a table of the passwords that were generated for rows without a hash. In
-/// the validation request, generated passwords also replace the passwords that are not hashed yet.
+/// Returns the body of an import request, and a CSV table of the random passwords that it has generated for all rows
+/// without a hash. The command also calls this to have the broker check the users before the slow hashing of their
+/// passwords. For that check, generated passwords stand in for the real ones.
 fn request_body(rows: &[Row]) -> Result<(Value, Option<String>)> {
     let (mut users, mut passwords) = (Vec::new(), Vec::new());
     for row in rows {

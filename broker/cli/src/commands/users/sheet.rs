@@ -130,7 +130,8 @@ impl Sheet {
         header.password.or(header.hash).unwrap_or(header.name)
     }
 
-    /// Returns whether the cells of a record can be trusted.
+    /// Reports malformed cells in a CSV record, such as unbalanced quotes or values that a spreadsheet has mangled.
+    /// Returns `true` if there are none.
     fn check_cells(&mut self, record: &Record) -> bool {
         let mut is_valid = true;
         for (index, cell) in record.cells.iter().enumerate() {
@@ -222,11 +223,13 @@ impl Sheet {
         })
     }
 
-    /// Returns whether the column `salt` shows that a cell is a hash without its parameters.
+    /// Returns whether the cell `secret` looks like a bare digest whose salt is in a separate `salt` column, instead of
+    /// a self-contained hash that names its algorithm and salt.
     fn is_salted(&self, record: &Record, secret: &Cell) -> bool {
         let text = secret.text.trim();
         match non_empty_cell(record, self.header.salt) {
-            // EMQX also fills the column for bcrypt, whose hashes contain their salt.
+            // A value in the `salt` column isn't enough: EMQX also exports one for bcrypt hashes, which contain their
+            // salt. So the cell is only a bare digest if it doesn't parse as a complete hash.
             Some((_, salt)) if !salt.is_null() => check_hash(text).is_err(),
             _ => self.header.salt.is_some() && is_digest(text),
         }

@@ -130,7 +130,8 @@ impl Workload for Backups {
 }
 
 impl Backup {
-    /// Pins or copies the next store. Returns `None` if the server would end the backup with an error.
+    /// Runs one step of the backup. The first steps each stop one store from deleting its log segments, and the later
+    /// steps each copy one store. Returns `None` if the real broker would abort the backup with an error.
     fn step(&mut self, cluster: &Cluster) -> Option<()> {
         let state = state_on(cluster, self.via)?;
         if served_stores(state)? != self.stores {

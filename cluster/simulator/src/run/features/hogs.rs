@@ -16,7 +16,8 @@ use crate::rng::Rng;
 use crate::run::world::World;
 use crate::violation::{Violation, ViolationKind};
 
-/// Topics outside the tenants: for abandoned sessions, a queue without a worker, and the shared stream.
+/// Topics with which a client without a tenant fills the disk budget. Their messages pile up, respectively, in sessions
+/// whose clients never return, in a declared queue without a consumer, and in the stream that the tenants also use.
 const NON_TENANT_TOPICS: [&str; 3] = ["$hog/abandoned", "$hog/unread", "$hog/log"];
 
 /// Topics of the tenant that exceeds its quota: for an abandoned session, the shared queue, the shared stream, and a client
@@ -40,14 +41,16 @@ pub struct BudgetFillingClients {
     leaving: Vec<RoamingClient>,
     /// A client with a clean session that acknowledges nothing.
     hanging: RoamingClient,
-    /// Stores whose sessions move to other stores. Each receiving store may thus get up to one more disk budget of messages.
+    /// Stores of removed nodes, whose sessions are moved into other stores. Each of these can bring a full disk
+    /// budget's worth of messages along, so the check allows the receiving stores that much more disk use.
     dissolved: BTreeSet<StoreId>,
 }
 
 impl BudgetFillingClients {
     pub fn new(rng: &mut Rng) -> Self {
         let of_tenant = |name| tenant::client_id(TENANTS[1], name);
-        // A full budget drops messages from the largest backlog and spares the others, so each run uses only some topics.
+        // Each publisher uses only two random topics, so that the largest backlog differs between runs. A full disk
+        // budget only drops from the largest backlog, so with all topics in use, the other kinds would never be tested.
         let mut publisher = |client_id: String, topics: &[&'static str]| {
             let chosen = vec![rng.pick(topics), rng.pick(topics)];
             (RoamingClient::new(client_id, None), chosen)
@@ -167,7 +170,8 @@ impl Workload for BudgetFillingClients {
     }
 }
 
-/// Returns the situations that the statistics count, each with whether the process is in it.
+/// Returns the signs that a process has run out of disk budget or quota, such as a full queue, each as its label in the
+/// run's statistics and whether it applies now.
 fn budget_conditions(process: &Process) -> [(&'static str, bool); 5] {
     let router = &process.router;
     let space = process.store().map(|store| store.backlog_space());

@@ -76,7 +76,8 @@ impl TenantWithinQuota {
         }
     }
 
-    /// Describes an acknowledged task that a consumer lacks.
+    /// Describes the first test message (task) that the broker has acknowledged to the publisher but that one of the
+    /// consumers has not received. Returns `None` if no message is missing.
     fn describe_missing_task(&self) -> Option<String> {
         let numbered = (0_u64..).zip(&self.tasks);
         let mut promised =

@@ -22,9 +22,9 @@ pub struct Presence {
     subscribed_at: Option<SimTime>,
     /// When the observer has lost its connection, and when it has got the next one.
     offline: Vec<Range<SimTime>>,
-    /// For each client ID, one entry for each reconnect of the observer: the sequence number of the client's latest state at
-    /// the reconnect, and the time at which the observer had lost its connection. The events up to this number can take long
-    /// to pass the queues between nodes.
+    /// Marks the client events that were published while the observer was offline, and that may therefore arrive very
+    /// late. For each client ID, has one pair per reconnect of the observer: the client's latest event sequence number
+    /// at the reconnect, and the time at which the observer had gone offline.
     missed: BTreeMap<String, Vec<(u64, SimTime)>>,
     /// The first delivery of each event with its time, by client ID.
     events: BTreeMap<String, Vec<(SimTime, PresenceEvent)>>,
@@ -159,7 +159,9 @@ impl Workload for Presence {
     }
 
     fn recovery_problem(&self, world: &World) -> Option<String> {
-        // If all nodes that knew a connection have failed, only a slow scan corrects its state.
+        // The cluster has only recovered once the retained state message of every client is right. That can take long:
+        // if all nodes that knew a client's connection have failed, only a periodic scan of the state messages corrects
+        // it.
         let problem = self.observer.recovery_problem();
         problem.or_else(|| client_ids(world).find_map(|client_id| wrong_state(world, client_id)))
     }

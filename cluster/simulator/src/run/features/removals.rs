@@ -18,7 +18,8 @@ use crate::violation::{Violation, ViolationKind};
 pub enum Removals {
     #[default]
     Idle,
-    /// The node is still a member, and has this store.
+    /// The node is still a member while the cluster copies its session store, which has this ID, to the remaining
+    /// nodes.
     Copying(StoreId),
     Removed,
     Stopping,
@@ -46,7 +47,8 @@ impl Workload for Removals {
         self.reconnect(world, rng);
     }
 
-    /// Repeats the operator's command until the cluster has accepted it.
+    /// Sends the operator's command to remove the node again, unless the cluster has accepted it. Other workloads use
+    /// this regular call to reconnect their clients, but this one has no clients.
     fn reconnect(&mut self, world: &World, rng: &mut Rng) {
         let cluster = &world.cluster;
         let via = rng.below(world.max_members as u64) as usize;

@@ -69,7 +69,8 @@ impl RoamingClient {
         }
     }
 
-    /// Returns the connection and the time of its node, if the client has received CONNACK.
+    /// Returns the MQTT client and the current clock reading of the node that it is connected to, or `None` unless the
+    /// client has received CONNACK.
     pub fn connected(&mut self, world: &World) -> Option<(&mut Client, Now)> {
         let (node, client) = self.connection.as_mut()?;
         let now = world.cluster.nodes[*node].process.as_ref()?.now();

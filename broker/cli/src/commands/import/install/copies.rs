@@ -52,7 +52,8 @@ pub struct Copies {
     files: BTreeMap<PathBuf, Vec<u8>>,
     /// Commands of the script that copies renewed TLS files.
     refresh_commands: Vec<String>,
-    /// Link that makes certbot run the script, if certbot is installed.
+    /// Path of the symbolic link in certbot's hook directory that makes certbot run `refresh-certificates`, the script
+    /// that copies renewed TLS files for Dunlin. `None` if certbot isn't installed or there are no TLS files.
     pub hook: Option<PathBuf>,
 }
 
@@ -118,7 +119,8 @@ impl Copies {
         entries
     }
 
-    /// Creates all files. The [`entries`](Self::entries) and the hook must not exist.
+    /// Writes the copies of Mosquitto's files, the script that refreshes the TLS files, and the link that makes certbot
+    /// run that script. The link and the paths in [`entries`](Self::entries) must not exist yet.
     pub fn write(&self, layout: &Layout) -> Result<()> {
         if self.entries().contains(&self.directory()) {
             layout.create_directory(&self.directory())?;

@@ -66,7 +66,8 @@ impl Layout {
         })
     }
 
-    /// Whether this is the package of the running system.
+    /// Returns whether the migration targets the Dunlin installation of the running system, at `/`, and not one below
+    /// another root directory.
     pub fn is_system(&self) -> bool {
         self.root == Path::new("/")
     }

@@ -28,7 +28,8 @@ const BACKUP: &str = "migration-backup";
 pub enum Stage {
     /// The migration is running, or was interrupted.
     Started,
-    /// The configuration is written, but the operator has to stop Mosquitto, because there is no systemd.
+    /// The configuration is written, but Mosquitto's database is not imported yet. Without systemd, the migration
+    /// cannot stop Mosquitto itself, so the operator has to stop it first.
     AwaitingData,
     Complete,
 }
@@ -51,7 +52,7 @@ pub struct Record {
     pub has_started_dunlin: bool,
 }
 
-/// File or directory that a migration creates.
+/// Path at which a migration installs a file or directory, with the backup of whatever was at that path before.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replacement {
     pub path: PathBuf,
@@ -76,7 +77,8 @@ impl Record {
             serde_json::from_slice(bytes).context("the file is not a valid migration record")?;
         if record.version != VERSION {
             bail!(
-                "the migration record was written by a later version of Dunlin; use that version"
+                "cannot read this record of an earlier migration from Mosquitto, because a later version of Dunlin \
+                 wrote it; run the command with that version"
             );
         }
         Ok(record)
