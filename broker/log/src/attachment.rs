@@ -23,8 +23,8 @@ impl Attachment {
     pub fn open(disk: &dyn Disk, segment: u64) -> io::Result<Self> {
         let file = disk.open(&file_name(segment))?;
         let (mut frame, mut end) = ([0; HEADER_BYTES as usize], HEADER_BYTES);
-        // Markers for dropped segments precede the attachment's batch if they were written while the batch didn't fit
-        // on the disk.
+        // Skips frames without records to find the frame with the content. Such frames record that older segments were
+        // dropped, and come first if they were written while the content didn't fit on the disk.
         loop {
             read_around_damage(&*file, end, &mut frame)?;
             end += HEADER_BYTES;
@@ -50,7 +50,9 @@ pub(crate) fn kind_of(number: u64, file: &dyn DiskFile) -> io::Result<Option<Seg
     match read_exact_at(file, 0, &mut header) {
         Ok(()) => {
             let header = SegmentHeader::decode(&header).ok();
-            // A misplaced block must not make an attachment look like a dropped segment.
+            // A header with another segment's number is ignored: the disk has written that block to the wrong file. Its
+            // kind could make an attachment (a file that is read on demand) look like an obsolete segment with records,
+            // which would be removed.
             Ok(header
                 .filter(|header| header.segment == number)
                 .map(|header| header.kind))

@@ -14,7 +14,8 @@ pub(crate) struct Batch {
     pub segment: u64,
     /// Kind of the batch's segment.
     pub kind: SegmentKind,
-    /// Whether a segment that this batch begins is marked as having one writer.
+    /// If this is the first batch of a new segment: whether the segment's header forbids appending more records after
+    /// the log is reopened.
     pub has_one_writer: bool,
     pub records: u32,
     /// Whether all queued records had [`Urgency::Later`](crate::Urgency) when the batch was taken.
@@ -90,7 +91,8 @@ impl Batch {
         self.bytes.len() + pieces.sum::<usize>()
     }
 
-    /// Adds records with this encoded size to one frame.
+    /// Adds records whose encoded size is `bytes` to the batch's last frame (a checksummed unit on disk). Starts a new
+    /// frame first if they don't fit, because the records must stay together.
     pub fn push(&mut self, records: Records<'_>, bytes: u64) {
         if self.needs_next_frame(bytes) {
             self.full_frames.push(std::mem::take(&mut self.last_frame));

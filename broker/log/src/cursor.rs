@@ -37,7 +37,8 @@ impl LogCursor {
         for number in first..=newest {
             let file = open(disk, number)?;
             let Some(mut segment) = Segment::open(number, &*file)? else {
-                // A header is synced before the next segment is created.
+                // The segment has no valid header. That is normal only for the newest segment, which may just be being
+                // created: each header is synced before the next segment is created.
                 if number < newest {
                     return Err(damaged(number, 0, "the segment header is invalid"));
                 }
@@ -61,8 +62,8 @@ impl LogCursor {
         Ok(())
     }
 
-    /// Returns whether the log can be opened from this position without a loss. Of the replayed segments, only the
-    /// headers and the newest one are read again.
+    /// Returns whether the log can be opened from this cursor's position without losing records. The segments that the
+    /// cursor has already read are not verified again, except for their headers and the whole newest segment.
     pub fn can_open(&self, disk: &dyn Disk) -> bool {
         let Ok(replayed) = self.replayed() else {
             return false;

@@ -29,7 +29,8 @@ pub trait Disk: Send + Sync + 'static {
     /// Returns the free disk space in bytes.
     fn free_bytes(&self) -> io::Result<u64>;
 
-    /// Returns the space that writes can use beyond the free space, see [`fill_reserve`](crate::fill_reserve).
+    /// Returns the size of the disk reserve: placeholder files that are deleted to make room when a write finds the
+    /// disk full. [`Disk::free_bytes`] doesn't include this space. See [`fill_reserve`](crate::fill_reserve).
     fn held_back_bytes(&self) -> u64 {
         0
     }
@@ -76,7 +77,8 @@ pub trait DiskFile: Send + Sync {
         0
     }
 
-    /// Announces the final size of a new file that will grow by deferred writes. Its length stays the same.
+    /// Hints that a new file will grow to `bytes` through [`DiskFile::write_deferred`], so that the file system can
+    /// allocate its blocks in one piece. Doesn't change the length of the file.
     fn announce_size(&self, _bytes: u64) {}
 
     /// Drops the cached content of the file, so that the next reads reach the device.
@@ -100,7 +102,7 @@ pub enum SyncPoint {
     Header,
     /// Sync of a new segment's file name, before a batch in the segment counts as committed.
     Created,
-    /// Sync of the marker that older segments are dropped, before their files are removed.
+    /// Sync of the frame that declares older segments obsolete. It must be durable before their files are removed.
     Dropping,
     /// Sync of the last segment when the log is opened, because it may only be in the page cache. Also persists the
     /// removal of a torn write.
@@ -116,7 +118,7 @@ pub enum SyncPoint {
 }
 
 impl SyncPoint {
-    /// All syncs that records depend on.
+    /// The sync points that the durability of records depends on: all except `EndMark` and `KeptHeaders`.
     pub const ALL: [SyncPoint; 7] = [
         SyncPoint::Batch,
         SyncPoint::Finished,

@@ -14,8 +14,9 @@ use crate::segment::Segment;
 pub enum EndState {
     /// Nothing suggests a loss. Invalid data at the end is a write that was never committed.
     Complete,
-    /// A loss can only be detected by comparing the log with another copy: the log ends in invalid data after a power
-    /// failure, or its end mark is missing or was copied.
+    /// Only a comparison with another copy of the log can show whether committed batches are missing. Either the log
+    /// ends in invalid data after a power failure, or its end mark (the file that records how far the log was
+    /// committed) is missing or is a copy, as after restoring a backup.
     Unknown,
     /// The log ends before the offset in its end mark, so committed batches are missing.
     Lost,
@@ -31,11 +32,12 @@ pub struct LogEnd {
     pub marked: Option<LogOffset>,
     /// Position of the last batch before `valid`.
     pub position: u64,
-    /// Number of the oldest segment, according to the last batch before `valid`.
+    /// Number of the oldest segment that the log still needs, as recorded in the last valid batch.
     pub oldest: u64,
     /// Whether invalid data follows `valid`.
     pub is_torn: bool,
-    /// Whether the files were copied after the last commit.
+    /// Whether the log's files are copies of those that the last commit wrote, for example because an operator has
+    /// restored a backup.
     pub is_copied: bool,
     /// Whether the machine has been running since the last commit, so that no update of the end mark can have been
     /// lost.
@@ -88,7 +90,8 @@ impl LogEnd {
         Ok(EndMark::read(disk)?.is_some())
     }
 
-    /// Declares the present end of a log complete. Nothing may write to the log meanwhile.
+    /// Writes the current end of the log's valid data to its end mark file, so that the log counts as
+    /// [`EndState::Complete`] from now on. Nothing may write to the log meanwhile.
     ///
     /// # Errors
     /// The disk failed.
@@ -112,7 +115,8 @@ impl LogEnd {
     }
 }
 
-/// Returns the valid part of a segment unless its header is invalid, and whether invalid data follows.
+/// Finds where the valid data of a segment ends. Returns the valid part (`None` if the segment header is invalid), and
+/// whether invalid data follows it.
 fn read_end(disk: &dyn Disk, number: u64) -> io::Result<(Option<ValidPart>, bool)> {
     // Walking through the segment needs less memory than reading it whole, but fails for some kinds of damage.
     if let Ok(file) = disk.open(&file_name(number))

@@ -30,8 +30,8 @@ pub(crate) struct EndMark {
     pub end: LogOffset,
     /// Whether nothing after `end` was committed. A power failure can lose the latest updates of the mark.
     pub is_exact: bool,
-    /// Whether the mark's file is a copy of the file to which the mark was written. The log may then be an older copy
-    /// too.
+    /// Whether the end mark file has been copied since it was written, for example from a backup: its inode or creation
+    /// time differs from the recorded one. The log may then be an outdated copy too.
     pub is_copied: bool,
 }
 

@@ -8,18 +8,15 @@
 //!           body[length] = records × (length:u32 bytes)
 //! ```
 //!
-//! - `version` is 1 for a segment with records, and 2 for an [attachment](crate::Attachment), which has one batch with one
-//!   record. 257 is like 1, but no later opening of the log adds records to the segment.
-//! - `crc` is the CRC-32 (IEEE) of the other header fields, except for the `tag` of a frame. `body_crc` is that of the
-//!   body.
-//! - `tag` is a secret random number of the segment. Frames with another tag are invalid. This excludes frames that a
-//!   client put into a message, and remains of other files.
-//! - `position` numbers the batches of all segments without gaps. `first` is the position of the segment's first batch.
-//!   A frame without records is a marker that repeats the previous position. A large write is stored as several
-//!   batches, each in its own frame.
-//! - `oldest` is the oldest segment of the log. Older files are attachments, or leftovers that are being removed.
-//! - `synced` is the length of the segment that had been synced when the frame was written. A segment is synced
-//!   completely before the next one is created.
+//! - `version` is 1 for a segment with records, and 2 for an [attachment](crate::Attachment), which has one batch with
+//! one   record. 257 is like 1, but no later opening of the log adds records to the segment. - `crc` is the CRC-32
+//! (IEEE) of the other header fields, except for the `tag` of a frame. `body_crc` is that of the   body. - `tag` is a
+//! secret random number of the segment. Frames with another tag are invalid. This excludes frames that a   client put
+//! into a message, and remains of other files. - `position` numbers the batches of all segments without gaps. `first`
+//! is the position of the segment's first batch.   A frame without records is a marker that repeats the previous
+//! position. A large write is stored as several   batches, each in its own frame. - `oldest` is the oldest segment of
+//! the log. Older files are attachments, or leftovers that are being removed. - `synced` is the length of the segment
+//! that had been synced when the frame was written. A segment is synced   completely before the next one is created.
 
 use std::ops::{Range, RangeInclusive};
 
@@ -84,8 +81,8 @@ pub(crate) enum SegmentKind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentHeader {
     pub kind: SegmentKind,
-    /// Whether this segment has records and the log was not reopened between any two of its batches. Copies of such a
-    /// segment can only differ in length, and in markers after their last batch.
+    /// Whether this is a segment with records to which no more records are appended once the log is reopened. Copies of
+    /// such a segment can't diverge: they only differ in length, and in frames without records after their last batch.
     pub has_one_writer: bool,
     pub segment: u64,
     pub first: u64,
@@ -146,7 +143,8 @@ impl SegmentHeader {
     }
 }
 
-/// Returns whether a segment header with an unknown version has the checksum of a known one.
+/// Returns whether the unknown version in a segment header is only damage: the header's checksum becomes correct if the
+/// version field is replaced with a known version.
 fn has_damaged_version(bytes: &[u8; HEADER_BYTES as usize]) -> bool {
     let fits = |version: u32| {
         let mut restored = *bytes;
@@ -206,7 +204,8 @@ impl Frame {
         body.len() as u64 == u64::from(self.length) && crc32fast::hash(body) == self.body_crc
     }
 
-    /// Returns whether an encoded header, which may be damaged or cut off, has the checksum of this one.
+    /// Returns whether the checksum field in the encoded frame header `header` equals the checksum of this frame. The
+    /// rest of `header` may be damaged or cut off.
     pub fn has_checksum_in(&self, header: &[u8]) -> bool {
         header.get(8..12) == Some(&self.encode(0)[8..12])
     }

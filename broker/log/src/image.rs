@@ -76,7 +76,8 @@ impl SegmentImage {
         if image.unreadable.is_empty() {
             return Ok(image);
         }
-        // The zeros that stand in for unreadable sectors are kept within the valid part, where checksums confirm them.
+        // Unreadable sectors were read as zeros. Within the valid part of the segment, the frame checksums match, so
+        // zeros are the true content and stay. After the valid part, the zeros are replaced with invalid data.
         let valid = image.valid_part().map_or(0, |valid| valid.bytes);
         for &sector in &image.unreadable {
             let end = image.len().min(sector + SECTOR_BYTES);
@@ -117,7 +118,8 @@ impl SegmentImage {
         self.header().is_some()
     }
 
-    /// Returns whether the image has the valid header of an attachment.
+    /// Returns whether the image has a valid header that marks it as an attachment: a segment file whose content is
+    /// read on demand instead of being replayed.
     pub fn is_attachment(&self) -> bool {
         (self.header()).is_some_and(|header| header.kind == SegmentKind::Attachment)
     }
@@ -228,15 +230,17 @@ impl SegmentImage {
         !self.unreadable.is_empty() && self.unreadable.iter().all(is_replaced)
     }
 
-    /// Makes [`SegmentImage::save`] overwrite all unreadable sectors.
+    /// Accepts the loss of all unreadable sectors: [`SegmentImage::save`] will overwrite them with the filler bytes in
+    /// this image, which makes them readable again.
     pub(crate) fn give_up_unreadable(&mut self) {
         for sector in &self.unreadable {
             self.changed.insert(sector - sector % BLOCK_BYTES);
         }
     }
 
-    /// Keeps [`SegmentImage::save`] from overwriting unreadable bytes before `end` that were not restored. Returns the
-    /// restored bytes that won't be saved because they are in the same blocks, with their offsets.
+    /// Keeps [`SegmentImage::save`] from writing any 4 KiB block that has an unreadable sector before `end` for which
+    /// no other copy has supplied the data. Such a block may also contain bytes that were restored. Returns these bytes
+    /// with their offsets, because they won't be saved.
     pub(crate) fn keep_unreadable(&mut self, end: u64) -> Vec<(u64, &[u8])> {
         let (end, mut kept_blocks) = (end.min(self.len()), Vec::new());
         for &sector in self.unreadable.range(..end) {

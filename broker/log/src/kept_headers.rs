@@ -7,9 +7,9 @@
 //! file = header* anchor        each one is the header of a segment, in the order of their numbers
 //! ```
 //!
-//! The anchor is the header of the oldest segment. The file is ignored unless the log has a segment with that header, so
-//! it never applies to a log with a different history. The file is written again whenever segments are dropped, which
-//! also repairs it.
+//! The anchor is the header of the oldest segment. The file is ignored unless the log has a segment with that header,
+//! so it never applies to a log with a different history. The file is written again whenever segments are dropped,
+//! which also repairs it.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -23,7 +23,8 @@ use crate::image::{SegmentImage, header_of};
 
 const FILE: &str = "headers";
 
-/// Headers that a log has recorded of its attachments, and of the segments that follow them.
+/// Saved copies of segment headers: those of the log's attachments (segment files that are read on demand and outlive
+/// the segments around them), and of the segment that follows each attachment.
 #[derive(Default)]
 pub struct KeptHeaders(BTreeMap<u64, SegmentHeader>);
 
@@ -61,8 +62,9 @@ impl KeptHeaders {
     /// full disk, or if the file can't be replaced.
     pub(crate) fn write(disk: &dyn Disk, attachments: &[u64], oldest: u64) -> io::Result<()> {
         let older = attachments.iter().filter(|number| **number < oldest);
-        // The header of the next segment is kept too. It identifies the history if the attachment's own header is
-        // already damaged.
+        // For each attachment (a segment file that is read on demand), the header of the next segment is saved too. If
+        // the attachment's own header is already damaged, that header still shows whether another copy of the log has
+        // the same attachment.
         let mut numbers: Vec<_> = older.flat_map(|&number| [number, number + 1]).collect();
         if numbers.is_empty() {
             return default_if_lost(disk.remove(FILE));

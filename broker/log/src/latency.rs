@@ -20,7 +20,8 @@ pub fn slow_file(since: Instant) -> Option<Arc<Path>> {
     OPERATIONS.lock().slow_file(since, Instant::now())
 }
 
-/// Runs a write or a sync of the file at `path`.
+/// Runs `call`, which writes or syncs the file at `path`, and measures its duration, so that [`slow_file`] can report
+/// the file if the call is slow.
 pub(crate) fn timed<T>(path: &Arc<Path>, call: impl FnOnce() -> T) -> T {
     let operation = (Instant::now(), path.clone());
     OPERATIONS.lock().running.push(operation.clone());

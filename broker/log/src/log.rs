@@ -172,8 +172,9 @@ impl Log {
         self.finish_append(queue, pushed)
     }
 
-    /// Appends an [`Attachment`](crate::Attachment) and returns its segment number. It is durable before all records
-    /// that are appended later, and can be read once [`Log::end`] is in a later segment.
+    /// Writes `content` to a segment file of its own, an [`Attachment`](crate::Attachment), and returns the number of
+    /// that segment. The content is durable before all records that are appended later. It can be read once it is
+    /// written, which is the case when [`Log::end`] has a higher segment number.
     ///
     /// # Panics
     /// If the content exceeds [`MAX_RECORD_BYTES`](crate::MAX_RECORD_BYTES).
@@ -191,16 +192,18 @@ impl Log {
         self.append(&[], Urgency::Later).segment
     }
 
-    /// If the log [has copies](Options::has_copies), marks all further segments as having one writer, which lets a
-    /// repair use more of an outdated copy. Release 0.3.0 can't read them.
+    /// If the log [has copies](Options::has_copies), flags all new segments so that no records are appended to them
+    /// after the log is reopened. Copies of a flagged segment can't diverge, so a repair can trust more of an outdated
+    /// copy. Release 0.3.0 can't read flagged segments.
     pub fn allow_one_writer_segments(&self) {
         if self.has_copies {
             self.queue.lock().enable_one_writer_segments();
         }
     }
 
-    /// Returns whether a segment is [marked as having one writer](Log::allow_one_writer_segments). Reads the headers of
-    /// all segments with records.
+    /// Returns whether any segment has the header flag that
+    /// [forbids appending records after a reopen](Log::allow_one_writer_segments). Reads the headers of all segments
+    /// with records.
     pub fn has_one_writer_segments(&self) -> bool {
         let segments = self.segments.with_records().into_iter();
         let mut headers = segments.filter_map(|(number, _)| header_of(&*self.disk, number).ok()?);
@@ -374,8 +377,9 @@ impl Log {
         &self.repairs
     }
 
-    /// Returns the number and length of each segment, oldest first. The length includes unsynced data. The numbers of
-    /// older attachments have gaps.
+    /// Returns the number and length of each segment, oldest first. The length includes unsynced data. The first
+    /// numbers may have gaps, because [attachments](crate::Attachment) (segment files that are read on demand) remain
+    /// when the segments between them are dropped.
     pub fn extents(&self) -> Vec<(u64, u64)> {
         self.segments.all()
     }

@@ -1,10 +1,10 @@
 //! Appends a trickle of unsynced data to a file on ext4 without keeping the file system's journal busy.
 //!
-//! Each `write` changes the file's modification time, for which ext4 writes 12 KiB to its journal every five seconds. In
-//! a memory mapping, only the first change of a page since its last writeback changes that time. Such a write therefore
-//! also prepares (makes writable) the pages that will be needed until the next writeback. It prepares no more than that,
-//! because Linux also writes prepared pages that stay unused. The data is in the page cache either way: it survives the
-//! process, readers see it, and a sync makes it durable.
+//! Each `write` changes the file's modification time, for which ext4 writes 12 KiB to its journal every five seconds.
+//! In a memory mapping, only the first change of a page since its last writeback changes that time. Such a write
+//! therefore also prepares (makes writable) the pages that will be needed until the next writeback. It prepares no more
+//! than that, because Linux also writes prepared pages that stay unused. The data is in the page cache either way: it
+//! survives the process, readers see it, and a sync makes it durable.
 #![allow(unsafe_code, reason = "memory mappings have no safe interface")]
 
 use std::ffi::c_void;
@@ -25,13 +25,15 @@ const MAPPING_BYTES: u64 = 256 << 10;
 const WRITEBACK_INTERVAL: Duration = Duration::from_secs(35);
 /// Maximum size of the pages that are made writable in advance. The next sync has to write all of them.
 const MAX_PREPARED_BYTES: usize = 64 << 10;
-/// Number of writes without a sync after which a mapping saves more disk writes than its unused prepared pages cost.
+/// Number of writes since the last sync after which the file is written through a memory mapping. With fewer writes,
+/// the mapping wouldn't pay off: it dirties pages in advance, and the next sync writes them even if they are unused.
 const MIN_WRITES: u32 = 16;
-/// Largest write through a mapping. It fits into any pipe.
+/// Largest write through the memory mapping. The data is copied into the mapping through a pipe, so that disk errors
+/// don't raise `SIGBUS`, and every pipe can buffer this many bytes.
 const MAX_WRITE_BYTES: usize = 4096;
 /// Largest unit of the page cache (folio) on common machines.
 const FOLIO_BYTES: u64 = 2 << 20;
-/// A file that is allocated in advance takes at most this fraction of the free space.
+/// A file is only allocated in advance if its size is at most the free disk space divided by this number.
 const FREE_SPACE_DIVISOR: u64 = 32;
 
 /// The end of a file that gets many small writes between two syncs.
@@ -117,7 +119,7 @@ struct Mapping {
     length: usize,
     /// Empty pipe through which data is copied into the mapping.
     pipe: (PipeReader, PipeWriter),
-    /// Modification time of the file after pages were last prepared.
+    /// Modification time of the file after mapped pages were last made writable in advance.
     prepared_at: Option<SystemTime>,
 }
 
@@ -152,8 +154,9 @@ impl Mapping {
         };
         // SAFETY: The range is mapped, and this advice only turns off reading ahead.
         unsafe { madvise(address, length, Advice::Random)? };
-        // Readers such as the scrub leave large folios in the page cache. These are dropped and replaced with single
-        // pages below, which also keeps readers from adding new large folios.
+        // Readers such as the scrub leave large folios in the page cache, and a write through a mapping would dirty a
+        // whole folio. So this drops the cached data, and the `madvise` call that follows loads it again as single
+        // pages. Readers then find those pages cached, and load no new large folios.
         fadvise(
             file,
             start + page_size() as u64,
@@ -186,8 +189,9 @@ impl Mapping {
         Ok(self)
     }
 
-    /// Makes the pages for `bytes` bytes from `offset`, the offset of the last write, writable. Does nothing unless
-    /// that write has already changed the file's modification time.
+    /// Makes the pages for the next `bytes` bytes from `offset`, the offset of the last write, writable in advance.
+    /// Doing so changes the file's modification time, which costs a journal write on ext4. So it is only done if the
+    /// last write has changed that time anyway.
     fn prepare(mut self, file: &File, offset: u64, bytes: usize) -> io::Result<Self> {
         if self.prepared_at == Some(file.metadata()?.modified()?) {
             return Ok(self);

@@ -33,7 +33,8 @@ impl Comparison {
             (Some(header), _) | (_, Some(header)) => {
                 comparison.header = Some(header);
                 comparison.compare_frames([own, other], header);
-                // An attachment never gets another batch.
+                // An attachment (a segment file that is read on demand) has exactly one batch. So two copies with the
+                // same header can't diverge, and are equal in their whole length.
                 if header.kind == SegmentKind::Attachment && own.has_header_of(other) {
                     comparison.shared_bytes = u64::MAX;
                 }
@@ -76,8 +77,8 @@ impl Comparison {
             offset += frame.total_bytes();
             position = frame.position;
             is_after_gap = false;
-            // Only frames with records prove a shared history, because logs with different histories can have equal
-            // markers.
+            // Only an equal frame with records proves that both copies had the same content up to here. Two logs that
+            // have diverged can still contain identical frames without records.
             if is_shared && frame.records > 0 {
                 self.shared_bytes = offset;
             }
@@ -93,7 +94,9 @@ impl Comparison {
         first.is_some() && first == next.checked_sub(batches.count() as u64)
     }
 
-    /// Restores the header and the batches of `own` that end within `limit` bytes, and have a position below `before`.
+    /// Repairs `own` with data from `other`: restores the segment header, and each batch that is intact in the two
+    /// images together. Stops at the first batch that ends after the byte offset `limit`, or whose position (its
+    /// sequence number in the log) is `before` or higher.
     pub fn merge(&self, own: &mut SegmentImage, other: &SegmentImage, limit: u64, before: u64) {
         let Some(header) = self.header.filter(|_| limit >= HEADER_BYTES) else {
             return;
@@ -145,8 +148,9 @@ fn find_body(offset: u64, frame: &Frame, one: &[u8], other: &[u8]) -> Option<Vec
     } else {
         (one, other)
     };
-    // Damage in one copy can be adjacent to damage in the other. The differences are therefore split into the smallest
-    // units that result in at most `MAX_DIFFERENCES` places.
+    // Each byte range in which the copies differ is tried from both copies. A range may be damaged partly in one copy
+    // and partly in the other, so ranges are split as finely as possible: by sector, by block, or not at all, whichever
+    // first gives at most `MAX_DIFFERENCES` ranges.
     let places = [SECTOR_BYTES, BLOCK_BYTES, u64::MAX]
         .into_iter()
         .map(|unit| differences(offset + HEADER_BYTES, unit, longer, shorter))

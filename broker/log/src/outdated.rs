@@ -7,9 +7,9 @@ use crate::disk::{Disk, SyncPoint};
 /// Name of the empty file that marks a log as outdated.
 const FILE: &str = "outdated";
 
-/// Mark that the log on a disk may lack committed records. [`trim_replica`](crate::trim_replica) sets the mark, and it
-/// is removed from a replica that follows the original log again. The owner of a marked log removes the mark after it
-/// has taken the missing records into account. All methods fail if the disk does, and can then be repeated.
+/// Marker file which says that the log on a disk may lack committed records. [`trim_replica`](crate::trim_replica)
+/// creates the file. It is removed when the replica follows the original log again, or when the node that serves this
+/// log has handled the possible loss of records. All methods fail if the disk does, and can then be repeated.
 pub struct OutdatedMark<'a>(pub &'a dyn Disk);
 
 impl OutdatedMark<'_> {

@@ -14,13 +14,16 @@ use crate::withheld;
 pub struct LogPatcher<'a>(pub &'a dyn Disk);
 
 impl LogPatcher<'_> {
-    /// Replaces invalid or missing data in the first `limit` bytes of a segment with valid batches of `other`. Unless
-    /// the caller sets `is_same_history`, only uses the part of `other` that provably has the same history as this log.
-    /// Returns whether the file has changed. Valid batches never change, so the log may be in use beyond `limit`.
+    /// Repairs the first `limit` bytes of a segment with valid batches from `other`, another copy of that segment.
+    /// Returns whether the file has changed.
     ///
-    /// A block with unreadable bytes before `kept_until` is only written if all of these bytes are restored, because
-    /// they may be the only copy of acknowledged changes, and the read error may be temporary. The restored bytes of a
-    /// block that is not written are saved separately for a [`LogSalvage`](crate::LogSalvage).
+    /// If `is_same_history` is set, the caller guarantees that the two logs have not diverged. Otherwise, `other` is
+    /// only used as far as it provably has not diverged from this log. Valid batches never change, so a writer may
+    /// append to the segment after `limit` meanwhile.
+    ///
+    /// Unreadable bytes before the log offset `kept_until` may be the only copy of acknowledged changes, and the read
+    /// error may be temporary. So a block with such bytes is only overwritten if `other` supplies all of them. If it
+    /// supplies only some, these are saved in a separate file for a [`LogSalvage`](crate::LogSalvage).
     pub fn patch(
         &self,
         other: &SegmentImage,

@@ -34,13 +34,14 @@ pub enum Urgency {
 /// Event that the committer thread waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WaitState {
-    /// Nothing: the committer thread is busy and checks the queue when it has finished.
+    /// The committer thread is not waiting. It is busy, and checks the queue when it has finished.
     Running,
-    /// A record with [`Urgency::Now`], or a timeout.
+    /// The committer thread sleeps until a record with [`Urgency::Now`] is appended, or until a timeout.
     UntilUrgent,
-    /// A record for whose commit a task waits, or a timeout.
+    /// The committer thread sleeps until a task needs a record to be committed, or until a timeout. Appending a record
+    /// with [`Urgency::Later`] doesn't wake it.
     UntilAwaited,
-    /// Any appended record, or a timeout.
+    /// The committer thread sleeps until any record is appended, or until a timeout.
     UntilAppend,
 }
 
@@ -56,7 +57,7 @@ pub(crate) struct Queue {
     segment_end: u64,
     /// Whether the next record starts a new segment, even if it would fit into the current one.
     is_segment_ended: bool,
-    /// Whether new segments are marked as having one writer.
+    /// Whether new segments get the header flag that forbids appending records to them after the log is reopened.
     has_one_writer: bool,
     max_segment_bytes: u64,
     /// Size in bytes of all batches in memory, including the one that is being written.
@@ -66,7 +67,8 @@ pub(crate) struct Queue {
     urgent_position: u64,
     /// Position of the last batch with [`Urgency::Soon`].
     soon_position: u64,
-    /// Position of the last batch for whose commit a task waits, although it may have [`Urgency::Later`].
+    /// Position of the last batch that a task is waiting to see committed. The sync of batches up to this position is
+    /// not deferred, even if their records were appended with [`Urgency::Later`].
     requested_position: u64,
     /// Position of the first written batch whose sync is deferred.
     first_deferred: Option<u64>,
@@ -145,8 +147,8 @@ impl Queue {
         pushed
     }
 
-    /// Marks all further segments as having one writer. The first call ends the current segment, which was begun
-    /// earlier.
+    /// Gives all new segments the header flag that forbids appending records to them after the log is reopened. The
+    /// first call ends the current segment, which lacks that flag.
     pub fn enable_one_writer_segments(&mut self) {
         if !std::mem::replace(&mut self.has_one_writer, true) {
             self.end_segment();
@@ -174,8 +176,8 @@ impl Queue {
         false
     }
 
-    /// Defers the sync of the written batch that starts at `position`. Returns `false` if a task waits for any unsynced
-    /// one.
+    /// Tries to defer the sync of the written batch that starts at `position`. Returns `false`, and defers nothing, if
+    /// a task waits for the commit of any batch that is not synced yet.
     pub fn defer(&mut self, position: u64) -> bool {
         let first = self.first_deferred.unwrap_or(position);
         let awaited = self
@@ -189,12 +191,13 @@ impl Queue {
         true
     }
 
-    /// Notes that all written batches are synced.
+    /// Notes that all written batches are synced, so that no deferred sync is outstanding any more.
     pub fn clear_deferred(&mut self) {
         self.first_deferred = None;
     }
 
-    /// Returns the size of the next batch if it is the last one of its segment.
+    /// Returns the size of the next batch to write if that batch completes its segment. Returns `None` if the next
+    /// batch is still open for more records.
     pub fn next_closed_bytes(&self) -> Option<usize> {
         self.closed_batches.front().map(Batch::size)
     }

@@ -78,7 +78,8 @@ pub fn inspect(
 /// Result of reading a log.
 pub(crate) struct Recovered {
     pub found: RecoveryReport,
-    /// Maps the number of each segment to its kind and length, without a torn write.
+    /// Maps the number of each segment to its kind and length. The length excludes a torn write at the end of the
+    /// segment.
     pub segments: BTreeMap<u64, SegmentFile>,
     /// End of the log. `None` if there are no segments.
     pub tail: Option<Tail>,
@@ -243,7 +244,8 @@ fn end_of(
     }))
 }
 
-/// Passes the records of all segments to `replay`, except the `replayed` ones, and returns their number.
+/// Passes the records of all segments to `replay`, but skips the part of the log that `replayed` describes. Returns the
+/// number of records passed to `replay`.
 fn replay_all(
     disk: &dyn Disk,
     segments: &BTreeMap<u64, SegmentFile>,
@@ -265,8 +267,8 @@ fn replay_all(
     let first = replayed.map_or(tail.oldest, |part| part.segment);
     for (&number, &SegmentFile { kind, bytes }) in segments.range(first..) {
         if kind == SegmentKind::Attachment {
-            // Only the header is read. A `Segment` would read ahead, and fail at a bad sector in the attachment's
-            // content.
+            // The content of an attachment is read on demand and not replayed, so only its header is read here. A
+            // `Segment` would read ahead, and fail at a bad sector in the content.
             let header = header_of(disk, number).map_err(|error| read_error(number, error))?;
             let header =
                 header.ok_or_else(|| damaged(number, 0, "the segment header is invalid"))?;

@@ -47,8 +47,8 @@ impl Repairs {
         self.is_replicated.store(true, Ordering::Relaxed);
     }
 
-    /// Requests the repair of a segment, or returns the state of an earlier request. [`RepairState::Repaired`] ends the
-    /// request.
+    /// Requests the repair of a segment, or returns the state of an earlier request. [`RepairState::Repaired`] is
+    /// returned only once: the request is then forgotten, and a further call requests a new repair.
     pub fn request(&self, segment: u64) -> RepairState {
         if !self.is_replicated.load(Ordering::Relaxed) || self.segments.length(segment).is_none() {
             return RepairState::Failed;

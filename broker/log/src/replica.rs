@@ -67,7 +67,8 @@ impl LogReplica {
         // The newest segment is synced now, because the last process may have stopped before it did so.
         if let Some((newest, _)) = extents.last() {
             let file = self.disk.open(&file_name(*newest))?;
-            // After a failure, the next comparison must not see cached data that the disk lacks.
+            // If the sync fails, the file is evicted from the page cache. Otherwise, the next comparison of this
+            // replica with the original log would see cached data that is not on the disk.
             file.sync(SyncPoint::Recovered)
                 .inspect_err(|_| file.evict())?;
             self.disk.sync_names(SyncPoint::RecoveredNames)?;
@@ -171,9 +172,10 @@ impl LogReplica {
         self.end_mark.update(end, is_durable)
     }
 
-    /// Resets the end mark before the replica is cut at `cut` to remove valid batches that the log's owner doesn't
-    /// have. If the replica is cut because it is damaged, the mark stays, and shows that data is missing until the
-    /// owner has sent that data again.
+    /// Resets the end mark (the file that records how far the log was synced) before the replica is truncated at `cut`
+    /// to remove valid batches that the log's owner doesn't have. If the replica is truncated because it is damaged,
+    /// the mark stays. It then points beyond the end of the replica, which shows that data is missing until the owner
+    /// has sent it again.
     fn reset_end_mark(&self, cut: LogOffset) -> io::Result<()> {
         if EndMark::read(&*self.disk)?.is_some_and(|mark| cut < mark.end) {
             let end = LogEnd::examine(&*self.disk)?;

@@ -25,8 +25,9 @@ pub trait Replicator: Send + Sync + 'static {
     /// Called after all data of the log up to `end` was written to its files. The data may not be synced yet.
     fn appended(&self, end: LogOffset);
 
-    /// Announces that the log will wait for the data up to `end`, so that both machines can sync it at the same time.
-    /// Until then, a replica only has to write the data. May be repeated.
+    /// Announces that the log will soon wait for the replica to confirm the data up to `end`. The replica's machine can
+    /// then sync that data while this machine does, too. Until this call, the replica only has to write the data. May
+    /// be repeated.
     fn request_sync(&self, _end: LogOffset) {}
 
     /// Returns `true` once everything up to `end` was replicated, or if the log should no longer wait for the replica.

@@ -53,7 +53,8 @@ pub fn fill_reserve(data: &Path, min_free_bytes: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns whether a file name is that of a part of the reserve.
+/// Returns whether a file name belongs to the disk reserve: the placeholder files that are deleted to make room when
+/// the disk is full.
 pub fn is_reserve(name: &str) -> bool {
     name.starts_with(FILE_PREFIX)
 }

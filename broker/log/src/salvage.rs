@@ -129,7 +129,8 @@ impl<'a> LogSalvage<'a> {
         }
     }
 
-    /// Returns the attachments that are intact.
+    /// Returns the segment numbers of the undamaged [attachments](crate::Attachment), which are segment files that are
+    /// read on demand instead of being replayed.
     pub fn intact_attachments(&self) -> impl Iterator<Item = u64> {
         let numbers = self.files.keys().copied();
         numbers.filter(|number| self.is_intact_attachment(*number))
@@ -201,7 +202,8 @@ impl<'a> LogSalvage<'a> {
         Ok(damaged)
     }
 
-    /// Returns whether the batches of the newest segment reach the end mark, regardless of its header.
+    /// Returns whether the valid batches of the newest segment reach the offset that the end mark file records as
+    /// synced. The segment's header may be invalid.
     fn reaches_mark(&self) -> io::Result<bool> {
         let image = SegmentImage::read_for_salvage(self.disk, self.newest)?;
         let end = ValidParts::of(self.newest, image.bytes())?.end() as u64;
@@ -242,7 +244,9 @@ impl<'a> LogSalvage<'a> {
         Ok(next_position)
     }
 
-    /// Begins the log that replaces this one, and keeps its intact attachments.
+    /// Starts writing a new log that replaces this damaged one. The intact [attachments](crate::Attachment) (segment
+    /// files that are read on demand) stay on the disk. `precedence` says whether the cluster should prefer the new log
+    /// to the copies on other nodes.
     pub fn successor(&self, precedence: Precedence, segment_bytes: u64) -> Successor<'a> {
         let position = match precedence {
             Precedence::OverOtherCopies => self.position + MAX_LOST_BATCHES,

@@ -41,8 +41,8 @@ impl Schedule {
     /// Notes the end of a commit that began at `start`. `queued` is the urgency of the records that arrived meanwhile.
     pub fn finish_commit(&mut self, start: Instant, queued: Option<Urgency>) {
         self.quiet_from = start + 2 * self.delay;
-        // The duration of this commit counts towards the delay of the queued records, so a slow disk causes no further
-        // delay.
+        // The commit delay of the queued records is counted from the start of the finished commit, not from its end. If
+        // a slow disk has made that commit take longer than the delay, the next commit starts immediately.
         self.soon = (queued == Some(Urgency::Soon)).then(|| start + self.delay);
         self.later = None;
     }
@@ -61,7 +61,9 @@ impl Schedule {
                 *self.later.get_or_insert(now + MAX_LATER_DELAY),
             ),
             None if is_quiet => return Step::Wait(WaitState::UntilAppend, None),
-            // Records with `Urgency::Later` needn't wake the thread, because another commit will probably follow.
+            // The queue is empty, but the last commit was recent, so more commits will probably follow. The thread
+            // sleeps until `quiet_from` at the latest, and records with `Urgency::Later` don't wake it: the next commit
+            // includes them anyway.
             None => (WaitState::UntilAwaited, self.quiet_from),
         };
         if now >= deadline {

@@ -28,7 +28,8 @@ pub struct CheckedSegment {
 }
 
 impl Scrub {
-    /// Lists the segments that exist, or that the log needs in order to be opened.
+    /// Creates a scrub of all segments that exist on the disk, and of those that are missing although the log needs
+    /// them.
     ///
     /// # Errors
     /// The disk failed.
@@ -93,7 +94,8 @@ pub fn damaged_segments(disk: &dyn Disk, end: &LogEnd) -> io::Result<Vec<u64>> {
 /// # Errors
 /// The disk failed. Unreadable sectors count as damage.
 pub fn is_segment_intact(disk: &dyn Disk, segment: u64) -> io::Result<bool> {
-    // The file is read last, so that a writer can only make it longer than expected.
+    // The end mark and the next segment's header, which give the expected length, are read before the segment itself. A
+    // concurrent writer can then only make the segment longer than expected, never shorter.
     let marked = EndMark::read(disk)?
         .map(|mark| mark.end)
         .unwrap_or_default();
@@ -117,15 +119,17 @@ pub fn is_segment_intact(disk: &dyn Disk, segment: u64) -> io::Result<bool> {
     match verified {
         Err(error) if error.is_damage() => Ok(false),
         Err(OpenError::Disk { error, .. }) => Err(error),
-        // An unknown version in the header counts as damage, because this release writes the log.
+        // An unknown format version in the header counts as damage. It can't come from a newer release, because the
+        // running release is the one that writes this log.
         Err(_) => Ok(false),
         Ok(is_intact) => Ok(is_intact),
     }
 }
 
-/// Drops the cached content of a segment with `bytes` of data. If the segment ends in more than a page of data whose
-/// sync is deferred, that data stays cached, because Linux would otherwise write it early, together with the prepared
-/// pages that follow it. A scrub reads that data from the device once it is synced.
+/// Drops a segment with `bytes` of data from the page cache, so that a scrub reads it from the device. If the segment
+/// ends in more than a page of unsynced data, that data stays cached. Evicting dirty pages makes Linux write them at
+/// once, together with the unused pages that were dirtied in advance, which would waste disk writes. A later scrub
+/// checks that data once it is synced.
 ///
 /// # Errors
 /// The disk failed.
@@ -164,8 +168,9 @@ fn verify(number: u64, file: &dyn DiskFile, expected: ExpectedEnd) -> Result<boo
         ExpectedEnd::Finished(None) => end.position >= segment.header.first,
         ExpectedEnd::Bytes(bytes) if end.offset < bytes => false,
         ExpectedEnd::Bytes(_) if end.invalid.is_none() || !segment.was_synced(end.offset)? => true,
-        // A later batch shows that the invalid batch was synced. That is damage, unless both batches were written after
-        // the first read, so the invalid batch is read again.
+        // A later batch shows that the invalid batch was synced, which suggests damage. But a concurrent writer may
+        // have written both batches after the invalid one was read. So that batch is read again, and only counts as
+        // damaged if it is still invalid.
         ExpectedEnd::Bytes(_) => match Segment::open(number, file)? {
             Some(mut again) => again.walk_from(end, &mut |_, _, _| Ok(()))?.offset > end.offset,
             None => false,

@@ -34,8 +34,9 @@ pub(crate) struct SegmentEnd {
     pub invalid: Option<&'static str>,
 }
 
-/// Callback for each batch or marker in a segment. Its arguments are the offset, the encoded records and the number of
-/// records. It isn't called for attachments.
+/// Callback for each frame of a segment, including frames without records. Its arguments are the offset, the encoded
+/// records and the number of records. It isn't called for attachments, the segment files that are read on demand
+/// instead of being replayed.
 pub(crate) type VisitFn<'a> = &'a mut dyn FnMut(u64, &[u8], u32) -> Result<(), OpenError>;
 
 impl<'a> Segment<'a> {

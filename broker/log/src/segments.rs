@@ -18,7 +18,8 @@ pub(crate) struct Segments {
 
 struct Files {
     by_number: BTreeMap<u64, SegmentFile>,
-    /// Number of the oldest segment that is not dropped. All files before it are attachments.
+    /// Number of the oldest segment that is not dropped. All files with lower numbers are attachments: segment files
+    /// that are read on demand, and are removed individually.
     oldest: u64,
 }
 
@@ -46,7 +47,8 @@ impl Segments {
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// Raises the length of a segment that was cut short, if it still exists.
+    /// Raises the recorded length of a segment to `bytes`, after a repair has made its file longer. Does nothing if the
+    /// segment has been removed.
     pub fn extend_to(&self, segment: u64, bytes: u64) {
         if let Some(file) = self.files.lock().by_number.get_mut(&segment) {
             let added = bytes.saturating_sub(file.bytes);
@@ -77,7 +79,8 @@ impl Segments {
         self.files.lock().oldest = segment;
     }
 
-    /// Returns the number and length of the segments with records that are not dropped, oldest first.
+    /// Returns the number and length of each segment that is replayed when the log is opened, oldest first. Omits
+    /// dropped segments and attachments.
     pub fn with_records(&self) -> Vec<(u64, u64)> {
         let files = self.files.lock();
         let all = files.by_number.range(files.oldest..);
@@ -86,7 +89,8 @@ impl Segments {
             .collect()
     }
 
-    /// Returns the numbers of all attachments, oldest first.
+    /// Returns the segment numbers of all attachments (segment files that are read on demand instead of being
+    /// replayed), oldest first.
     pub fn attachments(&self) -> Vec<u64> {
         let files = self.files.lock();
         let all = files.by_number.iter();

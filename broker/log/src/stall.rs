@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use crate::latency::SLOW_OPERATION;
 
-/// Time without a fast probe after which a disk is slow, counted from the first [`DiskSample::Slow`].
+/// Time after the first [`DiskSample::Slow`] at which a disk counts as slow, unless a probe (a small test write) has
+/// finished quickly in between.
 const SLOW_AFTER: Duration = Duration::from_secs(2);
 /// Time without a slow operation after which a stall ends.
 const RECOVERY_TIME: Duration = Duration::from_secs(15);
 
-/// Speed of a disk. The default is a healthy disk.
+/// Health of a disk: whether it is currently slow or stalled. The default is a healthy disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskState {
     /// Whether the disk has been slow for the last three seconds. Ends with the first fast probe.
@@ -30,9 +31,10 @@ impl DiskState {
 pub enum DiskSample {
     /// An operation that has taken at least [`SLOW_OPERATION`] is running or has ended.
     Slow,
-    /// No operation was slow, and a probe has ended in time.
+    /// No operation was slow, and a probe (a small test write) has finished quickly.
     Fast,
-    /// No operation was slow, and no probe has ended.
+    /// The speed of the disk is unknown: no operation was slow, but no probe (a small test write) has finished either,
+    /// so the disk may just be idle.
     Unknown,
 }
 
@@ -42,7 +44,7 @@ pub struct StallDetector {
     stalled_after: Duration,
     /// Time since the first slow sample after the last fast one. `None` if there is no such sample.
     slow_for: Option<Duration>,
-    /// Time since `slow_for` was last reset to `None`.
+    /// Time for which the disk has been fast: since the fast sample that followed the last slow one.
     fast_for: Duration,
     state: DiskState,
 }
@@ -51,8 +53,9 @@ impl StallDetector {
     /// Interval between samples.
     pub const INTERVAL: Duration = Duration::from_millis(250);
 
-    /// Creates a detector that reports a stall shortly before the disk has been [slow](DiskState::is_slow) for
-    /// `tolerance`.
+    /// Creates a detector that reports a stall, which is lasting slowness, when the disk has been
+    /// [slow](DiskState::is_slow) for `tolerance` minus [`SLOW_OPERATION`]. That is the time that an operation must run
+    /// before it is noticed as slow.
     pub fn new(tolerance: Duration) -> Self {
         StallDetector {
             stalled_after: SLOW_AFTER + tolerance - SLOW_OPERATION,

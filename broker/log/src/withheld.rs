@@ -11,8 +11,9 @@ use crate::format::file_name;
 
 const SUFFIX: &str = ".fetched";
 
-/// Records parts of a segment with their offsets, unless the disk is full or the file damaged. Repeating this changes
-/// nothing.
+/// Saves byte ranges that a repair has fetched from another copy, but can't write to the segment, at their offsets in
+/// the file `SEGMENT.fetched`. A later salvage uses them. Does nothing if the disk is full or that file is damaged.
+/// Repeating the call changes nothing.
 pub(crate) fn save(disk: &dyn Disk, segment: u64, parts: &[(u64, &[u8])]) -> io::Result<()> {
     if parts.is_empty() {
         return Ok(());
@@ -28,7 +29,8 @@ pub(crate) fn save(disk: &dyn Disk, segment: u64, parts: &[(u64, &[u8])]) -> io:
     default_if_lost(ignore_disk_full(write()))
 }
 
-/// Removes the fetched bytes of a segment that no longer needs them.
+/// Removes the file `SEGMENT.fetched`, in which a repair has saved bytes from another copy of the log that it couldn't
+/// write to the segment. Called once the segment's unreadable sectors are overwritten.
 pub(crate) fn remove(disk: &dyn Disk, segment: u64) -> io::Result<()> {
     default_if_lost(disk.remove(&name(segment)))
 }

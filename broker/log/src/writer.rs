@@ -120,8 +120,8 @@ impl Writer {
         })
     }
 
-    /// Returns whether the current segment is marked as having one writer, so that a reopened log must not append
-    /// records to it.
+    /// Returns whether the header of the current segment has the flag that forbids appending records after the log is
+    /// reopened. The flag guarantees that copies of the segment can't diverge.
     pub fn has_one_writer(&self) -> bool {
         self.current.header.has_one_writer
     }
@@ -165,7 +165,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Returns whether a commit would need a sync, and few enough bytes wait for it.
+    /// Returns whether the sync of a written batch may be postponed. There is only a sync to postpone with
+    /// `Durability::Fsync`, and the unsynced data must stay below `MAX_DEFERRED_BYTES`.
     pub fn may_defer_sync(&self) -> bool {
         self.options.durability == Durability::Fsync
             && self.current.end - self.current.synced < MAX_DEFERRED_BYTES

@@ -46,8 +46,9 @@ struct Slot {
     key: AtomicU64,
     /// Number of repetitions of the slot's incident that have not been logged yet.
     count: AtomicU64,
-    /// Number of repetitions since the history was last read. Only the first [`MAX_TIMED_REPETITIONS`] are added to the
-    /// history immediately.
+    /// Number of repetitions of the incident since the history was last read. The first [`MAX_TIMED_REPETITIONS`] are
+    /// added to the history immediately, each with its own time. The rest are added together when the history is next
+    /// read.
     burst: AtomicU64,
     // Locked when a new incident is recorded, when incidents are read, and once a minute to log repetitions. Not locked
     // to count a repetition, unless another thread records the same incident at that moment.
@@ -124,8 +125,11 @@ impl IncidentLog {
         self.add_to_history(self.key(who, what), incident);
     }
 
-    /// Returns the recent incidents with a sequence number above `after`, the latest occurrence first. Must be called
-    /// every second, because incidents that occur more than 16 times between two calls get the time of the call.
+    /// Returns the recent incidents with a sequence number above `after`, the latest occurrence first.
+    ///
+    /// This call also updates the history, and must be made every second. To keep floods cheap, only the first 16
+    /// repetitions of an incident between two calls read the clock. Further repetitions are recorded here, with the
+    /// time of this call.
     pub fn recent(&self, after: u64) -> Vec<IncidentRecord> {
         for slot in &self.slots {
             if slot.burst.load(Relaxed) > 0 {
@@ -166,7 +170,8 @@ impl IncidentLog {
         Some(slot)
     }
 
-    /// Logs an incident if a slot is free, and adds it to the history as `listed`. Returns whether it was logged.
+    /// Logs a new incident and starts counting its repetitions, unless the table of tracked incidents has no free slot
+    /// for `key`. In any case, adds the incident to the history under the key `listed`. Returns whether it was logged.
     fn log_and_list(
         &self,
         key: IncidentKey,
@@ -249,7 +254,9 @@ impl IncidentLog {
         let untracked = self.untracked.swap(0, Relaxed);
         if untracked > 0 {
             tracing::warn!(
-                "{untracked} more events, such as refused clients, failed handshakes, denied requests and dropped messages, too many to log individually"
+                "{untracked} more events occurred since the last summary than were logged, because too many different \
+                 ones occurred at once; they may be refused clients, failed handshakes, denied requests or dropped \
+                 messages, and the dashboard lists the recent ones"
             );
         }
     }

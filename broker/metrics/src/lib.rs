@@ -144,7 +144,8 @@ pub struct WorkerCounters {
     /// Traffic counters of each listener, by listener name.
     // Locked when a connection is accepted or refused and when metrics are read, never per message.
     traffic: Mutex<BTreeMap<Arc<str>, Arc<ListenerTraffic>>>,
-    /// Current time for all measurements, set by [`WorkerCounters::begin_turn`].
+    /// Time at which the worker started to process its current connection, set by [`WorkerCounters::begin_turn`].
+    /// Latency measurements use it as the current time, to avoid reading the clock.
     turn_us: AtomicU64,
     incidents: Arc<IncidentLog>,
 }
@@ -202,8 +203,9 @@ impl WorkerCounters {
         self.turn_us.load(Relaxed)
     }
 
-    /// Records the latency from `since_us` to the time set by [`begin_turn`](Self::begin_turn), `times` times. Only the
-    /// worker thread that owns these counters may call this.
+    /// Adds `times` equal samples to a latency histogram. The latency runs from `since_us` until now, where now is the
+    /// time last passed to [`begin_turn`](Self::begin_turn). Only the worker thread that owns these counters may call
+    /// this.
     #[inline]
     pub fn record_since(&self, timing: Timing, since_us: u64, times: u64) {
         let us = self.turn_start_us().saturating_sub(since_us);

@@ -24,8 +24,8 @@ use crate::wrong_protocol::{ExpectedProtocol, detect_wrong_protocol};
 /// Each listener has one `Transport`, which all worker threads share.
 #[derive(Debug)]
 pub struct Transport {
-    /// Information about the client's use of TLS that the PROXY header must contain. `None` if the listener doesn't
-    /// expect PROXY headers.
+    /// Requirement for the PROXY protocol header: what it must report about the TLS connection between client and
+    /// proxy. `None` if the listener doesn't expect PROXY headers.
     proxy: Option<ProxyTls>,
     tls: Option<Tls>,
     quic: Option<QuicTransport>,
@@ -126,7 +126,8 @@ pub enum Protocol {
     Wss,
     /// QUIC.
     Quic,
-    /// Plain unix socket, or a stream that is not a socket of this process.
+    /// Plain unix socket. Also used for a byte stream that is handed to the listener without a socket
+    /// (`AcceptedSocket::Stream`).
     Unix,
 }
 
@@ -309,8 +310,9 @@ async fn run_handshakes(
                 tracing::warn!(
                     proxy = peer_address.map(tracing::field::display),
                     %error,
-                    "cannot read the client address from a proxy in websocket.proxies: logs, limits and bans use \
-                     the address of the proxy; logged once per listener"
+                    "cannot read the client's address from the X-Forwarded-For header of a trusted proxy \
+                     (websocket.proxies), so logs, limits and bans use the proxy's address; check how the proxy sets \
+                     that header (logged once per listener)"
                 );
             }),
         }

@@ -34,7 +34,8 @@ pub struct Tls {
 struct LoadedTls {
     /// Configuration that selects the fastest cipher on this CPU.
     config: Arc<ServerConfig>,
-    /// Configuration that selects the client's first cipher, for clients on which AES is slow.
+    /// Configuration that follows the client's order of preference for cipher suites. Used for clients that list
+    /// ChaCha20 first, which indicates that AES is slow on their CPU.
     client_order_config: Arc<ServerConfig>,
     expiry: Option<SystemTime>,
 }
@@ -68,8 +69,9 @@ impl Tls {
         self.current.load().expiry
     }
 
-    /// Returns the configuration for a new QUIC connection. It selects the client's first cipher, because quinn
-    /// needs the configuration before the ClientHello is readable.
+    /// Returns the configuration for a new QUIC connection, which always follows the client's order of preference for
+    /// cipher suites. Unlike with TCP, the configuration can't be chosen by looking at the ClientHello, because quinn
+    /// needs it before that message is readable.
     pub(crate) fn quic_config(&self) -> Arc<ServerConfig> {
         self.current.load().client_order_config.clone()
     }

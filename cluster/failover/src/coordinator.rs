@@ -87,7 +87,12 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
             };
             let checked = self.check(&view, &mut takeover, &mut upkeep).await;
             if let Err(error) = &checked {
-                tracing::warn!(%error, "cannot start or clean up a failover instance or a replica in data_dir, retrying");
+                tracing::warn!(
+                    %error,
+                    "cannot maintain the data that this node keeps for other nodes in data_dir: starting or removing \
+                     a failover process, or deleting an unneeded replica, has failed; retrying, and the sessions of a \
+                     down node may be unavailable meanwhile"
+                );
             }
             let is_busy = checked.is_ok() && (takeover.is_busy() || upkeep.is_busy());
             let interval = if is_busy {
@@ -167,7 +172,11 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
                 is_running,
             } => {
                 if is_running {
-                    tracing::warn!(node = %instance, "a failover instance that is no longer needed did not exit, killing it");
+                    tracing::warn!(
+                        node = %instance,
+                        "a failover instance (the process that served the sessions of another node) did not exit \
+                         after it was removed from the cluster, killing it; it no longer serves any sessions"
+                    );
                 }
                 self.host.retire_instance(instance)
             }
@@ -198,7 +207,11 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
                     // Missing segments would count as the end of the log, so they are fetched first. Nodes that don't
                     // answer are not awaited, because the operator has given them up.
                     if let Err(error) = self.check_copy(store, CheckDepth::Records).await {
-                        tracing::warn!(%error, "cannot repair the replica from other nodes, promoting the usable part of an outdated replica");
+                        tracing::warn!(
+                            %error,
+                            "cannot repair an outdated replica with data from other nodes, taking over its sessions \
+                             with only the undamaged part; changes in the rest of the replica are lost"
+                        );
                     }
                     self.host.trim_replica(store).await?;
                 } else {
@@ -249,23 +262,26 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
             return Err(error);
         }
         if is_loaded && truncations != self.node.replica_streams().truncations() {
-            // The standby may have read batches that the repair has replaced. The instance then starts without it.
+            // The standby process, which preloads the replica, may have read batches that the repair has replaced. It
+            // is killed, so the failover instance starts as a new process and loads the repaired replica.
             self.host.kill_standby(store);
         }
         Ok(())
     }
 
     async fn create_instance(&self, store: StoreId, name: &str) -> io::Result<()> {
-        // The copy is checked first, because an instance that can't load its store would keep the owner from returning
-        // with an intact copy. A standby has already verified everything except the end of the log, where it cannot
-        // distinguish damage from a batch that is still being written.
+        // The replica is checked before a failover instance (the process that serves it) becomes the store's owner. If
+        // that process then couldn't load the replica, it would still own the store, and the original node couldn't
+        // resume with its intact copy. If a standby process has preloaded the replica, only the end of the log needs a
+        // check, because there the standby can't tell damage from a batch that is still being written.
         let depth = match self.host.standby(store) {
             StandbyState::NotRunning => CheckDepth::Records,
             StandbyState::Loading | StandbyState::Loaded => CheckDepth::End,
         };
         self.check_copy(store, depth).await?;
         self.host.create_instance(&self.node, store, name).await?;
-        // The previous owner may be unaware of the failover, and the instance needs the replica for itself.
+        // The new failover process now writes to the replica's files. The previous owner may be unaware of the failover
+        // and keep sending its log, so its replication stream is closed.
         self.node.replica_streams().close(store);
         Ok(())
     }
@@ -274,7 +290,11 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
     pub async fn serve_handover(&self, stream: impl AsyncRead + AsyncWrite + Unpin) {
         let mut handover = IncomingHandover(stream);
         if let Err(error) = self.receive_store(&mut handover).await {
-            tracing::info!(%error, "cannot take over the sessions of a stopping node, refusing the handover");
+            tracing::info!(
+                %error,
+                "cannot take over the sessions of a stopping node, refusing the handover; the sessions are \
+                 unavailable until that node returns or a failover takes place"
+            );
             handover.refuse(error.to_string()).await;
         }
     }

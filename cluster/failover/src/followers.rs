@@ -18,12 +18,14 @@ use crate::placement::shared_risk;
 /// The owner waits for an unreachable replica one second per this many bytes of its store, before it replaces the
 /// replica.
 const STORE_BYTES_PER_WAIT_SECOND: u64 = 4 << 20;
-/// Maximum wait for an absent copy while acknowledgements are held.
+/// Maximum time to wait for an unreachable node that has a replica, before a new replica is built on another node.
+/// Applies while clients get no acknowledgements because the store has fewer than `min_copies` copies.
 const MAX_WAIT_WHILE_HELD: Duration = Duration::from_secs(3);
 /// Pause before replication to a node is tried again after the second failure in a row. Doubles with each further one.
 const MIN_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(60);
-/// Time for which a node must have followed the log before the pause between retries is reset.
+/// Time for which replication to a node must have worked after catching up, before the backoff between attempts to
+/// replicate to that node is reset.
 const STABLE_AFTER: Duration = Duration::from_secs(5);
 
 /// Settings of the replication of a node's session store.
@@ -70,9 +72,11 @@ pub(crate) struct Plan {
     pub followers: Vec<NodeId>,
     /// Number of followers that the store should have.
     pub wanted: usize,
-    /// Number of named followers below which nothing may be committed.
+    /// Minimum number of followers that the cluster's metadata log must list for the store. With fewer, nothing may be
+    /// committed.
     pub needed: usize,
-    /// Whether commits need a node with a full disk, whose remaining space is only for recording deliveries.
+    /// Whether a node with a full disk has to serve as a follower, because too few other nodes have room. The owner
+    /// then accepts no new messages, and uses that node's remaining space only to record deliveries.
     pub needs_full_disk: bool,
 }
 
@@ -97,7 +101,8 @@ struct Peer {
 pub(crate) struct Followers {
     settings: ReplicationSettings,
     peers: BTreeMap<NodeId, Peer>,
-    /// Nodes that were chosen last. They are preferred, because they have a part of the log.
+    /// Nodes that the previous call of `plan` selected as followers. The next call prefers them, because they have
+    /// already received a part of the log.
     chosen: Vec<NodeId>,
 }
 
@@ -161,8 +166,9 @@ impl Followers {
         } else {
             1
         };
-        // The node on this machine and the node that the store belongs to keep their copies even while they are leaving
-        // the cluster. The store needs one more follower for each of the two that is leaving.
+        // Two nodes keep their copies even while they are leaving the cluster: the node on this machine and, during a
+        // failover, the store's original owner. A copy on a leaving node will disappear, so the store gets one extra
+        // follower for each of these two that is leaving.
         let machine = state.failover_parent(view.me).unwrap_or(view.me);
         let fixed = returning.into_iter().chain([machine]);
         let leaving = fixed.filter(|node| state.is_leaving(*node)).count();
@@ -208,7 +214,8 @@ impl Followers {
             let may_try =
                 (is_named || is_reachable && !is_full) && peer.retry_at.is_none_or(|at| at <= now);
             if view.is_too_slow(node) {
-                // A replica that still works stays current until another node has caught up.
+                // A node that is too slow is not chosen as a follower. But if the metadata log already lists it as one,
+                // and no retry pause is running, replication to it continues until another node has caught up.
                 if is_named && may_try {
                     streams.insert(node);
                 }
@@ -253,7 +260,8 @@ impl Followers {
             .collect();
         streams.extend(&self.chosen);
         let followers = self.followers(store, wanted, needed);
-        // Commits wait for a failed follower until it is no longer named and has no stream.
+        // Ends the stream to a failed follower that is being dropped, because commits wait for a follower as long as
+        // the metadata log lists it or it has a replication stream.
         let is_dropped =
             |node: &NodeId| store.followers.contains(node) && !followers.contains(node);
         streams.retain(|node| !is_dropped(node) || self.count_working(&[*node]) == 1);
@@ -277,8 +285,9 @@ impl Followers {
         }
     }
 
-    /// Returns the followers that the metadata log should name. A follower stays until a chosen node has caught up in
-    /// its place. A failed follower stays only while `min_copies` requires it, which keeps its replica current.
+    /// Returns the followers that the metadata log should list. A follower stays until a chosen node has caught up in
+    /// its place. A failed follower stays only while `min_copies` requires it. Commits then wait for that follower, so
+    /// its replica misses no committed change.
     fn followers(&self, store: &SessionStore, wanted: usize, needed: usize) -> Vec<NodeId> {
         let peer = |node: &NodeId| self.peers.get(node);
         let is_working = |node: &&NodeId| {
@@ -310,7 +319,8 @@ impl Followers {
         followers.iter().filter(is_working).count()
     }
 
-    /// Returns how long the owner waits for an absent copy.
+    /// Returns how long the owner waits for an unreachable node with a replica to return, before it copies the whole
+    /// store to another node.
     fn max_wait(&self, situation: &OwnerContext<'_>, needed: usize) -> Duration {
         let max_wait = Duration::from_secs(situation.log_bytes / STORE_BYTES_PER_WAIT_SECOND);
         let limit = if self.count_working(&situation.store.1.followers) < needed {

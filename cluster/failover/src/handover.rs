@@ -41,7 +41,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 enum HandoverRequest {
     /// Requests a failover instance that loads the replica of the store.
     Prepare { store: StoreId },
-    /// Reports that the owner is down and that the replica is complete.
+    /// Asks the follower to take over the store now. The stopping owner sends this once it is marked as down and the
+    /// replica is complete.
     TakeOver {},
 }
 
@@ -50,7 +51,8 @@ enum HandoverRequest {
 enum HandoverResponse {
     /// The failover instance has loaded the replica.
     Prepared {},
-    /// The failover instance owns the store, in this incarnation.
+    /// The follower's failover instance now owns the store. `incarnation` is the store's new incarnation, a number that
+    /// increases when its owner changes.
     Moved { incarnation: Incarnation },
     /// The follower has given up the handover.
     Refused { reason: String },

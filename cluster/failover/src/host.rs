@@ -39,9 +39,10 @@ pub trait FailoverHost {
     /// Kills the standby process for a replica, if there is one.
     fn kill_standby(&self, store: StoreId);
 
-    /// Adds a failover instance with this name to the cluster with [`Command::StartFailover`](dunlin_meta::Command),
-    /// and makes the replica its store, so that it is no longer among the [`replicas`](Self::replicas). The standby
-    /// process, if there is one, becomes the process of the instance.
+    /// Adds a failover instance (an extra process that serves the store of a down node) with this name to the cluster,
+    /// with [`Command::StartFailover`](dunlin_meta::Command). The local replica of `store` becomes the instance's own
+    /// store, and is no longer among the [`replicas`](Self::replicas). If a standby process has preloaded the replica,
+    /// that process becomes the instance.
     async fn create_instance(&self, node: &Node, store: StoreId, name: &str) -> io::Result<()>;
 
     /// Returns the failover instances whose data is on this machine.
@@ -66,8 +67,8 @@ pub trait FailoverHost {
 pub struct InstanceOptions {
     /// Name of the instance in the cluster.
     pub name: String,
-    /// Time for which the instance keeps the store even if the node that the store belongs to is back, see
-    /// [`Failback`](crate::Failback).
+    /// Minimum time for which the failover instance serves the store before it gives the store back, even if the
+    /// original owner has already returned. [`Failback`](crate::Failback) applies this delay.
     pub min_run_time: Duration,
 }
 

@@ -77,7 +77,8 @@ pub(crate) fn shared_risk(view: &ClusterView, one: NodeId, other: NodeId) -> i64
 /// Position of a replica in [`Layout::copies`]: the index of the store, and the index in that store's list of nodes.
 type Slot = (usize, usize);
 
-/// Copies of all stores. Their cost is the sum of all shared risks, and of the squared numbers of replicas per node.
+/// Placement of the copies of all stores on nodes. Its cost, which is to be minimized, is the sum of the penalties for
+/// two copies of a store in one zone or on one machine, plus the squared number of replicas on each node.
 struct Layout<R> {
     /// For each store, the node that it belongs to, and then the nodes with replicas.
     copies: Vec<Vec<NodeId>>,
@@ -151,11 +152,12 @@ impl<R: Fn(NodeId, NodeId) -> i64> Layout<R> {
         false
     }
 
-    /// Returns by how much moving a replica lowers the cost. `None` if the node already has a copy of the store.
+    /// Returns by how much moving a replica to the node `to` lowers the cost of the layout, which penalizes copies that
+    /// can fail together and uneven numbers of replicas. `None` if that node already has a copy of the store.
     fn gain(&self, slot @ (store, place): Slot, to: NodeId) -> Option<i64> {
         let nodes = &self.copies[store];
-        // `cost` prices one additional replica on a node. The current node already counts this replica, so its cost is
-        // 2 too high.
+        // `cost` prices adding a replica to a node that has n: (n + 1)² - n² = 2n + 1. The current node's n already
+        // includes this replica, so removing it saves only n² - (n - 1)² = 2n - 1, which is 2 less.
         (!nodes.contains(&to)).then(|| self.cost(slot, nodes[place]) - 2 - self.cost(slot, to))
     }
 

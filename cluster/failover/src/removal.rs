@@ -34,7 +34,7 @@ pub enum RemovalObstacle {
     Majority,
     /// The leaving node still has a vote or a lease.
     Lease,
-    /// A node is down, which may be the cause of another obstacle.
+    /// The named node is down. This may explain why the removal is blocked by too few copies or a missing majority.
     NodeDown(String),
     /// A remaining node accepts no replicas, which may be the cause of another obstacle.
     DiskFull(String),
@@ -139,7 +139,8 @@ pub(crate) async fn complete_removals(node: Arc<Node>) {
     }
 }
 
-/// Returns an obstacle if the leaving node has a copy of a store, and the remaining nodes have too few.
+/// Returns the reason why the node `leaving` can't be removed yet, if it has a copy of the store and the remaining
+/// nodes have too few copies of that store.
 fn missing_copies(
     state: &ClusterState,
     id: StoreId,

@@ -20,8 +20,8 @@ use holders::Holders;
 pub(crate) use holders::REPAIR_VERSION;
 pub(crate) use open_log::serve_repair_requests;
 
-/// Time for which a starting node waits for an absent node with a copy, although its own store shows no damage. The
-/// comparison would reveal that the disk was rolled back.
+/// Time for which a starting node waits for an unreachable node that has a copy of its store, although its own copy
+/// shows no damage. Only comparing the two copies would reveal that this node's disk was rolled back to an older state.
 const ABSENCE_GRACE: Duration = Duration::from_secs(3);
 /// Interval at which a starting node checks whether it knows the state of the cluster.
 const VIEW_INTERVAL: Duration = Duration::from_millis(10);
@@ -54,7 +54,9 @@ pub fn needs_repair(disk: &dyn Disk) -> io::Result<bool> {
     let end = LogEnd::examine(disk)?;
     let is_doubtful = match end.state {
         EndState::Complete => false,
-        // Opening an outdated store commits changes, and the new end mark would declare it complete.
+        // A store that is marked as possibly lacking records must be repaired before it is opened. Opening commits
+        // changes and so writes a new end mark (the file that records how far the log is complete), which would hide
+        // the missing records.
         EndState::Unknown => end.is_torn || OutdatedMark(disk).exists()?,
         EndState::Lost => true,
     };
@@ -125,8 +127,9 @@ pub async fn own_store(node: &Node) -> io::Result<StoreId> {
     }
 }
 
-/// Checks and repairs a copy that a failover instance is about to serve. Returns `false` if the copy lacks data that no
-/// other node has. The instance then handles the damage as a single broker would.
+/// Checks and repairs a copy of a store that a failover instance is about to serve. Returns `Ok(true)` if the copy is
+/// intact. Returns `Ok(false)` if it stays damaged because no other node can supply the missing data. The instance then
+/// handles the damage as a single broker would.
 ///
 /// # Errors
 /// The copy must not be served yet. The error names the nodes that it waits for.
@@ -141,7 +144,9 @@ pub async fn check_before_serving(
     if !check.needs_no_comparison() {
         check.compare().await?;
     }
-    // A log that can't be opened stays with its owner, where the operator is told to repair it.
+    // A damaged but current replica on another machine than the owner's is not served. The store then stays with its
+    // owner, which tells the operator to repair it. In all other cases, an imperfect copy is served as a last resort
+    // once all other nodes have answered.
     let is_last_resort =
         check.damaged().is_empty() || holders.is_owner_here || !holders.is_own_current;
     if check.is_usable() || check.absent().is_empty() && is_last_resort {
@@ -171,7 +176,8 @@ pub async fn repair_returned_log(node: &Node, store: StoreId, disk: &dyn Disk) -
             let reason = check.describe_obstacle();
             tracing::warn!(
                 reason,
-                "the store of this node is damaged, so the failover instance keeps serving its sessions, retrying the repair"
+                "the store of this node is damaged, so this node cannot take its sessions back yet; the failover \
+                 process on another node keeps serving them, and this node retries the repair automatically"
             );
             sleep(RETRY_INTERVAL).await;
         }
@@ -199,7 +205,8 @@ pub async fn repair_replica(
     }
     check.add_damaged(damaged);
     let wanted = check.damaged().to_vec();
-    // Without its end mark, an intact replica could not take over.
+    // The comparison also runs if no segment is damaged: `is_usable` is false as well if the end mark (the file that
+    // records how far the log is complete) is missing. Without that file, the replica could not take over.
     if !check.is_usable() {
         let compared = check.compare().await;
         if let Err(error) = compared {

@@ -23,8 +23,8 @@ use crate::{placement, removal};
 const TICK: Duration = Duration::from_millis(100);
 /// Interval at which the leader checks the distribution of all replicas.
 const PLACEMENT_INTERVAL: Duration = Duration::from_secs(1);
-/// Maximum time for a named follower to catch up with the log after an interruption. Nothing is committed in the
-/// meantime.
+/// Maximum time for a node that the metadata log lists as a follower to catch up with the log after an interruption.
+/// Nothing is committed in the meantime.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Replicates this node's log to other nodes while this node is running, and places replicas and completes removals
@@ -55,7 +55,8 @@ pub async fn replicate(
     };
     let mut first = None;
     while let Some(view) = node.view().await {
-        // No task runs between these events and the plan, so no event belongs to a stream that the plan has ended.
+        // Handles all queued events of the replication streams before `update` decides which streams to end. There is
+        // no `await` in between, so no event of an ended stream can be left in the channel.
         if let Some((to, event)) = first.take() {
             replicator.record(to, event);
         }
@@ -72,8 +73,8 @@ pub async fn replicate(
         }
         first = timeout(TICK, received.recv()).await.ok().flatten();
     }
-    // Commits wait for the followers until all links are closed. Otherwise, other nodes could rely on data that has no
-    // replica.
+    // Replication stays enabled, so commits keep waiting for the followers, until this node has closed its connections
+    // to all other nodes. Otherwise, it could acknowledge data to another node although that data has no replica.
     while !node.has_ended() {
         sleep(TICK).await;
     }
@@ -204,7 +205,13 @@ impl Replicator {
             .iter()
             .filter(|node| !are_enough && !followers.contains(node))
         {
-            tracing::warn!(%node, copies = followers.len() + 1, "replication degraded: the replica on the other node is outdated until that node has caught up or is replaced");
+            tracing::warn!(
+                %node,
+                copies = followers.len() + 1,
+                "replication degraded: another node has stopped keeping a current replica of this node's data, so new \
+                 changes have fewer copies and are at risk if this node fails; replication recovers automatically \
+                 when that node catches up, or when a different node can take the replica"
+            );
         }
         let incarnation = store.incarnation;
         if view.state.has_replica_sets() {
@@ -213,8 +220,8 @@ impl Replicator {
                 store: *id,
                 incarnation,
                 followers,
-                // With `are_enough`, outdated replicas are deleted. They are kept during a repair, because they may
-                // have the only intact copy of a damaged file.
+                // If the command says that the store has enough followers, outdated replicas are deleted. They must be
+                // kept during a repair, because they may have the only intact copy of a damaged file.
                 are_enough: are_enough && self.sources.log.repairs().pending().is_empty(),
                 now,
             }

@@ -8,15 +8,17 @@ use dunlin_node::{ClusterView, FailoverRecord};
 /// Next step of a returning node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReturnStep {
-    /// Report whether the log is loaded, and wait.
+    /// The returning node tells the failover instance whether it has loaded the log, and waits for the cluster state to
+    /// change.
     Wait { is_loaded: bool },
-    /// Discard what was loaded, and load the log from its start.
+    /// The returning node discards any sessions that it has loaded into memory, and loads its log again from the start.
     Load,
     /// The node owns its store again, and can start with it.
     Returned {
         /// Whether the node had caught up. If not, the log must be [trimmed](dunlin_log::trim_replica).
         is_complete: bool,
-        /// Whether the log has only grown since the last [`ReturnStep::Load`], so that the loaded part is valid.
+        /// Whether the part of the log that was loaded after the last [`ReturnStep::Load`] is unchanged, and so still
+        /// valid. Records may have been appended since, but the log was not truncated.
         is_unchanged: bool,
     },
 }
@@ -55,8 +57,9 @@ impl Returning {
                     is_unchanged: is_unchanged && is_complete,
                 }
             }
-            // A loaded log isn't compared with other copies again. So only the current state of the cluster may trigger
-            // a load: an older state could come from a data directory that was rolled back.
+            // This node loads its log once it is a follower, which means that it has caught up. That requires an
+            // up-to-date view of the cluster: an older view could come from a data directory that was rolled back, and
+            // a log that is loaded is not compared with other copies again.
             Some(store)
                 if view.is_current && !is_unchanged && store.followers.contains(&view.me) =>
             {

@@ -12,7 +12,8 @@ use crate::handover::{HandoverObstacle, OutgoingHandover, handover_target};
 
 /// Maximum time for which a stopping node waits for a new replica, or for another node to become ready.
 const OBSTACLE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Maximum time for which a failover instance tries to return its store.
+/// Maximum time for which a stopping failover instance tries to give its session store back to the store's original
+/// node.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval at which a stopping process checks the other nodes.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
@@ -26,9 +27,12 @@ pub enum SessionMove {
 }
 
 impl SessionMove {
-    /// Gets another process ready to serve the sessions of this one by `deadline`. Clients can be served meanwhile.
-    /// Returns `None` if the sessions stay here. Stop the failover instances of this node first, because they end with
-    /// this process and may need its vote.
+    /// Prepares the move of this process's sessions by `deadline`: waits until the store's original node has caught up,
+    /// or until a follower has loaded the store. Clients can be served meanwhile. Returns `None` if the sessions stay
+    /// here.
+    ///
+    /// First stop this node's failover instances (the child processes that serve the stores of down nodes). They end
+    /// with this process, and may need this node's Raft vote to move their own stores.
     pub async fn prepare(
         node: &Node,
         router: &Router,
@@ -39,7 +43,8 @@ impl SessionMove {
             if can_fail_back(&view, router).await {
                 return Some(SessionMove::Failback);
             }
-            // Waiting only helps while the store's preferred owner is connected, which means that it is catching up.
+            // The loop waits until the store's original node has caught up, so that the store can be given back. That
+            // node can only catch up while it is connected, so the wait ends if it isn't.
             let owner = node
                 .store_id()
                 .and_then(|store| view.state.preferred_owner(store));
@@ -68,7 +73,8 @@ impl SessionMove {
     /// process must exit afterwards. If a regular node has handed its store over, returns the record that its next
     /// process needs.
     pub async fn complete(self, node: &Node, router: &Router) -> Option<FailoverRecord> {
-        // A client with a clean session may have completed its CONNECT after the others were disconnected.
+        // A client with a clean session may have completed its CONNECT after the shutdown disconnected all clients. Its
+        // will must be published before this node is marked as down, or a backup node could publish it again.
         node.finish_wills().await;
         let SessionMove::Handover(handover) = self else {
             return_store(node, router).await;
@@ -100,7 +106,8 @@ async fn request_handover(node: &Node) -> Result<Option<OutgoingHandover>, Strin
                     node.transfer_leadership();
                 }
                 let prepared = OutgoingHandover::prepare(node, store, follower).await;
-                // The owner may have been replacing this follower with another node when it began to stop.
+                // Reads the cluster state again to check that `follower`, the target of the handover, still is a
+                // follower. This node may have been replacing it with another node when the shutdown began.
                 let view = node.view().await.ok_or("the metadata log has stopped")?;
                 if view
                     .state
@@ -156,7 +163,9 @@ async fn return_store(node: &Node, router: &Router) {
     {
         tracing::warn!(
             error,
-            "failback failed: cannot return sessions to the node that they belong to, their store stays on this machine"
+            "failback failed: this stopping failover process cannot return its sessions to their original node; their \
+             data stays on this machine, and they may be unavailable until this process is restarted or another node \
+             takes them over"
         );
     }
 }

@@ -69,7 +69,8 @@ struct Absence {
     /// Number of links that had been established to the owner at the last check. A change shows that the owner has
     /// reconnected.
     links: u64,
-    /// Earliest time of the takeover because of a new link, a failed attempt, or the time for loading.
+    /// Earliest time of the takeover. It is postponed when the store's owner reconnects, when an attempt fails, and to
+    /// give a restarting owner time to load its store.
     not_before: Instant,
     retry_interval: Duration,
     standby: Standby,
@@ -143,7 +144,8 @@ impl Takeover {
         steps
     }
 
-    /// Starts the takeover of a store again after a pause.
+    /// Records that an attempt to take over a store has failed, and schedules the next attempt with exponential
+    /// backoff.
     pub fn failed(&mut self, store: StoreId, now: Instant) {
         if let Some(absence) = self.absences.get_mut(&store) {
             absence.standby = Standby::NotStarted;
@@ -192,8 +194,9 @@ impl Absence {
             && state != StandbyState::Loading
         {
             self.standby = Standby::Done;
-            // An owner whose process has exited is usually restarted, and needs longer than the standby to load its
-            // store. So the takeover waits once more for as long as the standby took to load.
+            // This node's standby process has just finished loading the replica. If the process of the store's owner
+            // has exited, it is usually being restarted, and needs longer than that to load its store. So the takeover
+            // is postponed by the time that the standby took to load.
             if self.silent_for.is_none() && due > self.noticed_at {
                 self.not_before = self.not_before.max(now + (now - since));
             }

@@ -14,8 +14,8 @@ const RESTART_INTERVAL: Duration = Duration::from_secs(3);
 /// Time after which a failover instance is killed if it still runs although it was removed from the cluster.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time for which a replica must be unneeded before it is deleted, as a multiple of the lease of the store's owner. The
-/// owner may have proposed to name this node as a follower. This node applies that log entry within this time, unless
-/// it is marked as down.
+/// owner may just have proposed this node as a follower, which makes the replica needed again. Within this time, this
+/// node either learns of that from the metadata log, or is marked as down.
 const DELETION_DELAY_LEASES: u32 = 2;
 /// Time after a failback within which another failure of the node counts as a crash loop.
 const CRASH_LOOP_INTERVAL: Duration = Duration::from_secs(15);
@@ -134,7 +134,8 @@ impl Upkeep {
     }
 }
 
-/// Returns whether a node's replica of a store is in use, may be the best one, or is going to be used again.
+/// Returns whether a node must keep its replica of a store: the replica is in use, is going to be used again, or may be
+/// the most recent copy that is left if the owner fails.
 fn needs_replica(store: &SessionStore, node: NodeId) -> bool {
     store.owner == node
         || store.followers.is_empty()

@@ -66,7 +66,8 @@ enum Level {
     FromTable,
 }
 
-/// Levels whose values must all be in the same row of a table.
+/// Pattern levels whose placeholders, such as `%{table.column}`, name the same configured table or list. A topic only
+/// matches if its values at these levels all come from one row of that table.
 struct Choice {
     table: String,
     columns: Vec<String>,
@@ -240,7 +241,8 @@ impl Level {
         match self {
             Level::Literal(literal) => literal == name,
             Level::Any | Level::Rest => true,
-            // Prevents wildcards in a subscription from matching a value of a list.
+            // A `%{list}` or `%{table.column}` placeholder accepts any level except the wildcards `+` and `#` here.
+            // `TableConstraint::contains` checks later that the value is in the configured list or table.
             Level::FromTable => topic::is_level(name),
             names => names
                 .client_values(client)
@@ -248,7 +250,7 @@ impl Level {
         }
     }
 
-    /// Returns whether the pattern level matches any topic level for this client.
+    /// Returns whether at least one topic level exists that this pattern level matches for this client.
     fn matches_any(&self, client: &Client) -> bool {
         match self {
             Level::Literal(_) | Level::Any | Level::Rest | Level::FromTable => true,
@@ -292,7 +294,8 @@ impl Choice {
         Ok(())
     }
 
-    /// Returns whether one row of the table contains the values of all topic levels that refer to the table.
+    /// Takes the levels of the topic `name` at which the pattern has placeholders for this table, and returns whether
+    /// one row of the table contains all of these values.
     fn contains(&self, name: &str) -> bool {
         let levels: Vec<&str> = name.split('/').collect();
         let values: Option<Vec<&str>> = self.at.iter().map(|at| levels.get(*at).copied()).collect();

@@ -47,7 +47,8 @@ enum TokenSource {
     Password,
     Username,
     UserProperty(String),
-    /// Data of an authentication method. Clients can then send a new token without reconnecting.
+    /// The token is the Authentication Data of the MQTT 5 Authentication Method with this name. Clients can then send a
+    /// new token in an AUTH packet (re-authentication), without reconnecting.
     Method(String),
 }
 

@@ -42,7 +42,7 @@ pub struct Postgres {
     tenant_query: Option<String>,
     #[serde(default)]
     keep_connections: bool,
-    /// Monotonic time at which the previous lookup ended.
+    /// Monotonic time at which the previous lookup of a user ended.
     #[serde(skip)]
     released_at: Option<Duration>,
 }

@@ -40,7 +40,8 @@ struct UserRule {
 #[derive(Default)]
 pub struct Users {
     known: BTreeMap<String, Account>,
-    /// Iterations and salt length of each user. Fake accounts use the same combinations.
+    /// Iteration count and salt length of each configured user. The fake accounts that hide whether a user name exists
+    /// use the same combinations, so that they look like real accounts.
     parameters: Vec<(u32, usize)>,
     /// Secret for generated salts and fake accounts, derived from the keys of all users. All instances of the plugin
     /// have the same one.

@@ -10,7 +10,8 @@ use dunlin_sdk::{
 /// # Errors
 /// If a placeholder is invalid or not available, or the result can't be a valid topic name.
 pub fn parse(text: &str, filter: &str) -> Result<Template, String> {
-    // Existing configurations may write `{1}` as `{+1}`.
+    // Existing configurations may write `{1}` as `{+1}`. The replacement turns that into `{01}`, which is parsed as the
+    // same number.
     let template = Template::parse_with_filter(&text.replace("{+", "{0"), filter)?;
     template.check(Escape::Topic)?;
     template.check_no_timestamp()?;

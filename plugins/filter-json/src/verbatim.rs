@@ -85,7 +85,8 @@ impl Numbers {
             .map_or("null", String::as_str)
     }
 
-    /// Returns the value with its original numbers.
+    /// Returns a copy of `indexed` with real numbers. In `indexed`, each JSON number is only an index into this list of
+    /// number texts.
     fn restore(&self, indexed: &Value) -> Value {
         match indexed {
             Value::Number(index) => serde_json::from_str(self.text(index)).unwrap_or_default(),

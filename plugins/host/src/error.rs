@@ -35,14 +35,18 @@ pub enum HostError {
 /// Reason why a bridge plugin or a connector has not accepted a call.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
-    #[error("plugin {0}: the message is too large for the plugin's memory; increase limits.memory")]
+    #[error(
+        "plugin {0}: the message is too large for the plugin's memory; increase limits.memory in the settings of this \
+         plugin"
+    )]
     TooLargeToMap(Arc<str>),
     /// A bridge plugin returned an error or failed. Contains its name and a description of the
     /// error.
     #[error("plugin {0}: {1}")]
     Map(Arc<str>, String),
     #[error(
-        "the message needs {bytes} bytes, but the connector's memory allows {max_bytes}; increase limits.memory"
+        "the message needs {bytes} bytes, but the connector's memory allows {max_bytes}; increase limits.memory in \
+         the settings of this connector"
     )]
     TooLargeToDeliver { bytes: usize, max_bytes: usize },
     #[error("`check` failed: {0}")]

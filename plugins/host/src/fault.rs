@@ -28,8 +28,8 @@ pub enum FaultKind {
     /// The request was too large for the plugin, or the plugin failed on a large request. Doesn't
     /// affect the circuit breaker, because clients control the size.
     Oversized,
-    /// A message was accepted without calling the filter plugin, because a circuit breaker was
-    /// open.
+    /// The filter plugin was paused (a circuit breaker was open), so the broker accepted a message
+    /// without calling the plugin.
     Paused,
 }
 
@@ -132,7 +132,10 @@ impl Fault {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HostTrap {
     /// The function returned after the deadline of the plugin call.
-    #[error("the plugin call exceeded the deadline in a host function")]
+    #[error(
+        "the plugin exceeded its time limit (limits.deadline) while it waited for the broker, for example for a \
+         network request"
+    )]
     Deadline,
     /// The plugin violated the plugin API.
     #[error("{0}")]

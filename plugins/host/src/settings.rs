@@ -43,8 +43,8 @@ pub struct PluginSettings {
     pub limits: LimitSettings,
     /// Action for messages for which a filter plugin fails.
     pub on_failure: OnFailure,
-    /// Whether a component of the world `filter-bridge-plugin` is loaded as a bridge plugin instead
-    /// of a filter.
+    /// Whether the plugin is loaded to map the messages of a bridge, instead of filtering published messages. Only
+    /// matters for a component that can do both (WIT world `filter-bridge-plugin`).
     pub is_mapper: bool,
     /// File of test cases that the plugin must pass to be loaded, at most 16 MiB.
     pub cases: Option<PathBuf>,
@@ -88,7 +88,8 @@ pub struct Grants {
 /// only pass if they are on its [observed topics](crate::Manifest::observed_topics).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OnFailure {
-    /// Accept the message if the plugin only observes its topic, and reject it otherwise.
+    /// If the plugin fails, accept the message if its topic is among the manifest's observed topics, on which the
+    /// plugin never changes or drops messages. Reject all other messages.
     #[default]
     Auto,
     /// Reject the message.

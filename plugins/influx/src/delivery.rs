@@ -135,8 +135,9 @@ impl Delivery<'_> {
         (points, later)
     }
 
-    /// Renames a field in each refused line, or rejects its message. Returns the points to send
-    /// again.
+    /// Handles the lines that InfluxDB has refused. If a field's type conflicts with the stored
+    /// type, appends the type to the field's name so that the point can be written. Otherwise
+    /// rejects the message. Returns the points to send again.
     fn remove_lines<'p>(
         &mut self,
         points: Points<'p>,
@@ -152,8 +153,9 @@ impl Delivery<'_> {
             }
         }
         if !has_written_others {
-            // Sends the renamed and the unwritten points in one request, because InfluxDB 3 answers
-            // writes only once a second.
+            // The points whose conflicting field got a new name are sent in one request with the
+            // points that are not written yet, because InfluxDB 3 answers writes only once a
+            // second.
             renamed.extend(points.into_iter().flatten());
             renamed.sort_by_key(|point| point.index);
         }

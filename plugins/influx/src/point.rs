@@ -18,7 +18,8 @@ use crate::{
 const MAX_FIELDS: usize = 1000;
 const MAX_KEY_BYTES: usize = 256;
 
-/// Length of a line from which no further field is added.
+/// Size limit for a line of line protocol. Once a line has reached this size, no more fields are
+/// added to it.
 const MAX_LINE_BYTES: usize = 4 << 20;
 
 /// Name of the time column, which InfluxDB doesn't accept for tags and fields.
@@ -97,7 +98,7 @@ impl Mapping {
         }
     }
 
-    /// Returns whether the configuration names a tag or a field.
+    /// Returns whether `name` occurs in the configuration as a tag, as a field, or in `types`.
     pub fn is_configured(&self, name: &str) -> bool {
         let mut columns = self.tags.iter().chain(&self.fields);
         self.types.contains_key(name) || columns.any(|column| column.name == name)

@@ -41,8 +41,9 @@ enum Limit {
     Columns,
 }
 
-/// Parts of the database schema that messages can create. If InfluxDB's limit for another part is
-/// reached, the configuration is at fault instead of a message.
+/// Whether the content of a message can add tables or columns to the database. If InfluxDB reports
+/// too many tables or columns although messages can't add any, the configuration is at fault, and
+/// no message is rejected.
 #[derive(Clone, Copy)]
 pub struct Additions {
     pub tables: bool,
@@ -64,7 +65,8 @@ pub enum RefusedPoints {
     Lines(Vec<RefusedLine>, bool),
     /// Number of refused points, and a field type conflict that at least one of them has.
     Conflict(usize, Conflict),
-    /// Number of points that are older than the retention period.
+    /// InfluxDB has refused this many points because they are older than the retention period. They
+    /// are therefore the oldest points of the request.
     Oldest(usize),
     Unknown,
 }

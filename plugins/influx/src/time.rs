@@ -6,8 +6,9 @@ use crate::config::TimeUnit;
 
 const NS_PER_MS: u64 = 1_000_000;
 
-/// Sequence number from which the sequence restarts at 0 with the next millisecond. The early
-/// restart avoids wrapping within a millisecond, which would reorder points.
+/// Threshold for the counter that fills the digits of a timestamp below the millisecond. Once the
+/// counter has reached this value, it is reset to 0 when the next millisecond begins. If it wrapped
+/// at 1,000,000 within a millisecond instead, a later point would get an earlier timestamp.
 const RESTART_FROM: u64 = 900_000;
 
 /// Source of distinct timestamps for messages that the broker accepted in the same millisecond.

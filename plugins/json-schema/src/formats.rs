@@ -1,7 +1,7 @@
 //! Custom formats that stand in for keywords.
 //!
-//! A format of `boon` is a function pointer without state. So each divisor of a schema gets its own function, which finds
-//! the divisor by its index in a thread-local list.
+//! A format of `boon` is a function pointer without state. So each divisor of a schema gets its own function, which
+//! finds the divisor by its index in a thread-local list.
 
 use std::{
     borrow::Cow,
@@ -50,7 +50,8 @@ pub struct CustomFormats {
 }
 
 impl CustomFormats {
-    /// Adds the formats to a compiler. Returns `None` if there are too many divisors.
+    /// Registers the custom formats with the schema compiler: one for `email`, and one for each of `divisors`, the
+    /// values of the schema's `multipleOf` keywords. Returns `None` if there are more than [`MAX_DIVISORS`] divisors.
     pub fn register(compiler: &mut Compiler, divisors: Vec<Number>) -> Option<Self> {
         compiler.enable_format_assertions();
         compiler.register_format(Format {
@@ -72,7 +73,8 @@ impl CustomFormats {
         DIVISORS.set(self.divisors.clone());
     }
 
-    /// Replaces violations of custom formats with those of the original keywords.
+    /// Rewrites a validation error in terms of the user's schema: a violation of the internal format `dunlin-email`
+    /// becomes one of `format: email`, and a violation of `dunlin-multiple-of-N` becomes one of `multipleOf`.
     pub fn restore_keywords<'s>(&'s self, error: &mut ValidationError<'s, '_>) {
         if let ErrorKind::Format { got, want, .. } = &mut error.kind {
             if *want == EMAIL {

@@ -60,8 +60,9 @@ impl Rewriter {
 
     fn correct_format(&self, schema: &mut Map<String, Value>) {
         match schema.get("format").and_then(Value::as_str) {
-            // Removes a format that is only an annotation. The custom formats need format checks to be enabled, so the
-            // compiler would enforce it.
+            // In this schema, `format` is only an annotation and must not be enforced, so it is removed. The schema
+            // compiler would enforce it, because format checks are always enabled for the internal formats that
+            // implement `multipleOf`.
             Some(_) if !self.enforces_formats => {
                 schema.remove("format");
             }

@@ -11,8 +11,8 @@ use crate::{
     sasl,
 };
 
-/// Maximum duration of a call into the plugin, as a multiple of the configured timeout. By default, this is 40 s of the
-/// deadline of 60 s.
+/// Maximum duration of a call into the plugin, as a multiple of the option `timeout_ms`. With the defaults, a call
+/// takes at most 40 s, which is within the 60 s after which Dunlin interrupts a connector (`limits.deadline`).
 const TIMEOUTS_PER_CALL: u32 = 4;
 
 /// Maximum number of connections. The host allows 256.

@@ -38,7 +38,8 @@ pub fn authenticate(
     let Some(mechanism) = scram else {
         return exchange(connection, &format!("\0{username}\0{password}"), budget).map(drop);
     };
-    // Kafka doesn't apply SASLprep to passwords.
+    // The password is passed to the SCRAM client below without SASLprep normalization, because Kafka doesn't normalize
+    // passwords either.
     let nonce = random::bytes(NONCE_BYTES);
     let mut client = dunlin_scram::Client::new(mechanism, username, password, &nonce);
     let server_first = exchange(connection, &client.first(), budget)?;

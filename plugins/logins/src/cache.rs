@@ -64,7 +64,7 @@ impl Default for Cache {
 }
 
 impl Cache {
-    /// Sets the lifetime of grants, unless it is configured.
+    /// Sets how many seconds successful logins stay cached, unless the configuration sets that time.
     pub fn set_default_granted(&mut self, seconds: u32) {
         self.granted.get_or_insert(seconds);
     }

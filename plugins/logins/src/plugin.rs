@@ -71,8 +71,9 @@ impl<D: Database> Auth for Logins<D> {
         outcome
     }
 
-    /// Checks that the user of a connected client can still log in. Doesn't verify a password, so it computes no slow
-    /// hash.
+    /// Checks that the user of a connected client can still log in. The broker calls `resume` for this periodic
+    /// recheck. The state and data arguments only matter in enhanced authentication, and are ignored. Verifies no
+    /// password, so it computes no slow hash.
     fn resume(&mut self, request: &Request, _: &[u8], _: &[u8]) -> Outcome {
         let (Some(username), None) = (&request.username, &request.method) else {
             return Outcome::Denied(Denial::BadMethod);

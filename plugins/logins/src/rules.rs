@@ -84,7 +84,8 @@ fn valid_filters<'f>(filters: &'f [String], username: &str) -> Result<BTreeSet<&
     Ok(valid)
 }
 
-/// Removes `$share/GROUP/` from a rule for subscribing. The rules of a grant apply to the topics of messages.
+/// Removes the prefix `$share/GROUP/` from a subscribe rule, because the broker matches a client's access rules against
+/// topics without that prefix.
 fn strip_share(filter: &str) -> &str {
     match filter.strip_prefix("$share/") {
         Some("#") => "#",
@@ -109,7 +110,9 @@ fn intersect(one: &str, other: &str, username: &str) -> Option<String> {
     ) {
         return None;
     }
-    // `text` must contain no placeholder. Otherwise, `%u` would equal `%c` for a user with the name `%c`.
+    // Returns whether the level `pattern` becomes the literal level `text` when `%u` is replaced with the user name.
+    // `text` must contain no placeholder: for a user who is literally called `%c`, the pattern `%u` would otherwise
+    // seem equal to the client ID placeholder `%c`.
     let expands_to = |pattern: &str, text: &str| {
         pattern.contains('%') && !text.contains('%') && pattern.replace("%u", username) == text
     };

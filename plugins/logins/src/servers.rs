@@ -29,7 +29,8 @@ pub struct Servers<D: Database> {
     /// Open connection to the current host.
     #[serde(skip)]
     idle: Option<D::Connection>,
-    /// Monotonic time from which lookups start at the first host.
+    /// Monotonic time at which lookups go back to trying the first configured host first, after they have switched to
+    /// another host.
     #[serde(skip)]
     failback_at: Duration,
 }
@@ -121,8 +122,8 @@ impl<D: Database> Servers<D> {
     }
 }
 
-/// Returns the default timeout for one attempt, with which a lookup leaves 2 s of the default `limits.deadline` for the
-/// password hash.
+/// Returns the default timeout for one attempt to query a server. It is short enough that a whole lookup, with its
+/// retries, leaves 2 s of the default `limits.deadline` for verifying the password hash.
 fn default_timeout_ms() -> u32 {
     1500
 }

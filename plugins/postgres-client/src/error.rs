@@ -15,9 +15,10 @@ const MAX_FIELD_BYTES: usize = 300;
 const RETRIED_CLASSES: &str = "00 01 02 03 08 09 0A 0B 0F 0L 0P 0Z 10 20 24 25 26 27 28 2B 2D 2F 34 38 39 3B 3D 3F \
                              40 42 53 55 57 58 72 F0 HV TS XX";
 
-/// Classes and codes among the retried ones that both a value and a faulty statement can cause: a cast of NaN to an
-/// integer (0A), a CASE without a match (20), exceptions in functions of other languages (2F, 38, 39), the syntax of
-/// types such as `ltree` and `tsquery` (42601, 42602, 42622), and errors of extensions such as PostGIS (XX000).
+/// SQLSTATE classes and codes whose cause can be either a value in the row or a faulty statement. All belong to
+/// [`RETRIED_CLASSES`]. Examples: a cast of NaN to an integer (0A), a CASE without a match (20), exceptions in
+/// functions of other languages (2F, 38, 39), the syntax of types such as `ltree` and `tsquery` (42601, 42602, 42622),
+/// and errors of extensions such as PostGIS (XX000).
 const AMBIGUOUS_CODES: &str = "0A 20 2F 38 39 42601 42602 42622 XX000";
 
 /// Function of the server that checks rows against policies. Unlike the message, its name is never translated.
@@ -93,7 +94,7 @@ impl Error {
 }
 
 impl ServerError {
-    /// Returns whether both the values of a row and a faulty statement could have caused the error.
+    /// Returns whether the cause of the error is unclear: it may be either the values of a row or a faulty statement.
     pub fn is_ambiguous(&self) -> bool {
         let mut prefixes = AMBIGUOUS_CODES.split(' ');
         let violates_policy =
@@ -145,7 +146,8 @@ impl From<dunlin_scram::Error> for Error {
     }
 }
 
-/// Returns the start of a text without control characters.
+/// Converts bytes to text for the log: truncates them to `MAX_FIELD_BYTES`, and replaces control characters with
+/// spaces.
 fn printable(bytes: &[u8]) -> String {
     let start = String::from_utf8_lossy(&bytes[..bytes.len().min(MAX_FIELD_BYTES)]);
     let mut text = start.replace(char::is_control, " ");

@@ -9,7 +9,8 @@ use crate::{
     wire::{self, Oid, Request},
 };
 
-/// Number of bytes that are kept of a message whose content is only displayed or ignored.
+/// Size limit for server messages that the client only displays or ignores, such as errors. Bytes beyond the limit are
+/// discarded.
 const MAX_MESSAGE_BYTES: usize = 256 << 10;
 
 /// Maximum size of a result row that the connector evaluates. The largest contains the reasons for rejected rows.

@@ -21,20 +21,22 @@ const NUMBERS_AND_TEXTS: [Oid; 9] = [20, 21, 23, 25, 700, 701, 1042, 1043, 1700]
 /// `date`, `timestamp`, `timestamptz` and `uuid`, for which `1` is not a valid value.
 const TIMES_AND_IDS: [Oid; 4] = [1082, 1114, 1184, 2950];
 
-/// Furthest step of a statement that a control row has passed. A control row has harmless values, and shows whether the
-/// statement itself works.
+/// How far PostgreSQL got in running the statement (binding parameters, checking constraints, completing it) with a
+/// control row. A control row has harmless values, and shows whether the statement itself works.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PassedStep {
     Nothing,
     /// The server has converted the parameters, and evaluated the expressions that only depend on them.
     Bind,
-    /// The row has passed all checks, but exists already. Later triggers have not run.
+    /// The test row has passed the table's constraint checks, but was not inserted because it exists already. Triggers
+    /// that follow the insert have not run.
     Checks,
     Everything,
 }
 
 impl PassedStep {
-    /// Returns whether the control row has passed the step at which another row has failed.
+    /// Returns whether a test row with harmless values got past the step of the statement (bind, constraint checks or
+    /// triggers) at which a message's row failed with `error`. If so, the message is at fault, not the statement.
     pub fn covers(self, error: &ServerError) -> bool {
         let needed = if !error.is_after_bind {
             PassedStep::Bind
@@ -47,7 +49,8 @@ impl PassedStep {
     }
 }
 
-/// Test of a statement with control rows, whose harmless values show whether the statement or a message is at fault.
+/// Test that finds out whether a database error was caused by a message or by the configured SQL statement. It runs the
+/// statement with control rows, whose values are known to be harmless.
 pub struct Control<'a> {
     pub statement: &'a Statement,
     /// Parameter types for one row.
@@ -57,8 +60,9 @@ pub struct Control<'a> {
 }
 
 impl Control<'_> {
-    /// Tries the control rows for a failed message, and rolls back to the savepoint `message` after each of them.
-    /// `rows` must be empty.
+    /// Runs the statement with control rows (rows with harmless values) after the message `failed` has caused an error,
+    /// and returns how far the statement got. Rolls back to the savepoint `message` after each row. `rows` must be
+    /// empty.
     pub fn run(
         &self,
         session: &mut Session,
@@ -74,7 +78,8 @@ impl Control<'_> {
             })?;
             passed = match result {
                 Ok(answer) if !answer.has_no_effect => PassedStep::Everything,
-                // A plain INSERT can only have no effect because of ON CONFLICT DO NOTHING, so the row has passed all
+                // `max_rows() > 1` means that the statement is a plain INSERT. If a plain INSERT has no effect, ON
+                // CONFLICT DO NOTHING has skipped the row, which happens only after the row has passed all other
                 // checks.
                 Ok(_) if self.statement.max_rows() > 1 => PassedStep::Checks,
                 Ok(_) => PassedStep::Bind,
@@ -102,7 +107,8 @@ impl Control<'_> {
         Ok(passed)
     }
 
-    /// Prepares the statement, continues the request with `steps`, and undoes them.
+    /// Sends a request that parses the configured SQL statement and then has the protocol messages that `steps` adds.
+    /// Rolls back to the savepoint `message` afterwards, so that the test leaves no data behind.
     fn attempt(
         &self,
         session: &mut Session,

@@ -135,7 +135,8 @@ fn placeholder(sql: &str) -> Result<(Kind, usize), (usize, String)> {
 /// Refuses placeholders in a quoted text or a comment, which starts at an offset of the statement.
 fn check_quoted(sql: &str, start: usize, text: &str) -> Result<(), String> {
     for offset in find_placeholders(text) {
-        // These names are also common in JSON paths, as in `#>> '{client_id}'`.
+        // `{message_id}`, `{client_id}` and `{username}` inside quotes only cause a warning instead of an error,
+        // because they may be JSON paths, as in `#>> '{client_id}'`.
         let mut paths = ["message_id", "client_id", "username"].into_iter();
         let Some(name) = paths.find(|name| text[offset + 1..].starts_with(name)) else {
             let reason = "a placeholder cannot be inside quotes or a comment; write {topic} or 'text' || {topic}";
@@ -149,7 +150,8 @@ fn check_quoted(sql: &str, start: usize, text: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Finds text that is meant as a placeholder, unlike the array `{a,b}` or JSON.
+/// Returns the offset of each `{` in `text` that starts a known placeholder, such as `{topic}`. Skips other braces,
+/// such as those of the array `{a,b}` or of JSON.
 fn find_placeholders(text: &str) -> impl Iterator<Item = usize> {
     text.match_indices('{')
         .map(|(offset, _)| offset)

@@ -28,11 +28,12 @@ pub struct Pipeline<'a> {
     pub types: &'a [Oid],
     pub rows: &'a Rows<'a>,
     pub batch: &'a Batch,
-    /// Row that an earlier transaction has written.
+    /// Row that an earlier transaction has written successfully, if any. After an error with an unclear cause, it is
+    /// run again to test whether the statement still works.
     pub written: Option<&'a SavedRow>,
 }
 
-/// Result of running rows in their own subtransactions.
+/// Result of executing the statement once for each row, each time in its own subtransaction.
 #[derive(Default)]
 struct Pass {
     /// Number of rows that have been run.
@@ -91,9 +92,10 @@ impl Pipeline<'_> {
         Ok(())
     }
 
-    /// Runs the rows again if some have failed with ambiguous errors. Returns an error unless those rows fail again
-    /// while the statement works for other values. With a single pass, a server problem that starts or ends during the
-    /// pass would look like invalid rows.
+    /// Executes all rows a second time if some have failed with an error that either the row or the statement may have
+    /// caused. Such a row counts as invalid only if it fails both times, and the statement works for other values. If a
+    /// row fails like this without that proof, returns an error, so that the batch is retried. After a single run, a
+    /// temporary server problem would look like invalid rows.
     fn confirm(&self, session: &mut Session, first: Pass) -> Result<Pass, Error> {
         let Some(&suspect) = first.suspects.keys().next() else {
             return Ok(first);
@@ -130,7 +132,8 @@ impl Pipeline<'_> {
         }
     }
 
-    /// Runs the first `count` rows, or as many as the timeout allows.
+    /// Executes the statement for each of the first `count` rows in its own subtransaction, and collects the errors.
+    /// Stops early at the timeout.
     fn pass(&self, session: &mut Session, count: usize) -> Result<Pass, Error> {
         let stop = clock::monotonic() + self.config.timeout();
         let sql = self.config.statement.sql(1);

@@ -21,7 +21,8 @@ const COLUMNS: &str = "batch bigint PRIMARY KEY, connector text NOT NULL, messag
 /// Age at which rows of the progress table are deleted if a stopped instance has left them behind.
 const RETENTION: &str = "30 days";
 
-/// Maximum length of all stored reasons of a batch. With escape sequences, the row stays below the limit for reading it.
+/// Maximum length of all stored reasons of a batch. With escape sequences, the row stays below the limit for reading
+/// it.
 const MAX_STORED_CHARS: usize = 1 << 20;
 
 /// Outcomes of the first messages of a batch.
@@ -133,9 +134,11 @@ pub fn create_table(session: &mut Session, config: &Config) -> Result<(), Error>
     Ok(())
 }
 
-/// Adds the statement that locks and returns the row of a batch. It waits for earlier attempts that hold the lock.
+/// Adds the statement that locks and returns the batch's row in the progress table. It waits for earlier attempts to
+/// write this batch that still hold the lock.
 ///
-/// The statement always writes, so the commit also waits until an earlier attempt has reached the synchronous standbys.
+/// The statement writes even if the row exists. With synchronous replication, COMMIT then waits until the standbys have
+/// this write, and so also everything that an earlier attempt has committed before it.
 pub fn lock(request: &mut Request, table: &str, batch: u64, connector: &str) {
     let upsert = format!(
         "INSERT INTO {table} (batch, connector) VALUES ($1, $2) \
@@ -144,7 +147,8 @@ pub fn lock(request: &mut Request, table: &str, batch: u64, connector: &str) {
     request.run(&upsert, &[&key(batch), connector]);
 }
 
-/// Adds the statement that marks a transaction for [`end_earlier_attempts`].
+/// Adds a statement that takes an advisory lock with the batch's ID. If the batch is retried, [`end_earlier_attempts`]
+/// finds this transaction by that lock, and terminates it.
 pub fn mark_transaction(request: &mut Request, batch: u64) {
     request.run(
         "SELECT pg_try_advisory_xact_lock_shared($1::bigint)",

@@ -54,10 +54,11 @@ pub struct History {
 /// Way to send the rows of a transaction, from the fastest to the slowest.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Mode {
-    /// Several rows in each execution.
+    /// Each execution of the INSERT statement writes several rows.
     Combined,
     Single,
-    /// Each row in a subtransaction.
+    /// The statement is executed for each row in its own subtransaction, so that an invalid row doesn't abort the
+    /// others.
     Isolated,
 }
 

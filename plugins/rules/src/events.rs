@@ -8,7 +8,8 @@ const EVENTS: [&str; 3] = [
     "$SYS/clients/+/state",
 ];
 
-/// Checks the `filter` and `topic` of a rule without a direction. An error starts with the key of the invalid value.
+/// Checks that a rule for local messages (one without the option `direction`) uses no topics that start with `$`,
+/// except for client events in its `filter`. An error starts with the key of the invalid value.
 pub fn check_reserved_topics(filter: &str, topic: &str) -> Result<(), String> {
     const RESERVED: &str =
         "only rules for a `map`, with a `direction`, can use topics that start with $";
@@ -24,7 +25,8 @@ pub fn check_reserved_topics(filter: &str, topic: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Returns whether a filter matches an event of some client, and none of the statistics below `$SYS/broker/`.
+/// Returns whether `filter` matches the topic pattern `event`, such as `$SYS/clients/+/state`, for at least one client.
+/// The filter must spell out the first two levels, so that it can't match the statistics below `$SYS/broker/`.
 fn selects(filter: &str, event: &str) -> bool {
     let mut levels = filter.split('/');
     let example = event.split('/').map(|level| match levels.next() {

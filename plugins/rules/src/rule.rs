@@ -77,7 +77,8 @@ impl Rule {
                 }
                 results
             }
-            // A missing array is no error if a condition is false without `{item}`, which is then missing as well.
+            // The message lacks the array to split, so the conditions are tested with `{item}` missing. If one is
+            // false, the rule doesn't apply to this message, and the missing array is no error.
             Err(_) if split.lacks_value(input) && self.accepts(input, &outcomes) == Ok(false) => {
                 Vec::new()
             }
@@ -94,7 +95,8 @@ impl Rule {
         })
     }
 
-    /// Returns whether all conditions are true. `known` has an entry for each, which is `None` if it is yet to be tested.
+    /// Returns whether all conditions are true. `known` has an entry for each, which is `None` if it is yet to be
+    /// tested.
     fn accepts(&self, input: &Input<'_>, known: &[Option<Outcome>]) -> Outcome {
         for ((place, condition), known) in self.when.iter().zip(known) {
             let outcome = known

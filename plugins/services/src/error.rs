@@ -6,7 +6,7 @@ use std::path::PathBuf;
 /// `File` contain the invalid pattern, name or path, followed by the cause.
 #[derive(Debug, thiserror::Error)]
 pub enum SettingsError {
-    #[error("too many HTTP origins are granted: {0}")]
+    #[error("the plugin is granted access to {0} HTTP origins, but at most 256 are allowed")]
     TooManyOrigins(usize),
     /// An HTTP origin is malformed. The message quotes it.
     #[error("{0}")]

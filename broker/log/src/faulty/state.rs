@@ -16,7 +16,8 @@ pub(super) struct DiskState {
     pub rng: Rng,
     /// Number of the boot, or 0 if it is unknown.
     pub boot: u64,
-    /// Identity of all files, which only differs in a copy of the disk.
+    /// Value that `DiskFile::identity` returns for every file on this simulated disk. A copy of the disk gets another
+    /// value, so that the log can detect that its files were copied.
     pub identity: u64,
     pub operations: u64,
     pub crash_at: Option<u64>,

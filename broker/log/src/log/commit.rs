@@ -9,8 +9,8 @@ use crate::error::CommitError;
 use crate::options::CommitStage;
 use crate::writer::WriteError;
 
-/// Number of written bytes after which the free space is checked, so that publishers can't use up the reserve
-/// unnoticed.
+/// Number of written bytes after which the free disk space is checked again, so that publishers can't use up the last
+/// `Options::low_space_bytes` unnoticed.
 const SPACE_CHECK_BYTES: u64 = 1 << 20;
 
 /// Maximum size of a batch that is added to the commit of earlier batches. Writing a larger batch would delay that
@@ -21,8 +21,8 @@ impl Log {
     /// Maximum number of segments that one commit writes before it waits for the replica.
     pub const MAX_SEGMENTS_PER_COMMIT: u32 = 4;
 
-    /// Like [`Log::commit`], but defers syncs as [`Log::run`] does, without a time limit. Also returns `true` if it has
-    /// only written a batch. For simulations, which have no threads.
+    /// Like [`Log::commit`], but defers syncs as [`Log::run`] does, without a time limit. Returns `true` if a batch was
+    /// committed, or was written with its sync deferred. For simulations, which have no threads.
     ///
     /// # Errors
     /// The disk has failed, now or earlier. The process has to end.
@@ -72,7 +72,9 @@ impl Log {
         })
     }
 
-    /// Adds waiting segments to a commit. Otherwise, each attachment would cost two round trips to the replica.
+    /// Writes further queued batches that are small and complete their segment, so that they join the current commit.
+    /// Otherwise, each [attachment](crate::Attachment), which gets a segment file of its own, would cost two round
+    /// trips to the replica.
     fn write_small_segments(&self, committer: &mut Committer) -> Result<(), CommitError> {
         for _ in 1..Self::MAX_SEGMENTS_PER_COMMIT {
             let bytes = self.queue.lock().next_closed_bytes();

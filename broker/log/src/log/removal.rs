@@ -41,8 +41,9 @@ impl Log {
         Ok(())
     }
 
-    /// Removes an attachment before the oldest segment, if it exists. The records that make it obsolete must precede
-    /// the last [`Log::drop_before`], whose marker has synced them. A crash may restore the attachment.
+    /// Removes an [attachment](crate::Attachment) (a segment file that is read on demand) whose number is below that of
+    /// the oldest segment, if it exists. The records that make it obsolete must have been appended before the last call
+    /// of [`Log::drop_before`], because that call has synced them. After a crash, the file may exist again.
     ///
     /// # Errors
     /// The disk failed, or the attachment is not before the oldest segment.

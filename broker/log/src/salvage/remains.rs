@@ -66,8 +66,8 @@ impl<'a> ValidParts<'a> {
         Some((parts.first()?.start as u64, bytes as u64))
     }
 
-    /// Returns `true` unless the file is evidently a segment with records. The content of an attachment must not be
-    /// mistaken for a record.
+    /// Returns whether the file may be an attachment: a segment whose single record is raw content that is read on
+    /// demand, and must not be replayed. Only returns `false` if the file is evidently a segment with ordinary records.
     pub fn may_be_attachment(&self) -> bool {
         let mut records = self.batches.iter().flat_map(ValidFrame::records);
         let has_one = records.next().is_some();
@@ -89,8 +89,9 @@ fn read_header(number: u64, bytes: &[u8]) -> io::Result<Option<SegmentHeader>> {
     }
 }
 
-/// Returns the tag of a file without a header. A client can put a batch into a message, so only the last and the first
-/// batch of the file are trusted.
+/// Recovers the segment's tag, the secret random number in each of its frames, for a file without a valid header. A
+/// client's message payload can contain bytes that look like a frame with another tag. So only a frame at the very end
+/// or start of the file is trusted.
 fn find_tag(bytes: &[u8]) -> Option<u64> {
     let batches = find_frames(bytes, None);
     let last = batches

@@ -4,9 +4,9 @@
 //!  damaged log ┊ unused number ┊ new attachments, new records, marker
 //! ```
 //!
-//! As in a compaction, the live data is appended, and a marker then drops the old segments. Until the marker is written,
-//! the unused segment number keeps the log from being opened, so an interrupted repair is simply repeated. No existing
-//! segment changes.
+//! As in a compaction, the live data is appended, and a marker then drops the old segments. Until the marker is
+//! written, the unused segment number keeps the log from being opened, so an interrupted repair is simply repeated. No
+//! existing segment changes.
 
 use std::io;
 use std::ops::RangeInclusive;
@@ -24,10 +24,12 @@ use crate::withheld::is_withheld;
 /// Rank of a repaired log among the copies of its store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Precedence {
-    /// No other copy is intact. The repaired log gets positions so high that it counts as the longest copy.
+    /// No other copy is intact, so the repaired log must win. Nodes prefer the copy with the highest position (sequence
+    /// number of the last batch), so the repaired log gets very high positions.
     OverOtherCopies,
-    /// Another copy may be intact. The repaired log gets low positions and no end mark, so its node asks the other
-    /// nodes for their copies first.
+    /// Another copy may be intact, and should win. The repaired log gets low batch sequence numbers, and no end mark
+    /// (the file that shows a log to be complete). A node whose log lacks that file compares the log with the copies on
+    /// other nodes before it uses it.
     BelowOtherCopies,
 }
 
@@ -48,7 +50,7 @@ pub struct Successor<'a> {
     /// Position of the last batch.
     position: u64,
     current: Option<OpenSegment>,
-    /// Records of the next batch, and their number.
+    /// Encoded records of the next batch. The field `records` counts them.
     body: Vec<u8>,
     records: u32,
 }
@@ -85,7 +87,8 @@ impl<'a> Successor<'a> {
         }
     }
 
-    /// Writes an attachment, and returns its number. Attachments precede all records.
+    /// Writes an [attachment](crate::Attachment), a segment file whose content is read on demand, and returns its
+    /// segment number. Must be called before any record is appended.
     pub fn attach(&mut self, content: &[u8]) -> io::Result<u64> {
         debug_assert_eq!(self.records, 0, "an attachment follows a record");
         push_record(&mut self.body, content);
@@ -97,7 +100,8 @@ impl<'a> Successor<'a> {
     pub fn append(&mut self, record: &[u8]) -> io::Result<()> {
         let batch_bytes = match self.precedence {
             Precedence::OverOtherCopies => FRAME_BODY_BYTES,
-            // Copies are ranked by their number of batches, so large batches keep the rank low.
+            // An intact copy on another node must win over this log, and the copy with more batches wins. So this log
+            // gets few, large batches.
             Precedence::BelowOtherCopies => self.segment_bytes,
         };
         if self.records > 0 && self.body.len() + record_bytes(record) > batch_bytes as usize {
@@ -121,7 +125,8 @@ impl<'a> Successor<'a> {
             self.disk.remove(END_MARK)?;
             self.disk.sync_names(SyncPoint::Created)?;
         }
-        // The marker may reach the disk even if writing it fails, so the new files must stay from here on.
+        // The empty frame that is written next drops the old segments. It may reach the disk even if the write reports
+        // an error. So the new segments are taken out of `uncommitted` first, which keeps `drop` from deleting them.
         let segments = std::mem::take(&mut self.uncommitted);
         last.write(&[], 0, self.position, segments[0])?;
         last.sync()?;

@@ -30,7 +30,8 @@ const NOISY_THRESHOLD: usize = 8;
 /// Maximum number of entries that a full shard replaces per second, separately for noisy sources and for the others.
 /// Describing an incident is expensive, and may call a plugin.
 const MAX_REPLACEMENTS: u32 = 16;
-/// Time without an occurrence after which an entry is replaced before those of noisy sources.
+/// Time without an occurrence after which an entry is stale. A full history evicts stale entries first, even before the
+/// entries of sources that cause many incidents.
 const STALE_AFTER: Duration = Duration::from_secs(3600);
 /// Time after which a repeated incident is described again, because its cause, topic or address may have changed.
 const DETAILS_LIFETIME: Duration = Duration::from_secs(10);
@@ -38,7 +39,8 @@ const DETAILS_LIFETIME: Duration = Duration::from_secs(10);
 /// Refused client, refused request or dropped message, with the number of times that it occurred.
 #[derive(Clone, Debug)]
 pub struct IncidentRecord {
-    /// Sequence number. An incident gets the next number whenever a streak begins.
+    /// Sequence number. An incident gets a new number when it first occurs, and whenever it occurs again after a long
+    /// pause.
     pub number: u64,
     /// Time of the latest occurrence.
     pub at: SystemTime,
@@ -46,7 +48,8 @@ pub struct IncidentRecord {
     pub incident: Arc<Incident>,
     /// Number of times that the incident has occurred so far.
     pub count: u64,
-    /// Number of occurrences since the last long pause, which is at most [`MAX_STREAK_GAP`].
+    /// Number of occurrences in a row without a long pause. A pause is long if it exceeds [`MAX_STREAK_GAP`] for failed
+    /// logins, or 30 seconds for other incidents.
     pub streak: u64,
 }
 
@@ -75,7 +78,8 @@ struct Shard {
     sources: HashMap<u64, usize>,
     /// Start of the second for which `replacements` are counted.
     replacing_since: Option<SystemTime>,
-    /// Number of replacements for quiet and for noisy sources.
+    /// Number of attempts in the current second to evict an entry for a new incident. Index 1 counts those for sources
+    /// with more than `NOISY_THRESHOLD` entries, and index 0 those for all other sources.
     replacements: [u32; 2],
     /// Number of occurrences that were not added or whose entry was replaced.
     omitted: u64,
@@ -199,7 +203,8 @@ impl Shard {
         self.sources.get(&source).copied().unwrap_or(0)
     }
 
-    /// Sets the details of an incident, and creates its entry if necessary.
+    /// Stores the details of an incident in its entry, and returns the entry. Creates the entry if necessary, which
+    /// evicts another one if the shard is full.
     fn describe(
         &mut self,
         key: IncidentKey,

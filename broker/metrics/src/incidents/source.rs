@@ -4,15 +4,16 @@ use std::hash::Hash;
 
 /// Party that an incident is attributed to. Any hashable value is a source.
 pub trait Source {
-    /// Whether the incident is a message that the source did not receive.
+    /// Whether this party is the intended recipient of a dropped message, as opposed to the sender of a refused
+    /// request.
     const IS_RECIPIENT: bool;
 
     /// Returns the value that distinguishes this source from others.
     fn identity(&self) -> impl Hash;
 }
 
-/// Source that did not receive a message. One message can affect thousands of recipients, so the history keeps their
-/// incidents apart from refusals.
+/// Wrapper that attributes an incident to the intended recipient of a dropped message. One message can affect thousands
+/// of recipients, so the history keeps their incidents apart from refusals.
 pub struct Recipient<T>(pub T);
 
 impl<T: Hash> Source for T {

@@ -49,6 +49,9 @@ pub enum TlsConfigError {
     IncompleteIdentity,
     #[error("quic: {0}")]
     QuicCipherSuite(NoInitialCipherSuite),
-    #[error("quic: the keep-alive interval is too long")]
+    #[error(
+        "quic: the keep-alive interval is too long: twice the interval must fit into QUIC's idle timeout, which is \
+         less than 2^62 ms"
+    )]
     QuicKeepAlive,
 }

@@ -15,7 +15,10 @@ pub enum QuicError {
     #[error("QUIC: the client certificate's subject is malformed")]
     InvalidSubject,
     /// The TLS configuration lacks the cipher suite that QUIC requires.
-    #[error("QUIC: TLS_AES_128_GCM_SHA256 is not available")]
+    #[error(
+        "QUIC: cannot accept the connection, because the listener's TLS configuration lacks the cipher suite \
+         TLS_AES_128_GCM_SHA256, which every QUIC handshake needs"
+    )]
     MissingCipherSuite,
 }
 

@@ -1,6 +1,7 @@
 //! Encryption and decryption of TLS records, without I/O.
 //!
-//! Only this file uses the unbuffered API of rustls, which ends with version 0.23. Decision 056 describes the replacement.
+//! Only this file uses the unbuffered API of rustls, which ends with version 0.23. Decision 056 describes the
+//! replacement.
 
 use std::io;
 use std::sync::Arc;
@@ -56,7 +57,8 @@ impl Records {
         self.connection.peer_certificates()?.first()
     }
 
-    /// Returns the number of bytes that [`Records::decrypt`] needs in front of new input.
+    /// Returns the number of bytes of incomplete TLS input that are left from earlier reads. The caller must leave this
+    /// much free space at the start of the buffer for [`Records::decrypt`], which copies those bytes there.
     pub fn incomplete_bytes(&self) -> usize {
         self.incomplete.len()
     }

@@ -84,8 +84,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TlsStream<S> {
             ready!(sent)?;
             ready!(self.poll_receive(cx, &mut ReadBuf::new(&mut [])))?;
         }
-        // In TLS 1.3, only the session ticket is left, and no client waits for it. If the client's first data has
-        // arrived already, the ticket is sent together with the response.
+        // In TLS 1.3, the only handshake message that may still be unsent is the session ticket, and no client waits
+        // for it. If the client's first data has arrived already, the ticket is sent together with the response.
         if self.records.is_tls_1_3() {
             return Poll::Ready(Ok(()));
         }

@@ -16,9 +16,9 @@ const ROUTINE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The part of a store's copy that a check reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CheckDepth {
-    /// The newest segment. Older segments are read only if the end of the log may be missing.
+    /// The check reads only the newest segment, unless the end of the log may be missing.
     End,
-    /// Everything that is needed to open the log.
+    /// The check reads all segments with records, which are the files that are replayed when the log is opened.
     Records,
 }
 
@@ -63,8 +63,9 @@ impl<'a> CopyCheck<'a> {
         self.damaged.dedup();
     }
 
-    /// Marks the files as damaged that the owner has and that are not among the `existing` files of this replica. Only
-    /// applies to a current replica, and to files older than its last valid segment.
+    /// Asks the store's owner for its segment files, and schedules those that are not among this replica's `existing`
+    /// files for repair, like damaged ones. Only applies to an up-to-date replica, and to files older than its last
+    /// valid segment.
     pub async fn add_missing(&mut self, existing: &[u64]) {
         let Some(&owner) = self
             .holders
@@ -93,8 +94,10 @@ impl<'a> CopyCheck<'a> {
         self.damaged.is_empty() && !self.is_end_doubtful()
     }
 
-    /// Returns whether a replica needs no comparison with other copies. It must be usable. If it is current and the
-    /// cluster uses end marks, it must also know exactly where the changes that it has confirmed end.
+    /// Returns whether a replica can be served without comparing it with the copies on other nodes. It must show no
+    /// damage. If the cluster lists it as up to date, its end mark (the file that records how far the log was
+    /// committed) must also be exact, which is not guaranteed after a reboot. Older cluster versions have no end marks,
+    /// and skip that condition.
     pub fn needs_no_comparison(&self) -> bool {
         self.is_usable()
             && (self.end.is_exact || !self.holders.have_end_marks() || !self.holders.is_own_current)
@@ -109,13 +112,15 @@ impl<'a> CopyCheck<'a> {
         is_doubtful && self.holders.is_own_current
     }
 
-    /// Returns whether the copy may lack more than the last writes before a power failure.
+    /// Returns whether the copy may have lost older data, for example because it was truncated or restored from a
+    /// backup. A power failure alone can only lose the most recent writes.
     fn may_lack_older_data(&self) -> bool {
         let has_own_mark = self.end.marked.is_some() && !self.end.is_copied;
         self.is_end_doubtful() && (self.end.state == EndState::Lost || !has_own_mark)
     }
 
-    /// Fetches what the copy lacks from the nodes that answer.
+    /// Compares the store's copy on this machine with the copies on the other nodes that answer, and repairs it by
+    /// fetching damaged or missing data from them.
     pub async fn compare(&mut self) -> io::Result<()> {
         let was_damaged = !self.damaged.is_empty();
         self.connect().await;
@@ -137,8 +142,9 @@ impl<'a> CopyCheck<'a> {
             .min(self.repair.known_end().unwrap_or(LogOffset::MAX));
         let is_end_damaged = self.damaged.last() >= Some(&end.segment);
         if !holders.is_own_current {
-            // During a catch-up, old files refer to segments that all copies have dropped. Claiming the replica ends
-            // its stream, so it is only claimed if another copy has one of the damaged segments.
+            // An outdated replica that is still catching up may refer to segments that all other copies have dropped,
+            // so a repair can't fetch them. Claiming the replica for exclusive access would end its replication stream
+            // and interrupt the catch-up. So it is only claimed if another copy has one of the damaged segments.
             let can_fetch = self.damaged.iter().any(|segment| self.is_listed(*segment));
             let _claim = if can_fetch {
                 Some(streams.claim(holders.store).await)
@@ -171,8 +177,8 @@ impl<'a> CopyCheck<'a> {
     }
 
     async fn repair_with_end(&mut self) -> io::Result<()> {
-        // If this copy has grown since it was examined, the other nodes are asked again. They must report their ends
-        // after this copy has stopped growing.
+        // If the local log has grown since it was examined, the other nodes are asked again where their logs end. Their
+        // earlier answers may be older than the local data, and can't be compared with it.
         if LogEnd::examine(self.disk)? != self.end {
             self.repair.sources.clear();
             self.connect().await;

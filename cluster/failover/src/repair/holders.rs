@@ -11,7 +11,8 @@ use dunlin_peer::LinkStream;
 use dunlin_replication::{REPAIR_LISTENER, RemoteCopy, Repair};
 use tokio::time::{sleep, timeout};
 
-/// Cluster version from which replicas have end marks, and nodes let others read their copies.
+/// Cluster version from which nodes let others read their copies, and each replica has an end mark: a file that records
+/// how far its log was synced.
 pub(crate) const REPAIR_VERSION: u16 = 5;
 /// Timeout for another node to describe its copy, if the local copy is known to need a repair.
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -42,7 +43,8 @@ impl<'a> Holders<'a> {
         let mut outdated = Vec::new();
         if let Some(record) = view.state.store(store) {
             outdated.extend(record.outdated.iter().map(|replica| replica.node));
-            // The removal of an owner can assign its store to a node with an outdated replica.
+            // The owner's copy counts as up to date, unless the owner was promoted: when a store's owner is removed,
+            // the store can be assigned to a node that only has an outdated replica.
             if !record.is_promoted(record.owner) {
                 current.push(machine_of(record.owner));
             }
@@ -115,8 +117,8 @@ impl<'a> Holders<'a> {
     }
 
     fn can_ask(&self, node: NodeId) -> bool {
-        // A node declares its release only when it comes up, so a node that is down is asked whatever its recorded
-        // release is.
+        // A node reports its software version only when it comes up, so the recorded version of a node that is down may
+        // be stale. Such a node is therefore asked for its copy even if that version doesn't support repairs.
         let member = self.view.state.member(node);
         let is_down = member.is_ok_and(|member| member.status == MemberStatus::Down);
         (is_down || self.supports_repair(node)) && self.node.is_connected(node)
@@ -167,7 +169,8 @@ impl<'a> Holders<'a> {
                 file,
                 files,
                 bytes,
-                "repaired a damaged file in data_dir from another node: check the disk"
+                "repaired a damaged file in this node's data_dir with an intact copy from another node: check the \
+                 disk of this node"
             );
         } else {
             tracing::warn!(
@@ -175,13 +178,15 @@ impl<'a> Holders<'a> {
                 file,
                 files,
                 bytes,
-                "fetched the end of a store from another node, after a power failure or a rollback of data_dir"
+                "this node's copy of a session store lacked the latest changes, after a power failure or a rollback \
+                 of data_dir; fetched the missing changes from another node"
             );
         }
     }
 }
 
-/// Returns those of `nodes` that may have data which the repair didn't get.
+/// Returns the nodes in `nodes` that have not answered the repair's requests, and so may have data that the repair
+/// didn't get.
 pub(super) fn absent(repair: &Repair<'_, LinkStream>, nodes: &[NodeId]) -> Vec<NodeId> {
     let has_answered = |node: &NodeId| {
         repair

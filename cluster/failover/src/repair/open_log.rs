@@ -62,7 +62,8 @@ async fn repair(node: &Node, log: &Log, segments: &[u64]) -> io::Result<()> {
         } else if absent(&repair, &nodes).is_empty() {
             tracing::error!(
                 file = segment_name(segment),
-                "cannot repair a file in data_dir, because no other node has its damaged part: check the disk"
+                "cannot repair a damaged file in data_dir, because no other node has an intact copy of the damaged \
+                 part; the data in that part may be lost: check the disk of this node"
             );
             RepairState::Failed
         } else {

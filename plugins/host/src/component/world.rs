@@ -8,7 +8,8 @@ use crate::PluginClass;
 #[derive(Debug)]
 pub(crate) struct DetectedWorld {
     pub(crate) class: PluginClass,
-    /// Whether the component can serve as a bridge plugin, which a filter may do as well.
+    /// Whether the component exports the `bridge` interface, and so can map the messages of a
+    /// bridge. A filter plugin may export that interface in addition to its own.
     pub(crate) can_map: bool,
     /// Names of the imported interfaces, without package and version.
     pub(crate) imports: Vec<String>,

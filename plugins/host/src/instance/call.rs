@@ -109,8 +109,9 @@ impl PluginCall {
     }
 
     fn ticks(&self, time: Duration) -> u64 {
-        // Connectors are checked at every timer tick, to notice cancellation and because the
-        // interval between their ticks varies.
+        // A connector's deadline and cancellation are checked after every tick of the timer thread.
+        // A duration can't be converted to ticks here, because the timer thread ticks more slowly
+        // while only connectors are running.
         if self.is_connector() {
             return 1;
         }
@@ -123,7 +124,8 @@ impl PluginCall {
     /// Checks that the plugin may call a host function other than `log` now.
     ///
     /// # Errors
-    /// If `describe` is running.
+    /// If the plugin is only being asked for its manifest, through its exported function
+    /// `describe`.
     pub(crate) fn check_serving(&self) -> Result<(), HostTrap> {
         match self.phase {
             Phase::Serving => Ok(()),

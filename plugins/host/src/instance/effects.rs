@@ -135,7 +135,8 @@ impl Effects {
                     plugin,
                     client_id,
                     name = effect.target(),
-                    "a plugin cannot reach a tenant on behalf of a client outside it, ignoring the request"
+                    "a plugin tried to publish to a tenant's topic or to disconnect a tenant's client while it \
+                     handled a client that belongs to no tenant; ignoring the request to keep tenants isolated"
                 );
                 continue;
             }

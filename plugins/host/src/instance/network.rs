@@ -83,7 +83,8 @@ pub(crate) enum Network {
 pub(crate) struct LiveNetwork {
     tcp: TcpClient,
     http: ConnectorHttpClient,
-    /// Open connections by handle. `tcp` limits their number.
+    /// Open TCP connections by handle. The map is bounded, because the [`TcpClient`] in the field
+    /// `tcp` limits the number of open connections.
     connections: HashMap<u32, TcpConnection>,
     last_handle: u32,
     /// Time spent in network operations since the last call of `take_waiting_time`.
@@ -173,7 +174,8 @@ impl LiveNetwork {
     }
 
     fn get(&mut self, handle: u32) -> Result<&mut TcpConnection, TcpError> {
-        // The error is not reached, because wasmtime checks the handles of guests.
+        // The lookup can't fail, because wasmtime rejects invalid handles from a plugin before it
+        // calls the host.
         let connection = self.connections.get_mut(&handle);
         connection.ok_or_else(|| TcpError::Failed("the connection is closed".into()))
     }

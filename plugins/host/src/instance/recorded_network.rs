@@ -53,7 +53,8 @@ impl RecordedNetwork {
             return Err(TcpError::Failed(error));
         };
         self.connected.push((server, Vec::new()));
-        // The size of a test case file limits the number of servers.
+        // The handle is the index of the connection. It fits into `u32`, because each connection
+        // uses up one of the mock servers in the test case file, whose size is limited.
         Ok(self.connected.len() as u32 - 1)
     }
 

@@ -23,7 +23,8 @@ impl SparkplugPayloads {
         SparkplugPayloads(copies.collect())
     }
 
-    /// Returns a payload as JSON, or `None` if it has no certificate.
+    /// Decodes the Sparkplug payload of the message at `index` to JSON. Returns `None` if no
+    /// Sparkplug birth message (NBIRTH or DBIRTH) is known for that payload.
     pub(crate) fn decode(&self, index: usize) -> Option<Result<String, sparkplug::Error>> {
         let position = self.0.binary_search_by_key(&index, |it| it.0).ok()?;
         let (_, payload, birth) = &self.0[position];

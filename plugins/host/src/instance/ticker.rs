@@ -63,7 +63,8 @@ impl Ticker {
         self.track(&self.state.in_flight, &self.state.parked)
     }
 
-    /// Registers a running connector, for which the timer thread ticks slowly.
+    /// Registers a running connector call. While only connectors are running, the timer thread
+    /// ticks every `CONNECTOR_TICK` instead of every `TICK`, because their deadlines are long.
     pub(crate) fn track_connector(&self) -> RunningGuest<'_> {
         self.track(&self.state.connectors_in_flight, &self.state.asleep)
     }

@@ -214,8 +214,9 @@ fn provide_network(
     grants: Option<&NetworkGrants>,
 ) -> wasmtime::Result<()> {
     if let (None, Some(grants)) = (&state.network, grants) {
-        // This network only serves TCP, because HTTP requests use the client that all instances
-        // share. Auth calls are never cancelled: only their deadline ends them.
+        // The instance's `Network` object is only used for TCP connections, because HTTP requests
+        // use the HTTP client that all instances share. Its cancellation is never triggered: only
+        // the deadline ends an auth call.
         let network = grants.for_instance(0, &Cancellation::new());
         state.network = Some(network.map_err(wasmtime::Error::msg)?);
     }

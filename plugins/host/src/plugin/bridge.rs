@@ -225,8 +225,8 @@ fn first_chunk<'b, 'm>(
 /// Maximum length of an error message from a plugin. Longer messages are truncated.
 const MAX_ERROR_BYTES: usize = 1_024;
 
-/// Passes a batch of messages to a plugin instance. The answer may take up to `answer_bytes` plus
-/// twice the size of the batch.
+/// Passes a batch of messages to a plugin instance. The size of the plugin's answer is limited to
+/// `answer_bytes` plus twice the size of the batch.
 pub(crate) fn call_guest(
     store: &mut Store<InstanceState>,
     guest: &bridge::Guest,

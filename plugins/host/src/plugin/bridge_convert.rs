@@ -80,7 +80,8 @@ pub enum BridgeOutput {
     Pass(usize),
     /// A new message that replaces the input message at this index.
     Replace(usize, MappedMessage),
-    /// An additional message. The acknowledgement of the input message before it waits for its delivery.
+    /// An additional message. The bridge acknowledges the preceding input message only after this message has been
+    /// delivered.
     Add(MappedMessage),
 }
 
@@ -99,9 +100,9 @@ impl BridgeOutput {
 /// Estimates how much memory a plugin instance needs for a message.
 pub(crate) fn guest_bytes(message: &BridgeMessage<'_>) -> usize {
     const RECORD: usize = 128;
-    // A property can take much more memory than in a packet. The shortest one, a user property with
-    // two empty strings, takes 5 bytes in a packet but 48 bytes in an answer, and an answer may be
-    // twice as large as the input.
+    // The shortest property, a user property with two empty strings, takes 5 bytes in a packet but 48 bytes in the
+    // plugin's answer. An answer may be twice as large as this estimate, so the factor 6 allows it 2 * 6 * 5 = 60
+    // bytes.
     let properties = 6 * message.properties.as_bytes().len();
     RECORD + message.topic.len() + message.payload.len() + properties
 }

@@ -20,7 +20,8 @@ use crate::plugin::breaker::{Admission, Breaker, EXPIRY};
 /// client without its own breaker count for the shared breaker.
 const MAX_CLIENTS: usize = 1_024;
 
-/// Number of client breakers that a tenant can have even if others have used up `MAX_CLIENTS`.
+/// Number of per-client circuit breakers (which pause the plugin for one client) that each tenant
+/// can have, even if other tenants have used up `MAX_CLIENTS`.
 const RESERVED_CLIENTS: usize = 8;
 
 /// Maximum number of client breakers, including the reserved ones.
@@ -52,9 +53,12 @@ struct ClientBreaker {
 /// Effect of a fault on the breaker of a client.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum ClientFault {
-    /// The client had no breaker, so the fault also counts for the shared breaker.
+    /// This is the first recent fault for the client, which had no circuit breaker of its own yet.
+    /// The caller must count the fault for the circuit breaker that the client shares with other
+    /// clients.
     First,
-    /// The plugin has recently failed for this client.
+    /// This is a further fault for a client that already has its own circuit breaker because of an
+    /// earlier fault.
     Repeated,
     /// The fault has opened the client's breaker. Contains the length of the pause.
     Paused(Duration),

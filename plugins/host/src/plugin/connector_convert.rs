@@ -133,7 +133,8 @@ pub(crate) fn call_deliver(
     batch: &ConnectorBatch<'_>,
 ) -> GuestAnswer<Vec<Outcome>> {
     let messages = batch.messages.iter();
-    // The lists of messages without user properties don't allocate.
+    // Collects one `Vec` of user properties per message. An empty `Vec` doesn't allocate, so this
+    // is cheap for messages without user properties.
     let user_properties: Vec<Vec<_>> = messages
         .clone()
         .map(|queued| queued.message.properties.user_properties().collect())

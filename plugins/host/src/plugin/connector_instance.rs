@@ -103,8 +103,9 @@ impl ConnectorInstance {
         })
     }
 
-    /// Sends a batch, and returns one outcome for each message. Ignore the outcomes of settled
-    /// messages.
+    /// Sends a batch, and returns one outcome for each message. The caller must ignore the outcomes
+    /// for the indexes in `batch.settled`: earlier attempts have already delivered or rejected
+    /// those messages.
     ///
     /// # Errors
     /// If the plugin returns an error or fails, or on cancellation.

@@ -91,7 +91,9 @@ impl FilterPlugin {
         let passes = match self.on_failure {
             OnFailure::Auto => is_observed,
             OnFailure::Refuse => false,
-            // Clients must not be able to bypass a check with large messages.
+            // A message that is too large for the plugin only passes if the plugin never changes or
+            // drops messages on its topic. Otherwise, a client could evade the filter plugin by
+            // making its messages large.
             OnFailure::Pass => is_observed || !is_oversized,
         };
         if !passes {
@@ -106,8 +108,9 @@ impl FilterPlugin {
     fn time_limit(&self, payload: &[u8]) -> TimeLimit {
         let mut bytes = payload.len();
         if self.uses_births && dunlin_sdk::sparkplug::is_compressed(payload) {
-            // A compressed payload may expand to a large one, so it always counts as a large
-            // request. A failure then doesn't pause the plugin for other clients.
+            // A compressed payload may expand to a large one, so it always gets
+            // `TimeLimit::LargeRequest`. If such a call exceeds a limit, the circuit breakers don't
+            // count the fault, so the plugin isn't paused for other clients.
             bytes = bytes
                 .saturating_mul(COMPRESSION_RATIO)
                 .max(DEADLINE_PAYLOAD_BYTES);
@@ -116,7 +119,8 @@ impl FilterPlugin {
         if self.derives_messages() {
             deadlines += (bytes / DERIVING_PAYLOAD_BYTES).min(MAX_DERIVING_DEADLINES);
         }
-        // A packet has at most 2^28 bytes, so the number of deadlines fits into 32 bits.
+        // `deadlines` is the factor by which the configured deadline is multiplied. It is computed
+        // from the payload size, which is at most 2^28 bytes, so it fits into 32 bits.
         if bytes < DEADLINE_PAYLOAD_BYTES {
             TimeLimit::Deadlines(deadlines as u32)
         } else {
@@ -193,15 +197,16 @@ impl PublishFilter for FilterPlugin {
 /// the deadline. Parsing 8 KiB of JSON takes half a millisecond.
 const DEADLINE_PAYLOAD_BYTES: usize = 8 << 10;
 
-/// Number of payload bytes for which a plugin that derives messages gets one more deadline. It is
-/// small because each array element can become a message, and may take only two bytes.
+/// For a plugin that derives new messages from a payload, the time limit grows by one
+/// `limits.deadline` per this many payload bytes. The number is small, because each element of a
+/// JSON array can become a message, and may take only two bytes.
 const DERIVING_PAYLOAD_BYTES: usize = 512;
 
 /// Assumed ratio of a Sparkplug payload's decompressed size to its compressed size.
 const COMPRESSION_RATIO: usize = 8;
 
-/// Maximum number of additional deadlines for deriving messages. A fixed limit is enough, because
-/// the number of derived messages is limited.
+/// Maximum extra time that a plugin gets for deriving new messages from a payload, as a multiple of
+/// `limits.deadline`. A fixed limit is enough, because the number of derived messages is limited.
 const MAX_DERIVING_DEADLINES: usize = 32;
 
 /// Returns a fault if a message is too large for the plugin.

@@ -98,7 +98,8 @@ pub(crate) struct Caller<'c> {
 }
 
 impl<'c> Caller<'c> {
-    /// Returns the caller for an authenticated client.
+    /// Identifies an authenticated client, by its client ID and tenant, as the origin of a plugin
+    /// call.
     pub(crate) fn of(principal: &'c Principal) -> Self {
         Caller {
             client_id: Some(principal.client_id()),
@@ -138,8 +139,9 @@ impl From<wasmtime::Error> for GuestError {
 pub(crate) enum TimeLimit {
     /// Time limit as a multiple of the plugin's configured deadline.
     Deadlines(u32),
-    /// Time limit as a multiple of the plugin's configured deadline, for a request whose size alone
-    /// may make the plugin fail.
+    /// Time limit as a multiple of the plugin's configured deadline, for a large request. If the
+    /// plugin runs out of time or memory, the size of the request is blamed, so the circuit
+    /// breakers don't count the fault.
     LargeRequest(u32),
     /// Time at which the call must end, set by the caller.
     Until(Instant),
@@ -293,8 +295,8 @@ impl<W: World> PluginCore<W> {
         {
             warn!(
                 plugin,
-                "plugin keeps failing, pausing calls for {} s: meanwhile, requests that \
-                 belong to no tenant fail",
+                "plugin keeps failing, pausing calls for {} s: meanwhile, operations that need the plugin are handled \
+                 as if it had failed; if tenants are configured, their clients are not affected by this pause",
                 pause.as_secs()
             );
         }
@@ -308,16 +310,17 @@ impl<W: World> PluginCore<W> {
             warn!(
                 plugin,
                 tenant,
-                "plugin keeps failing for a tenant, pausing calls for this tenant for {} s: \
-                 meanwhile, the requests of its clients to the plugin fail",
+                "plugin keeps failing for a tenant, pausing calls for this tenant for {} s: meanwhile, operations of \
+                 the tenant's clients that need the plugin (such as logins, access checks or message filtering) are \
+                 handled as if it had failed",
                 pause.as_secs()
             );
         }
         if fault.exhausts_budget {
             warn!(
                 plugin,
-                "plugin keeps failing for many tenants, pausing calls for up to 1 s for each \
-                 tenant whose latest call failed"
+                "plugin keeps failing for many tenants: for up to 1 s, it is not called for tenants whose latest call \
+                 failed, and their operations that need the plugin are handled as if it had failed again"
             );
         }
     }
@@ -518,11 +521,14 @@ impl<W: World> PluginCore<W> {
     }
 }
 
-/// Permissions of the circuit breakers for one call.
+/// How each circuit breaker has let one plugin call through: as an ordinary call, or as a probe
+/// after a pause.
 struct Admissions<'c> {
-    /// Permission of the tenant's breaker, or of the breaker for calls that belong to no tenant.
+    /// How the call was let through by the circuit breaker that several clients share: the breaker
+    /// of the caller's tenant, or the breaker for all calls that belong to no tenant.
     shared: Admission,
-    /// Client that caused the call, and the permission of its breaker.
+    /// ID of the client that caused the call, and how that client's own circuit breaker has let the
+    /// call through.
     client: Option<(&'c str, Admission)>,
 }
 

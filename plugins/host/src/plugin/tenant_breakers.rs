@@ -52,14 +52,17 @@ struct Tenants {
     by_name: BTreeMap<String, Tenant>,
     /// End of the current window. `None` before the first fault.
     window_end: Option<Instant>,
-    /// Faults of all tenants that were charged to the budget in the current window.
+    /// Number of plugin faults that count against `FAULT_BUDGET`, the limit for all tenants
+    /// together, in the current one-second window.
     charged_faults: u32,
 }
 
 struct Tenant {
     breaker: Breaker,
     expires_at: Instant,
-    /// Faults of the tenant that were charged to the budget in the current window.
+    /// Number of this tenant's plugin faults in the current one-second window that count against
+    /// `FAULT_BUDGET`, the limit for all tenants together. Faults beyond
+    /// `MAX_BUDGET_FAULTS_PER_TENANT` are not counted.
     charged_faults: u32,
     /// Whether the tenant's latest call has failed.
     is_failing: bool,
@@ -102,8 +105,9 @@ impl TenantBreakers {
         }
     }
 
-    /// Records a failed call. `admission` is `None` if the fault only counts for the budget,
-    /// because the breaker of a client handles it.
+    /// Records a failed plugin call of a tenant. If `admission` is `None`, a client's own circuit
+    /// breaker handles the fault. It then doesn't count for the tenant's breaker, but only against
+    /// `FAULT_BUDGET`, the limit of faults per second for all tenants together.
     pub(crate) fn record_failure(
         &self,
         name: &str,

@@ -54,14 +54,16 @@ pub struct Consumer {
     buffers: VecDeque<(usize, usize, Buffer)>,
     /// Whether messages have been returned since the last call of `commit`.
     unconfirmed: bool,
-    /// Whether the last requests returned data, so that the next ones shouldn't wait for an idle leader.
+    /// Whether the last fetch returned records. If so, the next fetch from several partition leaders doesn't wait for
+    /// new records, so that a leader without records doesn't delay the others.
     busy: bool,
     /// Counter that rotates the order of brokers and partitions in fetches, because the first ones can use up the size
     /// limits.
     turn: usize,
     /// Monotonic time until which warnings are suppressed.
     quiet_until: Duration,
-    /// Monotonic time at which the last fetch, or `open`, has ended.
+    /// Monotonic time at which the last fetch, or `open`, has ended. After a long pause, the topic metadata is
+    /// reloaded.
     watched: Duration,
 }
 
@@ -127,11 +129,14 @@ impl Consumer {
         self.cluster.pool.start_call();
         self.unconfirmed = false;
         self.positions.confirm();
-        // The next poll repeats the commit for partitions that Kafka doesn't know, and reports them.
+        // Ignores errors that affect only one partition, such as a partition that Kafka doesn't know. The next `poll`
+        // commits that partition's offset again, and reports the error if it persists.
         self.positions.commit(&mut self.cluster).map(drop)
     }
 
-    /// Updates the positions. Commits those that have changed without a message, such as the start offsets.
+    /// Refreshes the metadata and the read offsets of all partitions. Commits the offsets that changed without a
+    /// message being delivered, such as the start offsets. Returns the first problem that affects only one topic or
+    /// partition.
     fn prepare(&mut self) -> Result<Option<String>, String> {
         let problem = self.positions.update(&mut self.cluster)?;
         if !self.unconfirmed {

@@ -48,7 +48,8 @@ impl Positions {
         Ok(problem)
     }
 
-    /// Notes that the host has stored all returned records.
+    /// Notes that Dunlin has stored all records that `poll` has returned so far, so that their offsets may be
+    /// committed.
     pub fn confirm(&mut self) {
         for position in self
             .topics

@@ -147,7 +147,8 @@ impl Topic {
         let mut committed = BTreeMap::new();
         for (partition, (mut mark, metadata)) in stored {
             let origin = Origin::parse(&metadata);
-            // An epoch that was copied from another cluster says nothing about this log.
+            // Discards the leader epoch of a committed offset unless the offset was committed in this Kafka cluster.
+            // Offsets can be copied between clusters, but leader epochs only have a meaning in their own cluster.
             if origin.is_none_or(|origin| origin.cluster != self.origin.cluster) {
                 mark.epoch = -1;
             }
@@ -239,8 +240,9 @@ impl Topic {
         }
         let earliest = list_offsets(cluster, &self.name, &affected, Edge::Earliest)?;
         let latest = list_offsets(cluster, &self.name, &affected, Edge::Latest)?;
-        // Without a topic ID, a topic that was created again looks like a truncated one, except that Kafka has deleted
-        // the offsets of the consumer group.
+        // Without a topic ID, a topic that was deleted and created again looks like a truncated one, except that Kafka
+        // has deleted the consumer group's offsets. So this fetches the group's offsets for all `count` partitions, and
+        // treats the topic as new if none is left.
         let count = self.partitions.len() as i32;
         let is_replaced = self.origin.topic == 0
             && self.partitions.iter().any(|it| it.committed.is_some())

@@ -25,8 +25,10 @@ use crate::{
 /// and Event Hubs requests of that size.
 const REQUEST_BYTES: usize = 950_000;
 
-/// Upper bounds for the bytes that a request adds to each record, and to each record batch without its topic.
+/// Upper bound for the bytes that a Produce request needs for each record, in addition to its key, value and headers.
 const RECORD_OVERHEAD: usize = 24;
+/// Upper bound for the bytes that a Produce request needs for each record batch, in addition to its records and the
+/// name of its topic.
 const BATCH_OVERHEAD: usize = 128;
 
 /// State of one round of Produce requests, with at most one request to each partition leader.
@@ -209,7 +211,9 @@ impl Round<'_> {
                     self.work.outcomes[record.index] = Some(Outcome::Rejected(reason()));
                 }
             }
-            // Uses the current time, because Kafka would refuse the old timestamps in every retry.
+            // Kafka has refused the timestamps of the records as out of range, and would do so in every retry. So the
+            // records are sent again with the current time, unless the timestamps are configured to come from the
+            // message.
             Code::INVALID_TIMESTAMP if self.config.timestamp != Timestamp::Message => {
                 if sealed.is_restamped {
                     self.error.get_or_insert_with(reason);

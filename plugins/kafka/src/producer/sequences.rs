@@ -50,14 +50,16 @@ impl Sequences {
         }
     }
 
-    /// Makes a partition continue with another producer ID than that of `used`.
+    /// Makes a partition start a new sequence with a new producer ID. `used` is the partition's broken sequence, whose
+    /// producer ID is not handed out again.
     pub fn restart(&mut self, partition: &Partition, used: Sequence) {
         self.next.remove(partition);
         self.first
             .take_if(|first| first.producer_id == used.producer_id);
     }
 
-    /// Limits the memory for partitions. Must only be called while no record batch is unconfirmed.
+    /// Forgets the producer IDs and sequence numbers of all partitions if more than `MAX_PARTITIONS` are tracked, to
+    /// bound memory. Must only be called while Kafka has confirmed all record batches.
     pub fn trim(&mut self) {
         if self.next.len() > MAX_PARTITIONS {
             *self = Sequences::default();

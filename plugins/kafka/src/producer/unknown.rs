@@ -16,7 +16,9 @@ pub struct RefusedDestinations(BTreeMap<(String, Option<i32>), Duration>);
 impl RefusedDestinations {
     /// Notes an error for a topic or a partition. Returns whether its messages must be rejected instead of retried.
     ///
-    /// Outages never lead to a rejection, and neither does a destination that is the same for all messages.
+    /// Messages are only rejected if their own content has selected a topic or partition that is missing, invalid or
+    /// forbidden. After an outage, or if the configuration sends all messages to that destination, they are retried,
+    /// because the message is not at fault.
     pub fn is_final(
         &mut self,
         config: &Config,
@@ -37,7 +39,8 @@ impl RefusedDestinations {
                 | Code::INVALID_TOPIC_EXCEPTION
         );
         if !refused {
-            // The topic has another kind of error, so its `unknown_topic_timeout_ms` starts again.
+            // The error doesn't say that the topic is unknown, forbidden or invalid. So the timer for
+            // `unknown_topic_timeout_ms` starts again for this topic.
             self.0.retain(|(name, _), _| name != topic);
         }
         if !from_message || !refused {

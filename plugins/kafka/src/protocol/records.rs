@@ -94,7 +94,8 @@ pub fn encode<'a>(
 pub struct Header {
     /// Size of the batch, including the header.
     pub bytes: usize,
-    /// Offset after the batch. Compaction may have removed the records before it.
+    /// Offset at which to continue after this batch. It can't be derived from the batch's last record, because log
+    /// compaction may have removed records from the end of the batch.
     pub next_offset: i64,
     /// Epoch of the leader that has written the batch.
     pub leader_epoch: i32,

@@ -8,6 +8,7 @@ use crate::error::SettingsError;
 use crate::net::host::Host;
 
 /// Maximum number of origins per plugin.
+// The message of `SettingsError::TooManyOrigins` repeats this number.
 const MAX_ORIGINS: usize = 256;
 
 /// Prefix of an origin that may have private addresses.
@@ -33,7 +34,8 @@ pub(super) enum AllowedAddresses {
     Loopback,
     /// Addresses from a DNS lookup, if all of them are public.
     Public,
-    /// Addresses from a DNS lookup, if none of them is reserved.
+    /// Addresses from a DNS lookup for an origin with the prefix `private:`. Private addresses are
+    /// allowed in addition to public ones, but the lookup must return no reserved address.
     Private,
 }
 

@@ -53,9 +53,13 @@ pub enum TokenError {
     #[error("the token has expired or is not valid yet")]
     Expired,
     /// `exp` is missing, a claim is invalid, or `iss` or `aud` is not accepted.
-    #[error("the token's claims are not accepted")]
+    #[error(
+        "the token's claims are not accepted: `exp` is missing, a claim is malformed, or `iss` or `aud` is not among \
+         the configured values"
+    )]
     Claims,
-    /// The key set doesn't exist, or the token's key may still be fetched. Contains the reason.
+    /// The token can't be verified now: the key set doesn't exist, or the token's key has not been
+    /// downloaded yet, so a later attempt may succeed. Contains the reason.
     #[error("{0}")]
     Unavailable(String),
 }

@@ -24,7 +24,9 @@ impl TcpError {
 }
 
 impl From<io::Error> for TcpError {
-    /// Converts all errors to `Failed`. If the system reports a timeout, the connection is lost.
+    /// Converts every I/O error to `Failed`, even a timeout. A timeout from the operating system
+    /// means that the connection is lost, whereas `TimedOut` only means that the caller's deadline
+    /// has passed.
     fn from(error: io::Error) -> Self {
         Self::failed(error)
     }

@@ -160,8 +160,9 @@ impl TrustedRoots {
     }
 }
 
-/// Creates the rustls configuration, or returns `None` if there are neither root nor pinned
-/// certificates. Without `trust`, a server's certificate must be valid for its host.
+/// Creates the rustls configuration, or returns `None` if there are neither root nor pinned certificates. If `trust` is
+/// set, it replaces the standard verification of the server's certificate, for example with pinned certificates.
+/// Otherwise, the certificate must be issued by one of `roots` and be valid for the host.
 fn client_config(
     roots: &TrustedRoots,
     trust: Option<Trust>,

@@ -16,7 +16,7 @@ type Acknowledged = Pin<Box<dyn Future<Output = Result<Option<VarInt>, StoppedEr
 pub(super) struct QuicStream {
     send: SendStream,
     receive: RecvStream,
-    /// Set while a shutdown is in progress.
+    /// Future that waits until the server has acknowledged all sent data. `Some` while a shutdown is in progress.
     acknowledged: Option<Acknowledged>,
 }
 
