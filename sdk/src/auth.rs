@@ -167,7 +167,8 @@ pub struct Rule {
     /// Permission for matching topics.
     pub permission: Permission,
     /// Topic filter. The levels `%c` and `%u` are replaced by the client ID and the user name. If
-    /// the name contains `/`, `+` or `#`, the rule matches no topic; a deny rule then matches any name.
+    /// that ID or name contains `/`, `+` or `#`, an allow rule matches no topic, and a deny rule
+    /// treats the placeholder as `+`.
     pub filter: String,
 }
 

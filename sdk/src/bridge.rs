@@ -124,8 +124,9 @@ pub enum Mapped {
     Pass(u32),
     /// Forward this message instead of the one at this index.
     Replace(u32, Message),
-    /// Publish an additional message. The last message before it from `Pass` or `Replace` is
-    /// acknowledged to its sender when both are delivered.
+    /// Publish an additional message. It belongs to the nearest preceding `Pass` or `Replace` in
+    /// the list: the sender of that message only gets its acknowledgement once the additional
+    /// message is delivered too.
     Add(Message),
 }
 

@@ -11,7 +11,8 @@ use crate::log;
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Condition<At> {
-    /// Place of the values, such as a JSON pointer or a template.
+    /// Expression that selects the values to compare from a message, such as a JSON pointer, or a
+    /// template that is rendered for the message.
     pub at: At,
     is: Comparison,
     /// Value to compare with. `None` for `present` and `absent`.
@@ -39,8 +40,9 @@ enum Comparison {
 }
 
 impl<At: fmt::Display> Condition<At> {
-    /// Checks that the condition has a value if its operator requires one. Logs a warning if it
-    /// orders by a number in quotes.
+    /// Checks that the condition has a value if its operator requires one. Logs a warning if a
+    /// less-than or greater-than comparison has a quoted number such as `"10"`, which is compared
+    /// as text.
     ///
     /// # Errors
     /// If the value is missing or not allowed.
@@ -66,7 +68,8 @@ impl<At: fmt::Display> Condition<At> {
         self.is == Comparison::NotEqual && text == Some("")
     }
 
-    /// Returns whether the condition is true for the values that were found at its place.
+    /// Returns whether the condition is true for `found`, the values that [`at`](Self::at) has
+    /// selected from a message.
     pub fn holds(&self, found: &[&Value]) -> bool {
         let expected = self.value.as_ref().unwrap_or(&Value::Null);
         let any = |fits: fn(Ordering) -> bool| {

@@ -70,9 +70,10 @@ impl Manifest {
         self
     }
 
-    /// Adds topic filters for the messages that a [`Filter`](crate::Filter) plugin neither changes nor drops. By
-    /// default, they pass if the plugin fails. With `$SYS/#`, the plugin's topics can select client events. Requires
-    /// Dunlin 0.4.0.
+    /// Declares topic filters on which a [`Filter`](crate::Filter) plugin only observes messages,
+    /// and neither changes nor drops them. If the plugin fails on such a message, the broker by
+    /// default delivers the message anyway. If `$SYS/#` is declared, the plugin can also be
+    /// configured to receive the connect and disconnect events of clients. Requires Dunlin 0.4.0.
     #[must_use]
     pub fn observed_topics<T: Into<String>>(
         mut self,

@@ -319,8 +319,8 @@ impl AccessPolicy {
             )
         });
         match decisions.max_by_key(|(decision, _)| precedence(*decision)) {
-            // Rules granted at login accept every subscription, like an ACL file. They are checked when a message is
-            // delivered.
+            // Without authorizers, accept the subscription. Rules that a plugin has granted at login never refuse a
+            // subscription: they are applied to each message at delivery instead.
             None => (Decision::Allow, None),
             Some((Decision::Next, _)) if principal.granted_rules().is_none() => {
                 (Decision::Deny, None)
@@ -375,8 +375,9 @@ impl AccessPolicy {
         authorizers.all(|rules| rules.authorize(principal, &request).decision != Decision::Deny)
     }
 
-    /// Returns a policy with only the authorizers that [`permits_retain_source`](Self::permits_retain_source)
-    /// evaluates. Holding it keeps neither passwords nor plugins in memory.
+    /// Returns a reduced policy for checking whether the publisher of a retained message may still publish to its
+    /// topic. It only has the authorizers that decide by client ID and user name, so holding it keeps neither passwords
+    /// nor plugins in memory.
     #[must_use]
     pub fn retain_source_rules(&self) -> Self {
         let rules = self.authorizers.iter().filter(|it| it.is_name_based());

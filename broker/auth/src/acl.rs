@@ -314,8 +314,9 @@ impl Authorizer for AclFile {
         if !client.has_wildcard() {
             return all;
         }
-        // The client has a wildcard in its client ID or user name, so patterns of the file can only deny topics to it.
-        // Managed patterns (`patterns[1..]`) can also allow them.
+        // The client ID or user name contains `+` or `#`. The ACL file's `pattern` lines allow nothing to such a
+        // client, but can still deny. So also evaluate only its own rules and the patterns from the admin API
+        // (`patterns[1..]`), and require both results to allow a topic.
         match (all, coverage(&[&own, &patterns[1..]], client, filter)) {
             (Coverage::None, _) | (_, Coverage::None) => Coverage::None,
             (Coverage::All, Coverage::All) => Coverage::All,

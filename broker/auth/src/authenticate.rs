@@ -34,8 +34,8 @@ pub trait Authenticator: Send + Sync {
         Box::pin(async { false })
     }
 
-    /// Returns whether the authenticator has users. An empty password file has none, unless it had some before a
-    /// reload.
+    /// Returns whether the authenticator counts as having users. An empty password file doesn't, except if a reload
+    /// found it empty after it had users, because it may then have been truncated by accident.
     fn has_users(&self) -> bool {
         true
     }
@@ -144,8 +144,8 @@ pub enum Denial {
     /// The client didn't authenticate, and an HTTP proxy on this machine forwards its request, so it isn't a local
     /// client (reason code 0x87).
     #[error(
-        "the client has no password, and is not a local client because an HTTP proxy forwards its \
-         request: give it a password from `dunlin passwd`, or set access.allow_anonymous = true"
+        "only clients on this machine may connect without a password, and this client does not count as one because \
+         it connects through an HTTP proxy: give it a password from `dunlin passwd`, or set access.allow_anonymous = true"
     )]
     ForwardedByProxy,
     /// No authenticator supports the authentication method (reason code 0x8C).

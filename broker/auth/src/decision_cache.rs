@@ -5,8 +5,8 @@ use dunlin_topic::{TopicFilterBuf, TopicName};
 
 use crate::{AccessPolicy, AccessRequest, AccessResponse, Action, Decision, Principal, Validity};
 
-/// Number of cached decisions at which the cache counts as full for decisions without a time limit. Such decisions come
-/// from rules in memory, which are cheap to evaluate again.
+/// A decision without an expiry time is only added to the cache as an extra entry while it has fewer entries than this.
+/// The limit is low because such decisions come from rules in memory, which are cheap to evaluate again.
 const MAX_ENTRIES: usize = 4;
 
 /// Number of cached decisions at which the cache counts as full for decisions with a time limit. Such decisions come

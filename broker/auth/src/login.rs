@@ -13,7 +13,8 @@ pub enum Login {
     Certificate,
     /// A plugin or admin token has accepted the user name and password of the CONNECT.
     ExternalPassword,
-    /// A plugin or admin token has accepted other credentials, and has chosen the user name.
+    /// A plugin or admin token has accepted credentials other than a user name with its password, such as a token, and
+    /// has chosen the user name.
     ExternalToken,
     /// A password file has accepted the client.
     PasswordFile(UserGeneration),
@@ -30,9 +31,10 @@ pub struct UserGeneration(u32);
 pub enum LoginStatus {
     /// The client may stay connected.
     Valid,
-    /// The client could not log in now, but its user doesn't count as deleted and may become valid again.
+    /// A new login of the client would be refused now, for example after a configuration change. Unlike with `Deleted`,
+    /// the same user may become valid again.
     Refused,
-    /// The user was deleted. A user with the same name is somebody else.
+    /// The user was deleted. If a user with the same name is created later, it counts as a different user.
     Deleted,
 }
 
@@ -42,7 +44,8 @@ const VARIANT_BITS: u32 = 3;
 const MAX_GENERATION: u32 = (1 << 25) - 1;
 
 impl UserGeneration {
-    /// Creates a user generation. Numbers above the maximum of about 33 million are reduced to the maximum.
+    /// Creates a user generation, a counter that increases when a user name is deleted, to tell a recreated user from
+    /// the earlier one. Numbers above the maximum of about 33 million are reduced to the maximum.
     pub fn new(number: u64) -> Self {
         Self(number.min(MAX_GENERATION.into()) as u32)
     }
@@ -84,7 +87,8 @@ impl Login {
         }
     }
 
-    /// Returns whether this login proves that the user of an `earlier` login with the same name was deleted.
+    /// Returns whether this login has a higher [`UserGeneration`] than an `earlier` login with the same user name and
+    /// source. The user was then deleted and created again between the two logins.
     pub fn supersedes(self, earlier: Login) -> bool {
         match (self, earlier) {
             (Login::PasswordFile(new), Login::PasswordFile(old))

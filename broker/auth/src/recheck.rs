@@ -19,7 +19,8 @@ pub struct Recheck {
 }
 
 impl Recheck {
-    /// Appends the name `plugin` to the `$recheck` attribute of a grant, if the grant has this attribute.
+    /// Records which plugin must check a client's login again periodically, by appending `plugin` to the grant's
+    /// `$recheck` attribute. That attribute contains the interval in seconds. Does nothing if the grant lacks it.
     ///
     /// # Errors
     /// If the interval is invalid.

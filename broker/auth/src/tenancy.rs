@@ -13,8 +13,8 @@ use crate::principal::Principal;
 /// Attribute with which an authentication plugin chooses the tenant of a client.
 pub const TENANT_ATTRIBUTE: &str = "tenant";
 
-/// Settings that assign the clients of one listener to tenants. Without configured or recorded tenants, user names and
-/// attributes have no special meaning.
+/// Settings that assign the clients of one listener to tenants. `@TENANT` in a user name and the attribute `tenant`
+/// only select a tenant if there are tenants, either in the configuration or stored with the users of the admin API.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tenancy {
     /// Names of all tenants.
@@ -44,7 +44,8 @@ pub enum TenantError {
     /// The user name or a plugin names a tenant that doesn't exist.
     #[error("the tenant {0:?} is not in [[tenants]]")]
     Unknown(String),
-    /// The client belongs to a tenant that only the store or another node knows.
+    /// The client's tenant is missing from this node's configuration, although stored data or another node refers to
+    /// it.
     #[error(
         "the tenant {0:?} has users or data, but is not configured on this node: add [[tenants]] with name = {0:?}"
     )]
@@ -54,7 +55,8 @@ pub enum TenantError {
     Conflict(String, String),
     /// A user without a tenant has connected to a listener that belongs to a tenant.
     #[error(
-        "the listener belongs to the tenant {0:?}, but the user does not: name it USER@{0}, or add it to the tenant's `users`"
+        "the listener belongs to the tenant {0:?}, but the user does not: rename the user to USER@{0}, or add the user \
+         to the tenant's `users`"
     )]
     ForeignUser(String),
 }

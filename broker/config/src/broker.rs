@@ -50,9 +50,10 @@ section! {
         /// store repair`, which discards the data in the damaged parts. A node of a cluster tries
         /// its replicas first.
         pub auto_repair: bool = false,
-        /// Time after a start during which a downtime of more than 10 minutes doesn't count towards
-        /// the expiry of sessions, messages and bans, because the system clock may be wrong. With
-        /// `"0s"`, the broker trusts the clock at once.
+        /// Time for which the broker waits after its start before it counts a preceding downtime of
+        /// more than 10 minutes towards the expiry of sessions, messages and bans. The apparent
+        /// downtime may come from a wrong system clock, which can be corrected in this time. With
+        /// `"0s"`, the downtime counts at once.
         pub clock_grace: Duration = Duration::from_secs(3600); 0..=604_800_000,
         /// Cluster settings.
         pub cluster: ClusterConfig = ClusterConfig::default(),

@@ -69,8 +69,9 @@ impl AddressChange<'_> {
             return false;
         }
         let access = listener.access.load();
-        // Anonymous clients need their own check: `still_admits` assumes that an authentication plugin has accepted
-        // every client, even a client on which the plugin made no decision.
+        // Check here whether an anonymous client has lost its access by moving to a remote address. `still_admits` can
+        // miss that: if there is an authentication plugin, it assumes that the plugin has accepted the client, even if
+        // the plugin made no decision.
         let is_anonymous =
             self.user.is_none() && access.anonymous() == AllowAnonymous::LoopbackOnly;
         is_anonymous || !access.still_admits(self.user, false)

@@ -285,7 +285,8 @@ impl Admission {
         &self.listener.all.shared_rates
     }
 
-    /// Waits up to two seconds until the connection limits permit this connection, unless it counts already.
+    /// Waits up to two seconds until the connection limits permit this connection, and then counts it towards them.
+    /// Returns immediately if the connection is already counted.
     ///
     /// # Errors
     /// Returns the connection limit that is still reached after this time.

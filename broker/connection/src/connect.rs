@@ -55,8 +55,8 @@ pub fn serve(worker: Rc<Worker>, connection: NewConnection) -> impl Future<Outpu
     Stage::Establishing(Box::pin(establish(worker, connection)))
 }
 
-/// Connection that has a session. For a relayed client whose session can move to the relaying node, this includes this
-/// node's end of the relay.
+/// Connection that has a session. If another node relays the client to this node, and the session can move to that
+/// other node, the second element is the local end of the relay.
 type Established = (Connection, Option<Box<RelayEnd>>);
 
 /// Phase of a connection. Each one is boxed to keep the tasks of idle clients small.
@@ -186,7 +186,8 @@ async fn establish(worker: Rc<Worker>, connection: NewConnection) -> Option<Esta
             (relay_end, stream) = (Some(end), counted);
         }
         (peer.address, peer.is_loopback) = pre_authenticated.origin();
-        // The client has connected to the listener with the same key on the relaying node.
+        // Derive the client's protocol from this node's listener, because the client has connected to the corresponding
+        // listener (same position in the configuration) of the relaying node.
         peer.protocol = listener
             .transport
             .protocol(pre_authenticated.address.is_none());

@@ -17,7 +17,8 @@ pub struct EventFilters {
     /// Router that owns this value.
     router: Weak<Router>,
     listeners: Vec<ListenerFilters>,
-    /// Filters that all listeners use, for the clients of a listener that this node doesn't know by name.
+    /// Fallback for events that name a listener which this node doesn't have: the filter plugins that apply to all
+    /// listeners.
     common: Option<ListenerFilters>,
 }
 

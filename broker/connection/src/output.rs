@@ -162,8 +162,8 @@ impl Output {
         outcome
     }
 
-    /// Queues the output of a turn that isn't a poll of the connection, such as CONNACK. It is sent when the connection
-    /// is polled.
+    /// Queues packets that were produced outside a poll of the connection, such as CONNACK. They are sent when the
+    /// connection is next polled.
     pub fn push(&mut self, turn: &mut Turn<'_, '_>, version: Version) {
         if self.is_waiting(turn) {
             self.hold(turn, version);
@@ -238,7 +238,8 @@ impl Output {
         self.sender.unsent.next_probe()
     }
 
-    /// Returns whether the time of [`Output::next_probe`] has come. If so, schedules the next check.
+    /// Returns whether it is time to retry writing to a socket that was full, although the runtime hasn't reported it
+    /// as writable. If so, schedules the next attempt ([`Output::next_probe`]).
     pub fn take_due_probe(&mut self, now: Monotonic) -> bool {
         self.sender.unsent.take_due_probe(now)
     }

@@ -51,7 +51,8 @@ pub(crate) struct Publisher {
 /// Data that only a few messages have: provenance and derived messages.
 #[derive(Default)]
 struct ProvenanceAndDerived<'a> {
-    /// Encoded provenance, if another node has accepted the message.
+    /// Encoded time, ID and publisher with which another node has accepted the message. Empty for a message of a local
+    /// client.
     provenance: &'a [u8],
     derived: Option<DerivedMessages>,
 }
@@ -205,7 +206,8 @@ impl Publisher {
         }
     }
 
-    /// Publishes a message from another node's queue with the provenance in its properties.
+    /// Publishes a message that another node has forwarded. Its properties contain its provenance: the time, ID and
+    /// publisher with which it was first accepted.
     #[inline(never)]
     fn dispatch_from_node(
         &mut self,
@@ -402,8 +404,9 @@ fn check_retained(
     checked.map_err(PublishRefusal::NotRetained)
 }
 
-/// Returns whether a message comes from a client or another node. If the sender is a node or its session is stored, the
-/// result contains the packet ID of a QoS 2 message, which is recorded together with the message.
+/// Builds the [`Origin`] that tells the router whether a client or another node has sent a message. For QoS 2 from a
+/// node or a stored session, it includes the packet ID, which the store saves with the message to detect
+/// retransmissions.
 fn origin(
     client: &Client,
     publish: &Publish<'_>,

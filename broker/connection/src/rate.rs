@@ -53,7 +53,9 @@ impl TokenBucket {
         self.tokens = self.tokens.saturating_add(refill).min(maximum);
     }
 
-    /// Returns whether there is a token for each unit. Otherwise, the bucket [waits](Self::is_waiting) for them.
+    /// Returns whether the bucket has at least `units` tokens (one per message or byte, for example), without taking
+    /// them. If not, remembers the amount, and [`is_waiting`](Self::is_waiting) returns `true` until the bucket has
+    /// refilled that far.
     pub fn request(&mut self, units: u64, now: Monotonic) -> bool {
         self.refill(now);
         let is_available = self.tokens >= thousandths(units);
@@ -80,7 +82,8 @@ impl TokenBucket {
             .min(capacity(self.limit));
     }
 
-    /// Returns whether tokens are missing for the last refused request.
+    /// Returns whether the caller must keep waiting, because the bucket has not yet refilled to the amount that the
+    /// last [`request`](Self::request) asked for.
     pub fn is_waiting(&self) -> bool {
         self.tokens < self.wanted
     }
@@ -100,7 +103,8 @@ impl TokenBucket {
         self.time_when_tokens_reach(capacity(self.limit))
     }
 
-    /// Returns the bucket without a waiting request and the tokens that were saved up for it.
+    /// Returns this bucket with its last refused [`request`](Self::request) forgotten. Tokens above the bucket's normal
+    /// capacity, which were saved up for that request, are discarded.
     pub fn without_request(self) -> Self {
         TokenBucket {
             tokens: self.tokens.min(capacity(self.limit)),

@@ -54,7 +54,8 @@ pub(crate) fn record_identity(
         Some(change) if attached.state.is_some() => {
             attached.commit = router.record(&[change], Urgency::Now);
         }
-        // A new session needs the identity only once it has a subscription, whose commit includes this change.
+        // Don't wait for a commit: a new session needs its client's stored identity only once it has a subscription,
+        // and the commit of that subscription also saves the identity.
         Some(change) => {
             router.record(&[change], Urgency::Later);
         }
@@ -68,7 +69,8 @@ pub(crate) struct ReadPermissions {
     /// `None` if the configuration no longer has the listener. Messages are then checked on delivery, with the rules of
     /// the client's next listener.
     listener: Option<Arc<ListenerContext>>,
-    /// Mount point of the listener, if the session has subscriptions outside it. Otherwise empty.
+    /// Mount point to which deliveries must be restricted. Empty, which skips that check, if all subscriptions of the
+    /// session are within its listener's mount point, and so can't match other topics.
     mount_point: MountPoint,
     // Never locked while an authorizer runs.
     cache: Mutex<DecisionCache>,
@@ -109,7 +111,8 @@ impl ReadPermissions {
         (permissions as &dyn Any).downcast_ref()
     }
 
-    /// Stores the permissions in a session, unless they contain nothing that is needed. Returns `scope`, or
+    /// Saves these permissions in a session, unless the client may read all topics and has no details, such as
+    /// attributes, to keep. `scope` says which queued messages to check against them. Returns `scope`, or
     /// [`CheckScope::Nothing`] if the client may read all topics.
     fn store(
         self,
@@ -119,8 +122,8 @@ impl ReadPermissions {
     ) -> CheckScope {
         let has_rules = |listener: &Arc<ListenerContext>| {
             let policy = listener.access.load();
-            // A subscription to the topics of tenants still needs checks after all rules and tenants were removed from the
-            // configuration.
+            // Even if the configuration no longer has any rules or tenants, messages for a subscription below
+            // `$tenant/` must be authorized, because data of former tenants may remain there.
             let mut filters = filters
                 .iter()
                 .map(|subscription| subscription.as_subscription().filter);
@@ -186,7 +189,8 @@ impl ReadPermissions {
         Some(is_allowed)
     }
 
-    /// Returns whether plugins need details that aren't known, so that they could deny a message by mistake.
+    /// Returns whether plugins need the client's details (address, listener and attributes), but these aren't known.
+    /// The plugins could then deny a message by mistake.
     fn lacks_details(&self, policy: &AccessPolicy) -> bool {
         policy.wants_details() && self.principal.details().is_none()
     }
@@ -247,7 +251,8 @@ impl ReadAccess for ReadPermissions {
             return;
         };
         let (client_id, event) = (self.principal.client_id(), "delivery denied");
-        // All topics share one incident, because clients may intentionally subscribe to more than they may read.
+        // Record denials on all topics as one diagnostic entry (incident) per client. A client may intentionally
+        // subscribe to more than it may read, and would otherwise cause an entry for each topic.
         counters
             .incidents()
             .record(Recipient(client_id), (event, ""), || {

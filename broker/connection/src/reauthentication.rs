@@ -60,7 +60,8 @@ impl Reauthentication {
         self
     }
 
-    /// Returns the time at which the client's authentication expires, or its user is checked.
+    /// Returns the earlier of two times: when the client's authentication expires, and when the broker next checks that
+    /// the client's user is still valid.
     pub fn deadline(&self) -> Option<Monotonic> {
         let state = self.0.as_ref()?;
         let check_at = state.user_check.as_ref().and_then(UserCheck::deadline);

@@ -24,7 +24,8 @@ const MIN_SWEPT_RELAYS: usize = 64;
 /// Relayed connections of persistent sessions from and to this node.
 pub struct Relays {
     next_id: AtomicU64,
-    /// Relays of this node's clients: new ones, and those whose session could not be moved.
+    /// Relays of this node's clients that wait for their session to be moved to this node. Index 0 has new relays, and
+    /// index 1 those for which an earlier move has failed.
     waiting: [Mutex<WaitingRelays>; 2],
     /// Connections that other nodes relay to this one, by the ID of their relay.
     served: Mutex<HashMap<u64, oneshot::Sender<ParkRequest>>>,
@@ -33,14 +34,14 @@ pub struct Relays {
 /// Relays in the order in which they began to wait.
 #[derive(Default)]
 struct WaitingRelays {
-    /// Relays with the time at which each began to wait. The list has at most twice as many entries as were open after
-    /// its last cleanup.
+    /// Relays that wait for their session to be moved to this node, each with the time at which it began to wait. Ended
+    /// relays are removed whenever the list has doubled in length.
     relays: VecDeque<(Instant, OpenRelay)>,
     len_after_sweep: usize,
 }
 
-/// Relay of a client of this node that waits for its session to be moved here. If this value is dropped, the relay joins the
-/// waiting list again.
+/// Handle to pause a relay, which forwards a local client's packets to the node with its session, so that the session
+/// can be moved to this node. If the handle is dropped unused, the relay registers again as a candidate for a move.
 pub struct OpenRelay {
     pub client_id: Arc<str>,
     pause: oneshot::Sender<PauseRequest>,
@@ -123,7 +124,8 @@ impl Relays {
         self.next_id.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Lists the relay of a client of this node as waiting. The returned receiver gets the request to pause.
+    /// Registers the relay of a local client as a candidate for moving its session to this node. When the move begins,
+    /// the returned receiver gets a request to stop forwarding the client's packets.
     pub(crate) fn wait(
         &self,
         client_id: Arc<str>,
@@ -141,7 +143,8 @@ impl Relays {
         requests
     }
 
-    /// Registers a connection that another node relays to this one. The returned receiver gets the request to park.
+    /// Registers a connection that another node relays to this one. When the session is about to move to that node, the
+    /// returned receiver gets a request to stop handling packets (to park).
     pub(crate) fn serve(&self, id: u64) -> oneshot::Receiver<ParkRequest> {
         let (sender, requests) = oneshot::channel();
         self.served.lock().insert(id, sender);

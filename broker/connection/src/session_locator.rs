@@ -100,8 +100,9 @@ pub struct SessionRequest<'a> {
     pub is_persistent: bool,
     /// Whether another node has relayed the client to this one.
     pub is_relayed: bool,
-    /// Whether an existing session may belong to a client behind another mount point. Only the node that has the session
-    /// can tell, so the client must be relayed there.
+    /// Whether an existing session with this client ID may belong to a different client, on a listener with another
+    /// mount point, and so must not be taken over. Only the node that has the session can check that, so the client
+    /// must be relayed there.
     pub may_be_foreign: bool,
     pub client: &'a PreAuthenticated,
 }
@@ -118,9 +119,14 @@ pub enum SessionLocation {
 /// Reason why a client's session is not available.
 #[derive(Debug, thiserror::Error)]
 pub enum LocateError {
-    #[error("waiting for the cluster")]
+    #[error(
+        "this node is still starting and has not joined the cluster yet, refusing the client: try again later"
+    )]
     Starting,
-    #[error("the managed users and rules of this node are outdated")]
+    #[error(
+        "this node refuses clients until it has received the latest users and access rules of the admin API from \
+         the cluster: try again later"
+    )]
     OutdatedAccess,
     /// The cluster cannot tell or decide which node has the session.
     #[error(transparent)]
@@ -129,15 +135,20 @@ pub enum LocateError {
     Unreachable(String, io::Error),
     /// Other nodes have not responded in time. The text names them.
     #[error(
-        "the cluster has waited for longer than limits.connect_timeout for an unresponsive node: {0}"
+        "cannot open the client's session, refusing the client: \
+         the cluster has waited for longer than limits.connect_timeout for an unresponsive node: {0}"
     )]
     Unresponsive(String),
     #[error("the client's session has moved to another node: try again")]
     Moved,
-    #[error("the client's session was not available within limits.connect_timeout")]
+    #[error(
+        "cannot find or reach the node with the client's session within limits.connect_timeout, refusing the \
+         client: try again, and check `dunlin cluster status` if this continues"
+    )]
     TimedOut,
     #[error(
-        "the session of a tenant's client is on another node, and not all nodes run release 0.3.0 yet"
+        "cannot relay a tenant's client to the node that has its session, refusing the client: upgrade all nodes to \
+         release 0.3.0 or later"
     )]
     TenantsUnsupported,
 }

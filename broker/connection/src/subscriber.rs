@@ -44,9 +44,9 @@ pub(crate) struct Subscriber {
     pub refusals: NodeRefusals,
     /// Number of messages sent to the client on this connection.
     pub messages: u64,
-    /// Time in whole [`Monotonic`] seconds until which all messages are checked, because the access rules have changed.
-    /// After this time, the checks end as soon as the queue is empty. `None` if only messages that are marked as unchecked
-    /// need a check.
+    /// After the access rules have changed, every message is authorized again before it is sent. That ends when this
+    /// time, in whole [`Monotonic`] seconds, has passed and the client's queue is empty. `None` if only messages that
+    /// are marked as unchecked need authorization.
     recheck_until: Option<NonZeroU32>,
     /// Whether there may be new subscriptions whose retained messages haven't been queued yet.
     pub may_have_retained: bool,
@@ -58,9 +58,10 @@ pub(crate) struct Subscriber {
 /// Reason why the next message of a client isn't sent.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Wait {
-    /// A plugin couldn't decide whether the client may receive the message.
+    /// The next message waits because an access plugin couldn't decide whether the client may receive it.
     Access,
-    /// The client hasn't answered the PUBREL that releases a packet ID for the message.
+    /// The next message has QoS 2 and waits for a free packet ID: the broker has sent PUBREL to free the ID, and the
+    /// client hasn't sent PUBCOMP yet.
     Release,
 }
 
@@ -322,9 +323,9 @@ fn whole_seconds(time: Monotonic) -> u32 {
     u32::try_from(time.0 / 1000).unwrap_or(u32::MAX)
 }
 
-/// Withholds the turn's output to this subscriber until the store has committed the packet ID that a publisher used for
-/// a QoS 2 message. Otherwise the publisher could send the message again after a crash, and subscribers would get it
-/// twice.
+/// Withholds the packets that this poll sends to the subscriber until the store has committed the packet ID that a
+/// publisher used for a QoS 2 message. Otherwise the publisher could send the message again after a crash, and
+/// subscribers would get it twice.
 fn hold_until_packet_id_is_durable(turn: &mut Turn<'_, '_>) {
     let router = &turn.worker.router;
     let recorded = router.last_recorded();

@@ -147,8 +147,9 @@ impl Owner {
         if !policy.has_plugins() {
             return ask();
         }
-        // If the plugins can't decide now, only the access rules can deny the will: the plugins have permitted it earlier,
-        // and the client can't send it again.
+        // Plugins can't be asked if they need client details, such as the address, that weren't stored. If they can't
+        // decide now, only the access rules can deny the will. The plugins have permitted it earlier, and a will that
+        // is denied by mistake is lost, because its client is gone.
         let can_ask = !policy.wants_details() || client.details().is_some();
         let answer = can_ask.then(|| plugin_time.run(ask)).flatten();
         answer.unwrap_or_else(|| {

@@ -33,7 +33,8 @@ pub fn split_instance_name(name: &str) -> Option<(&str, &str)> {
     name.split_once(" beside ")
 }
 
-/// Returns the name of a node for display. Failover instances are described, because their names look like further nodes.
+/// Returns the name of a node for display. An instance that serves the sessions of a failed node is shown as "replica
+/// of FAILED on HOST", because its internal name looks like that of an additional node.
 pub fn node_label(name: &str) -> String {
     match split_instance_name(name) {
         Some((failed, parent)) => format!("replica of {failed} on {parent}"),

@@ -170,7 +170,8 @@ impl ManualClock {
         }
     }
 
-    /// Adjusts the simulated system clock. The wall-clock time doesn't change.
+    /// Simulates an adjustment of the operating system's clock. The broker's own [`WallTime`], which advances with
+    /// elapsed time and ignores such adjustments, doesn't change.
     pub fn set_system_clock(&self, system_ms: u64) {
         self.system_ms.store(system_ms, Ordering::Relaxed);
     }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use crate::now::WallTime;
 
-/// Longest downtime between two broker processes that counts as elapsed time immediately. A longer one could be a jump
-/// of the system clock.
+/// Longest downtime between two broker processes that counts towards expiry times right at the start. A longer one
+/// could be a jump of the system clock, so it only counts after the grace period `clock_grace`.
 pub const MAX_TRUSTED_PAUSE: Duration = Duration::from_secs(10 * 60);
 
 /// Longest plausible downtime between two broker processes. A larger difference means that the system clock was
@@ -22,29 +22,34 @@ pub struct ClockReading {
     pub system_ms: u64,
 }
 
-/// Time between the last reading of a process and the start of the next one, according to the system clock.
+/// Time between the last saved clock reading of a broker process and the start of the next process, according to the
+/// system clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pause {
-    /// An ordinary restart or failover.
+    /// Downtime of at most [`MAX_TRUSTED_PAUSE`], as in an ordinary restart or failover.
     Short(Duration),
-    /// Either a downtime or a step of the system clock.
+    /// Apparent downtime of more than [`MAX_TRUSTED_PAUSE`]. Either the broker was really down for that long, or the
+    /// system clock has jumped forward.
     Long(Duration),
     /// The system clock went back, forward by more than a year, or was corrected by an unknown amount.
     Unknown,
 }
 
 impl ClockReading {
-    /// Returns the time between this reading and the start of a process whose system clock shows `system_ms`.
+    /// Returns for how long the broker was down, if this is the last clock reading of the previous process, and the
+    /// system clock shows `system_ms` when the next process starts.
     pub fn pause_until(self, system_ms: u64) -> Pause {
         let now = WallTime(system_ms);
         let last = WallTime(self.system_ms);
         let mut pause = now - last;
         if pause > MAX_TRUSTED_PAUSE && self.wall - now <= MAX_TRUSTED_PAUSE {
-            // If the system clock was behind the broker's wall-clock time, part of the pause is a correction of the
-            // system clock. Count only the time beyond the wall-clock time.
+            // The broker counts its own time (`self.wall`), which ignores jumps of the system clock. If the system
+            // clock was behind that time, part of the gap is only its correction. Count only the time after `self.wall`
+            // as downtime.
             pause = pause.min(now - self.wall);
-            // The system clock was corrected, but its distance from the wall-clock time also includes all earlier long
-            // downtimes, which must not count again. The length of this pause is therefore unknown.
+            // The system clock was behind the broker's own time (`self.wall`) and has been corrected. The broker's time
+            // may itself lag by earlier long downtimes, which were already applied to expiry times. They can't be told
+            // apart from this downtime, so its length is unknown.
             if pause > MAX_TRUSTED_PAUSE && self.wall - last > MAX_TRUSTED_PAUSE {
                 return Pause::Unknown;
             }
@@ -58,8 +63,9 @@ impl ClockReading {
         }
     }
 
-    /// Returns the wall-clock time with which the next process continues after this reading, if the system clock shows
-    /// `system_ms` when that process starts.
+    /// Returns the value from which the next process continues the broker's own time ([`WallTime`]), if the system
+    /// clock shows `system_ms` at its start. This is the time of this reading plus a short downtime. Long gaps aren't
+    /// added, because the system clock may have jumped.
     pub fn wall_at(self, system_ms: u64) -> WallTime {
         match self.pause_until(system_ms) {
             Pause::Short(pause) => self.wall + pause,
@@ -67,13 +73,15 @@ impl ClockReading {
         }
     }
 
-    /// Converts a wall-clock time to a date for display and for other systems, in milliseconds since 1970.
+    /// Converts `at` from the broker's own time, which ignores jumps of the system clock, to the time of the system
+    /// clock in milliseconds since 1970. Use it for display and for other systems.
     pub fn date_ms(self, at: WallTime) -> u64 {
         at.shifted(self.date_shift_ms()).0
     }
 
-    /// Returns the offset in milliseconds from the broker's wall-clock time to the system clock. It is truncated to
-    /// whole seconds, so that successive readings give the same dates.
+    /// Returns the milliseconds by which the system clock is ahead of the broker's own time ([`WallTime`]), which
+    /// ignores clock jumps and long downtimes. The result is truncated to whole seconds, so that successive readings
+    /// give the same dates.
     pub fn date_shift_ms(self) -> i64 {
         WallTime(self.system_ms).ms_since(self.wall) / 1000 * 1000
     }

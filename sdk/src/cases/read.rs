@@ -245,7 +245,8 @@ fn server(json: &Value) -> Read<RecordedServer> {
     })
 }
 
-/// Parses the client's responses in an enhanced authentication.
+/// Parses the field `then` of a test case, which lists the client's responses to the challenges of
+/// an enhanced authentication.
 pub fn then(case: &Value) -> Read<Vec<Vec<u8>>> {
     list(case, "then", bytes)
 }

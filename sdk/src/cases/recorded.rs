@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 use super::{read, server::RecordedServer, write};
 use crate::{http, mock, tcp};
 
-/// Data that the plugin has sent.
+/// Simulated network of a test case. It records the TCP data and HTTP requests that the plugin
+/// sends.
 #[derive(Clone, Default)]
 pub(super) struct Network {
     sent: Rc<RefCell<Vec<Vec<u8>>>>,
@@ -50,7 +51,8 @@ impl Network {
         Ok(network)
     }
 
-    /// Adds `sent` and `requests` to an answer.
+    /// Adds the plugin's network traffic to `answer`, the JSON result of a test case: TCP data as
+    /// the field `sent`, and HTTP requests as `requests`.
     pub(super) fn report(&self, answer: &mut Value) {
         answer["sent"] = self
             .sent

@@ -29,7 +29,8 @@ pub(crate) fn metadata(index: usize, field: Metadata) -> Option<String> {
     with(|broker| broker.metadata.get(&(index, field)).cloned())
 }
 
-/// The mock retains no messages, so it has no birth certificates.
+/// Always returns `None`. The real broker decodes a Sparkplug payload with the help of the
+/// publisher's retained NBIRTH or DBIRTH message, but the mock retains no messages.
 pub(crate) fn decode_sparkplug(_index: usize) -> Option<Result<String, ()>> {
     None
 }

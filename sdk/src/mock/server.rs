@@ -52,7 +52,8 @@ impl Server {
         Server::default()
     }
 
-    /// Creates a server that answers each write after the end of its script with a function.
+    /// Creates a mock server that calls `answer` with the bytes of each write and replies with the
+    /// result. If scripted exchanges are added to the server, they are used up first.
     pub fn answering(answer: impl FnMut(&[u8]) -> Vec<u8> + 'static) -> Self {
         let server = Server::new();
         server.0.borrow_mut().answer = Some(Box::new(answer));

@@ -85,7 +85,8 @@ impl Birth {
 #[derive(Clone, Copy)]
 pub struct Declarations<'a> {
     pub birth: &'a Birth,
-    /// Whether aliases mean the same in the payload and in the certificate.
+    /// Whether the numeric aliases of metrics in the payload refer to the metrics that `birth`, the
+    /// Sparkplug NBIRTH or DBIRTH message, declares under these aliases.
     pub same_aliases: bool,
 }
 

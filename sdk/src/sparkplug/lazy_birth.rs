@@ -12,7 +12,8 @@ type Lookup = Box<dyn FnOnce() -> Option<Arc<Birth>> + Send>;
 pub struct LazyBirth(Arc<LazyLock<Option<Arc<Birth>>, Lookup>>);
 
 impl LazyBirth {
-    /// Wraps a function that finds the certificate.
+    /// Wraps a function that looks up the publisher's Sparkplug birth certificate (its NBIRTH or
+    /// DBIRTH message). The function is called on first use.
     pub fn new(lookup: impl FnOnce() -> Option<Arc<Birth>> + Send + 'static) -> Self {
         LazyBirth(Arc::new(LazyLock::new(Box::new(lookup))))
     }

@@ -26,8 +26,10 @@ pub fn to_json(payload: &[u8], birth: Option<&Birth>) -> Result<String> {
     convert(&decompress(payload)?, birth)
 }
 
-/// Like [`to_json`], with the latest certificate of the publisher. If that is
-/// [newer](Birth::is_newer_than) than the payload, it only supplies the types of metrics with names.
+/// Like [`to_json`], with the publisher's latest Sparkplug birth certificate (NBIRTH or DBIRTH
+/// message). If `birth` is [newer](Birth::is_newer_than) than the payload, its aliases may have
+/// changed and aren't used. It then only supplies the data types of metrics that the payload
+/// identifies by name.
 ///
 /// # Errors
 /// If the payload is not Sparkplug B, or exceeds a limit.

@@ -23,7 +23,8 @@ pub fn complete_prefix(truncated: &[u8]) -> &[u8] {
     &truncated[..length]
 }
 
-/// Returns the start of the value of a truncated field, if it has this number and a length.
+/// Returns the available bytes of the value of a truncated Protobuf field. Returns `None` unless
+/// the field is length-delimited and has the field number `number`.
 pub fn partial_bytes(mut field: &[u8], number: usize) -> Option<&[u8]> {
     let tag = take_varint(&mut field).ok()?;
     let _length = take_varint(&mut field).ok()?;

@@ -25,7 +25,7 @@ pub enum Operation {
     Subtract(Number),
     Multiply(Number),
     Divide(Number),
-    /// Rounds to a number of decimals, and halves away from zero.
+    /// Rounds to this number of decimal places. Ties are rounded away from zero, so 2.5 becomes 3.
     Round(u32),
 }
 

@@ -66,7 +66,8 @@ pub fn check(text: &str, parts: &[Part], escape: Escape) -> Result<(), ParseErro
     position.map_or(Ok(()), |at| error(at, reason))
 }
 
-/// Replaces each `{{` in JSON with a brace and a space.
+/// Prepares the literal text of a JSON template for a syntax check. Replaces each escaped brace
+/// `{{` with `{` and a space, which keeps the byte offsets for error messages.
 fn undouble_braces(literal: &mut [u8], escape: Escape) {
     if escape != Escape::Json {
         return;

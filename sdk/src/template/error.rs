@@ -108,7 +108,9 @@ pub enum Reason {
     Overflow,
     /// The payload can't be decoded as Sparkplug B.
     Sparkplug(sparkplug::Error),
-    /// The value is an object or array that can't outlive the [`Input`](super::Input).
+    /// The value is an object or array in a decoded Sparkplug payload. It borrows from the
+    /// [`Input`](super::Input), so the called method can't return it. Use `Template::value_in` or
+    /// `Template::json_in` instead.
     BorrowsInput,
     /// The [`Input`](super::Input) was created without the ID and the publisher of the message.
     NoMetadata,

@@ -43,7 +43,8 @@ pub struct Output<'b> {
     start: usize,
     limit: usize,
     escape: Escape,
-    /// Offset of a value in the URL's path whose segment hasn't been checked yet.
+    /// Offset at which a placeholder's value was inserted into the URL's path. The path segment
+    /// around it must still be checked for being empty, `.` or `..`.
     unchecked_segment: Option<usize>,
 }
 
@@ -173,7 +174,9 @@ impl<'b> Output<'b> {
         Ok(())
     }
 
-    /// Refuses path segments that servers remove or resolve. Encoding the dots wouldn't prevent that.
+    /// Refuses a URL path segment with an inserted value if it is empty, `.` or `..`, because
+    /// servers normalize such segments, which changes the path. They do so even if the dots are
+    /// percent-encoded.
     fn check_segment(&mut self) -> Result<(), Reason> {
         let Some(offset) = self.unchecked_segment.take() else {
             return Ok(());

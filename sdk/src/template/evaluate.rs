@@ -24,7 +24,8 @@ pub enum Expected {
     Any,
     /// The value must not be binary data.
     Text,
-    /// The value must not be binary data, and `{payload}` is parsed as JSON.
+    /// The caller needs a placeholder's value as JSON: binary data is an error, and `{payload}` is
+    /// parsed as JSON.
     Json,
 }
 

@@ -28,7 +28,9 @@ pub struct Input<'a> {
     pub(super) item: Option<CurrentItem<'a>>,
 }
 
-/// Results that the items of a message share, so that splitting takes linear time.
+/// Decoded Sparkplug payload and results of path lookups for one message. If a plugin splits an
+/// array or object in the message into items, all items share this cache, so that the payload isn't
+/// parsed again for each.
 #[derive(Default)]
 struct Cache {
     payload_paths: PathCache,
@@ -42,7 +44,8 @@ pub(super) struct CurrentItem<'a> {
     pub index: usize,
     pub key: Option<&'a str>,
     pub value: &'a Value<'a>,
-    /// Cache of the input for the whole message.
+    /// Cached lookups in the message that this item was split from. All items of the message share
+    /// them.
     cache: &'a Cache,
 }
 
@@ -52,8 +55,9 @@ enum MetadataSource<'a> {
     None,
     /// Values in the order of [`Metadata`].
     Given([Option<&'a str>; 3]),
-    /// Function of the broker, and the index of the message in its batch. With a direct call, every
-    /// plugin with templates would import the function, which only connectors may do.
+    /// Pointer to the broker's function that returns a message's ID or publisher, and the index of
+    /// the message in its batch. If template code called that function by name, every plugin with
+    /// templates would import it, which only connectors may do.
     Broker(fn(usize, Metadata) -> Option<String>, usize),
 }
 
@@ -161,15 +165,17 @@ impl<'a> Input<'a> {
         self.with_birth_source(BirthSource::Given(birth))
     }
 
-    /// Like [`Input::with_birth`], for a certificate that is looked up on first use.
+    /// Like [`Input::with_birth`], but the Sparkplug birth certificate (NBIRTH or DBIRTH message)
+    /// is only looked up when it is first needed.
     #[must_use]
     pub fn with_lazy_birth(self, birth: Option<&'a LazyBirth>) -> Self {
         self.with_birth_source(birth.map_or(BirthSource::None, BirthSource::Lazy))
     }
 
-    /// Like [`Input::with_birth`], with the certificate that the broker has retained. The input must
-    /// be for the message at `index` of the batch in the running call, or 0 in a filter. Requires
-    /// Dunlin 0.3.0. Native tests have no retained certificates.
+    /// Like [`Input::with_birth`], with the Sparkplug birth certificate (NBIRTH or DBIRTH message)
+    /// that the broker has retained. `index` is the position of this input's message in the batch
+    /// that the plugin is handling; a filter plugin passes 0. Requires Dunlin 0.3.0. In native
+    /// tests, no birth certificate is found.
     #[must_use]
     pub fn with_retained_birth(self, index: usize) -> Self {
         self.with_birth_source(BirthSource::Broker(host::decode_sparkplug, index))

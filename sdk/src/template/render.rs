@@ -150,7 +150,8 @@ impl Template {
             // A literal brace, which may be written as `{{`.
             [b'{', ..] => text.contains(['"', ':']),
             [b'[', ..] => true,
-            // CSV can also start and end with a quote.
+            // A JSON string, but only if the template is valid JSON: a CSV line such as `"a","b"`
+            // also starts and ends with a quote.
             [b'"', .., b'"'] => self.check(Escape::Json).is_ok(),
             _ => false,
         };
@@ -173,8 +174,9 @@ impl Template {
         sources.any(|source| matches!(source, Source::Item(_) | Source::Index | Source::Key))
     }
 
-    /// Returns whether a value is missing or `null` when the payload is read as JSON. A payload such
-    /// as `ON` lacks all fields, whereas damaged JSON may have them.
+    /// Returns whether the value of any placeholder is missing or `null` when the payload is read
+    /// as JSON. The fields of a plain payload such as `ON` count as missing. Those of damaged JSON
+    /// don't, because they may be present but unreadable.
     pub fn lacks_value(&self, input: &Input<'_>) -> bool {
         self.placeholders()
             .any(|placeholder| is_absent(placeholder, input))

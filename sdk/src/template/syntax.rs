@@ -52,7 +52,8 @@ pub enum Source {
     Item(Vec<Step>),
     /// Position of the current element in its array, from 0.
     Index,
-    /// Name of the current member of an object that the plugin splits.
+    /// Key of the current key-value pair, if the plugin splits a JSON object to render the template
+    /// once per pair.
     Key,
     Timestamp,
     Metadata(Metadata),
@@ -86,7 +87,8 @@ pub enum Filter {
     FromSeconds,
     FromRfc3339,
     Calculate(Operation),
-    /// Allows slashes, and encodes wildcards, if the result is a topic.
+    /// Template filter for values that are inserted into a topic. It lets the value contain `/`,
+    /// and so span several levels, and replaces `+` and `#` with `%2B` and `%23`.
     Levels,
 }
 

@@ -82,7 +82,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// Splits an array or an object.
+    /// Returns the elements of an array, or the members of an object with their keys.
     pub(super) fn items(&self) -> Result<Vec<Item<'a>>, Reason> {
         if let Some(elements) = self.elements() {
             return collect_bounded(elements.map(|value| Item { key: None, value }));

@@ -17,8 +17,8 @@ impl AccessPolicy {
             | (Login::Managed(generation), Some(user), _, Some(users)) => {
                 return users.login_status(user, generation);
             }
-            // The policy now requires a certificate. The client may have one even if it logged in without, so its login
-            // stays valid.
+            // The policy now takes user names from client certificates. The stored login doesn't show whether the
+            // client has a certificate, so it may well be able to log in again. Keep its login valid.
             _ if self.certificate_username.is_some() => true,
             (Login::Anonymous, ..) => self.admits_unverified(user, is_local),
             // A plugin accepted this login, but the name now belongs to a user with a password, for whom plugins are no

@@ -22,10 +22,12 @@ pub(super) const REFUSAL: &str = "topics below $tenant/ belong to tenants, so ot
 
 /// First level of the topics of tenants.
 const ROOT: &str = "$tenant";
-/// First topic level without any meaning, used to detect plugins that allow `$tenant` only by accident. It differs from
-/// `$tenant` only in its last character, so a rule that uses the client ID `$t` as a topic prefix matches both.
+/// Meaningless first topic level for a control test: a plugin that allows this level as well as `$tenant` has no
+/// explicit rule for `$tenant`, and so must not grant access to tenants. Only the last character differs, so that
+/// prefix rules match both levels, such as "topics that start with the client ID" for a client named `$t`.
 const DECOY_ROOT: &str = "$tenan_";
-/// Common prefix of the topic levels [`ROOT`] and [`DECOY_ROOT`].
+/// Text with which both `$tenant` and the control level `$tenan_` ([`CONTROL_TEST_LEVEL`]) begin. A client with this
+/// text in its name could make a plugin's rule match one of the two levels but not the other.
 const ROOT_PREFIX: &str = "$tenan";
 /// Text that replaces a client ID, user name or attribute containing [`ROOT_PREFIX`] when plugins are asked about a
 /// topic below `$tenant/`.
@@ -41,8 +43,9 @@ pub(super) fn contains(topic: &[u8]) -> bool {
 /// Returns whether the broker's own rules (ACL file, managed or granted at login) apply to the client. These rules
 /// allow topics below `$tenant/` only if they name this prefix literally.
 pub(super) fn has_literal_rules(authorizers: &[Arc<dyn Authorizer>], client: &Principal) -> bool {
-    // Granted rules don't count if a name of the client resembles `$tenant`, because the authentication plugin may have
-    // built the rules from that name.
+    // Ignore the rules granted at login if the client ID, user name or an attribute contains `$tenan`. The
+    // authentication plugin may have built a rule such as `USER/#` from it, so a user named `$tenant` would get access
+    // to all tenants.
     let has_granted_rules = client.granted_rules().is_some() && !has_tenant_like_name(client);
     has_granted_rules || authorizers.iter().any(|rules| rules.is_name_based())
 }
@@ -64,8 +67,8 @@ pub(super) fn restrict(
     if decision == Decision::Allow && !has_tenant_like_name(client) {
         return allowed;
     }
-    // `combine` also drops the topic filter for which the plugin wants its response cached, so the result is cached for
-    // this topic only.
+    // The plugin may have asked to cache its response for a whole topic filter. `combine` discards that filter, so the
+    // result is cached for this topic only.
     combine(allowed, decision.into())
 }
 
@@ -142,7 +145,8 @@ fn probe_membership(
     if decision != Decision::Deny {
         return decision;
     }
-    // Some plugins accept all subscriptions, and only have rules for messages.
+    // Some plugins accept all subscriptions, and only have rules for messages. So also ask about a message on an
+    // example topic that matches the filter, made by replacing the wildcards with `_`.
     let example = subscription.filter.as_str().replace(['+', '#'], "_");
     match TopicName::new_bounded(&example, usize::MAX) {
         Ok(topic) => probe_message(plugin, client, &AccessRequest::new(Action::Receive, topic)),

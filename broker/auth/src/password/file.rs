@@ -81,8 +81,9 @@ impl PasswordFile {
         }
         let mut new = Self::parse_usable(file, &text)?;
         if let Some(complete) = &self.complete {
-            // Users that were missing from the truncated file have kept their sessions. A user that reappears with a
-            // different password hash gets a new generation, so that it doesn't inherit these sessions.
+            // The previous version of the file looked truncated, so the users that it lacked have kept their sessions.
+            // If such a user is back with a different password hash than in the last complete version, treat it as a
+            // new user: increase its generation, so that it doesn't inherit these sessions.
             let missing = complete.users().filter(|user| !self.contains_user(user));
             for user in missing {
                 if new
@@ -213,7 +214,8 @@ impl PasswordFile {
         self.users.contains_key(user)
     }
 
-    /// Returns the generation of `user`, or `None` if the file doesn't contain it.
+    /// Returns the generation of `user`, a counter that increases each time a user with this name is deleted. Returns
+    /// `None` if the file doesn't contain the user.
     pub(crate) fn generation_of(&self, user: &str) -> Option<UserGeneration> {
         self.contains_user(user).then(|| self.generation(user))
     }

@@ -19,8 +19,9 @@ pub(super) struct RuleIndex {
     /// One trie of rules for each [`RuleKind`]. Its placeholders only match client IDs and user names that are valid
     /// topic levels.
     kinds: [Trie; 4],
-    /// Tries of deny rules for clients whose client ID or user name is not a valid topic level, with `+` in place of
-    /// the placeholder for that name. Indexed by the kind of denial, then by [`InvalidNames`].
+    /// Deny rules for clients whose client ID or user name contains `/`, `+` or `#`. The placeholder for such a name is
+    /// replaced by `+`, so that the client can't evade the rule. The outer index is the [`RuleKind`] (deny read or deny
+    /// write), the inner one is [`InvalidNames`].
     widened: [[Trie; 4]; 2],
     /// Maximum length, number of levels and number of placeholders among all rules, before placeholders are replaced.
     largest: RuleSize,
@@ -79,8 +80,9 @@ impl RuleIndex {
         first_applying(rules, candidates, |rule| rule.matches(client, topic))
     }
 
-    /// Returns `All` if a single rule of this kind matches all topics of `filter`, `Mixed` if rules may match some of
-    /// them, and otherwise `None`.
+    /// Returns how many of the topics that match `filter` are matched by rules of the given `kind`: [`Coverage::All`]
+    /// if a single rule matches all of them, [`Coverage::Mixed`] if rules may match some, and otherwise
+    /// [`Coverage::None`].
     pub fn coverage(
         &self,
         rules: &[Rule],
@@ -125,8 +127,9 @@ impl RuleIndex {
             let candidates = self.kinds[kind as usize].candidates(query);
             return first_applying(rules, candidates, is_excluded);
         }
-        // A name of the client may turn rules into invalid filters, which the trie can't find. Such a filter counts as
-        // matching every topic, so this linear search usually ends at the first rule with a placeholder.
+        // Inserting this client ID or user name may turn a rule into an invalid topic filter, which the trie can't
+        // find, so search linearly. To be safe, an invalid filter counts as matching every topic. The search is
+        // therefore usually short: it ends at the first rule into which the name is inserted.
         rules.iter().find(|rule| rule.is(kind) && is_excluded(rule))
     }
 

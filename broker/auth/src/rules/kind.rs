@@ -43,7 +43,7 @@ impl RuleKind {
 /// Names of a client that aren't valid topic levels. In a deny rule, a level with such a name acts as `+`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum InvalidNames {
-    /// The client ID is not a valid topic level, and the client has no user name.
+    /// The client is anonymous (has no user name), and its client ID contains `/`, `+` or `#`.
     AnonymousClientId,
     ClientId,
     Username,

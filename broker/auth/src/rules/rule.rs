@@ -204,8 +204,9 @@ impl Rule {
         left.is_none()
     }
 
-    /// Returns whether the rule would match `topic` if a client ID or user name with `/`, `+` or `#` replaced its
-    /// placeholder unchanged, as in Mosquitto. Returns `false` if the rule inserts no such name.
+    /// Returns whether the rule misses `topic` only because the client ID or user name contains `/`, `+` or `#`. That
+    /// is the case if the rule has a placeholder for such a name, and matches `topic` when the name is inserted as
+    /// plain text, as in Mosquitto.
     pub(crate) fn is_excluded_by_name(&self, client: &ClientNames, topic: TopicName<'_>) -> bool {
         let (mut filter, mut fits) = (String::new(), true);
         for (index, part) in self.parts.iter().enumerate() {
@@ -229,7 +230,8 @@ impl Rule {
             filter.push_str(&text);
             fits &= is_level;
         }
-        // A client ID or user name with wildcards may make the filter invalid. Such a rule counts as matching.
+        // `fits` is `false` if an inserted client ID or user name isn't a single topic level. Such a name may make the
+        // filter invalid. That counts as a match, so that a client can't evade a deny rule through its name.
         !fits && TopicFilter::new(&filter).map_or(true, |filter| filter.matches(topic))
     }
 
@@ -300,9 +302,10 @@ impl Rule {
         }
     }
 
-    /// Inserts a client ID or user name as a topic level. If the name isn't a single level, a deny rule uses `+`
-    /// instead, and an allow rule returns `None`, because it could match the topics of other clients. An allow rule
-    /// also returns `None` if its first level would start with `$`.
+    /// Returns the replacement for a `%c` or `%u` placeholder at position `index` of the rule's topic filter: normally
+    /// `name`, the client ID or user name. If `name` isn't a single topic level, a deny rule gets `+`, and an allow
+    /// rule `None`, because it could match the topics of other clients. An allow rule also gets `None` if `name` would
+    /// make the filter start with `$`.
     fn insert<'a>(
         &self,
         index: usize,

@@ -46,7 +46,8 @@ pub(super) struct Query<'a> {
     pub username: Option<&'a str>,
     /// Whether a `+` or `#` in `text` matches any level of a rule. If `false`, it only matches a wildcard of a rule.
     pub expands_wildcards: bool,
-    /// Whether to skip rules that start with a placeholder whose replacement starts with `$`.
+    /// Whether to skip a rule that starts with `%c` or `%u` if that client ID or user name starts with `$`. Otherwise,
+    /// a client named `$SYS` could gain access to system topics.
     pub skips_system_names: bool,
 }
 

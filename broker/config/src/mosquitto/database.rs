@@ -243,7 +243,7 @@ impl<'a> ByteReader<'a> {
         self.array().map(u32::from_be_bytes)
     }
 
-    /// Reads a number in little-endian byte order.
+    /// Reads a `u64` that Mosquitto has written in the byte order of its machine, which is assumed to be little-endian.
     fn u64_native(&mut self) -> Option<u64> {
         self.array().map(u64::from_le_bytes)
     }

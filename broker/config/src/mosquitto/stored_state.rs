@@ -24,7 +24,8 @@ pub struct StoredState {
 pub struct BridgeSession {
     /// Name of the bridge in Dunlin.
     pub name: String,
-    /// Client ID of the session if Mosquitto runs on this machine.
+    /// Client ID of the bridge's session in Mosquitto's database. Mosquitto's default ID contains the host name, for
+    /// which the name of this machine is assumed.
     pub client_id: String,
     /// Part of the client ID after the host name, if the client ID contains one.
     after_host: Option<String>,
@@ -73,7 +74,8 @@ impl BridgeSession {
         }
     }
 
-    /// Whether the session would have this client ID on a machine with another host name.
+    /// Returns whether `client_id` is this bridge session's client ID except for the host name. Mosquitto puts the host
+    /// name into the default client IDs of bridges, and its database may come from another machine.
     pub fn matches_on_another_host(&self, client_id: &str) -> bool {
         let rest = client_id.strip_prefix(LOCAL_PREFIX);
         rest.zip(self.after_host.as_deref())

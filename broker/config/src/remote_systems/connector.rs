@@ -23,7 +23,8 @@ impl SystemConfig for ConnectorConfig {
         "connector"
     }
 
-    /// Returns the granted addresses, because only the plugin knows which of its settings is the address.
+    /// Returns all addresses that the connector's `grants` let its plugin connect to, separated by commas. The address
+    /// that is really used is in the plugin's own settings, which the broker can't interpret.
     fn address(&self) -> String {
         let granted = self.grants.tcp.iter().chain(&self.grants.http);
         let granted: Vec<_> = granted

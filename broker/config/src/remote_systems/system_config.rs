@@ -88,7 +88,8 @@ pub struct SessionLimits {
     pub has_client_minimum: bool,
     /// Whether QoS 0 messages are queued and stored like all others.
     pub keep_qos_0: bool,
-    /// Bytes of unacknowledged messages that the broker must allow. Only the remote system limits their number.
+    /// Limit for the bytes of messages that this broker has passed to the webhook or connector and that aren't
+    /// acknowledged yet. This broker sets no limit for the number of these messages.
     pub inflight_bytes: u32,
 }
 

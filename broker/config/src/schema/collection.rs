@@ -131,7 +131,8 @@ impl<T: Setting> Setting for Auto<T> {
     const IS_SECRET: bool = T::IS_SECRET;
 
     fn expected() -> String {
-        // Doesn't mention the word in `NONE`, such as "unlimited", because only an enclosing `Option` accepts it.
+        // Doesn't mention the word that turns a setting off, such as "unlimited", because that word is only valid for
+        // `Option<Auto<T>>`, not for `Auto<T>` itself.
         format!("{}, or \"{AUTO}\"", T::expected())
     }
 

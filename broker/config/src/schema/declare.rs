@@ -55,7 +55,8 @@ macro_rules! section {
                 node: &$crate::schema::tree::Node,
                 reader: &mut $crate::schema::setting::Reader,
             ) -> Option<Self> {
-                // The table that contains a group checks the names of its keys.
+                // Report unknown keys, except if this section is a group, whose keys are written directly in the parent
+                // table. The parent then checks them together with its own keys.
                 if Self::group_keys().is_none() {
                     let keys = [$($crate::schema::declare::keys_of::<$type>(&[stringify!($key)])),*];
                     reader.table(node, &keys.concat())?;
@@ -165,8 +166,8 @@ macro_rules! choices {
 
 pub(crate) use {bounds, choices, group_keys, section};
 
-/// Returns the keys that a setting adds to the table that contains it: those of a group, or else
-/// `own`, the name of the setting.
+/// Returns the TOML keys that a field of type `T` occupies in its section's table. That is normally `own`, the field's
+/// name. If `T` is a group, a struct that is flattened into the table, it is the keys of that struct.
 pub fn keys_of<T: Setting>(own: &'static [&'static str]) -> &'static [&'static str] {
     T::group_keys().unwrap_or(own)
 }

@@ -29,13 +29,14 @@ impl<'s> Secrecy<'s> {
         outside.enter(root)
     }
 
-    /// Returns the cursor for a key of the current table.
+    /// Returns the secrecy of the value under `key`, by descending from this table's JSON Schema to the schema of that
+    /// key.
     pub fn key(self, key: &str) -> Self {
         let own = self.schema["properties"].get(key);
         self.enter(own.unwrap_or(&self.schema["additionalProperties"]))
     }
 
-    /// Returns the cursor for the entries of the current list.
+    /// Returns the secrecy of this list's entries, by descending from the list's JSON Schema to its `items` schema.
     pub fn entry(self) -> Self {
         self.enter(&self.schema["items"])
     }

@@ -83,7 +83,8 @@ pub(crate) fn name_invisible_characters(errors: &mut [Diagnostic]) {
             continue;
         };
         let hints = files.entry(file.clone()).or_insert_with(|| {
-            // Opening a named pipe again would block. If the file is gone, the error stays as it is.
+            // The configuration file was already read once for parsing. Read it again only if it is a regular file,
+            // because a named pipe would block. If it can't be read, its errors get no hint about invisible characters.
             let text = file.is_file().then(|| read_text(file).ok()).flatten();
             text.unwrap_or_default()
                 .lines()

@@ -81,7 +81,8 @@ choices! {
 }
 
 impl AdminConfig {
-    /// Returns the TLS settings in the form of a listener's, which requests no client certificates.
+    /// Converts the TLS settings of the admin API to a listener's [`TlsConfig`]. The result doesn't request client
+    /// certificates.
     pub fn listener_tls(&self) -> Option<TlsConfig> {
         self.tls.clone().map(|tls| TlsConfig {
             certificate: tls.certificate,

@@ -37,8 +37,9 @@ section! {
         /// node continues with its own disk alone while its replicas are unreachable or catching
         /// up.
         pub min_copies: u16 = 1; 1..=3,
-        /// Maximum time to wait for a node with an outdated replica before the whole store is copied
-        /// to another node. A node waits one second per 4 MiB of its store.
+        /// Maximum time for which a node waits for the return of another node that has an outdated
+        /// replica of its store, before it copies the whole store to a third node. The actual wait
+        /// is one second per 4 MiB of the store, up to this maximum.
         pub rebuild_after: Duration = Duration::from_secs(60); 0..=86_400_000,
         /// Time since the last contact after which another node takes over the sessions of a node
         /// that is down. A node that restarts within this time keeps its sessions.

@@ -127,11 +127,12 @@ section! {
         /// them, until there is enough space. The remaining space is reserved for acknowledged
         /// messages. Raise it if other programs write to the same disk.
         pub disk_reserve: ByteSize = ByteSize(64 * 1024 * 1024),
-        /// Maximum memory of the process. Above 85 %, the broker refuses new persistent sessions
-        /// and retained messages on new topics. Above 100 %, it drops the largest queues in memory,
-        /// delivers messages to online clients only, refuses new sessions and disconnects clients
-        /// that are sending packets larger than 16 KiB. Clients with a session may still connect up
-        /// to 112.5 %. `"auto"` is half the memory of the machine or its control group.
+        /// Memory budget of the process. Above 85 % of it, the broker refuses new persistent
+        /// sessions and retained messages on new topics. Above 100 %, it discards the messages of
+        /// the largest queues that are held in memory, delivers messages to online clients only,
+        /// refuses new sessions and disconnects clients that are sending packets larger than 16
+        /// KiB. Clients that already have a session may connect until usage reaches 112.5 % of the
+        /// budget. `"auto"` is half the memory of the machine or its control group.
         pub memory: MemoryBudget = MemoryBudget::Auto; 16_777_216..=u64::MAX,
         /// Maximum number of levels in a topic or topic filter. Lower it to what your topics need.
         pub topic_levels: u16 = 128; 1..=65_535,

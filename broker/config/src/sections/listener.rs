@@ -52,11 +52,12 @@ section! {
         pub max_qos: u8 = 2; 0..=2,
         /// Whether clients may publish retained messages.
         pub retain_available: bool = true,
-        /// When messages from this listener are acknowledged, if that should be earlier than for
-        /// other listeners: `"fsync"` does not wait for a replica, `"os"` does not wait for the
-        /// disk either. Messages that arrive while the broker still syncs or replicates previous
-        /// ones wait for that in any case. Use it for clients that send rarely, if half a
-        /// millisecond of latency matters more than a lost message.
+        /// Lets this listener acknowledge messages with less durability, and so sooner, than the
+        /// rest of the broker. With `"fsync"`, a message is acknowledged once it is on the local
+        /// disk, without waiting for a replica. With `"os"`, the broker does not wait for the disk
+        /// either. Messages that arrive while the broker still syncs or replicates previous ones
+        /// wait for that in any case. Use it for clients that send rarely, if half a millisecond of
+        /// latency matters more than a lost message.
         pub durability: Override<Durability> = Override(None),
         /// Maximum number of open connections on this listener. Use it to reserve connections for
         /// other listeners.
@@ -169,8 +170,9 @@ section! {
         pub paths: Vec<String> = ["/", "/mqtt", "/ws"].map(String::from).into(),
         /// Origins of web pages that may connect, such as `https://example.org`. If the list is
         /// empty, all pages may connect, but cross-origin pages count as remote clients, even in a
-        /// browser on this machine, and need a user name and password. Set it for such pages, and
-        /// if browsers store credentials for this broker.
+        /// browser on this machine, and need a user name and password. List a page's origin to let
+        /// it connect as a local client. Also set the list if browsers store credentials for this
+        /// broker, because any page could otherwise connect with them.
         pub origins: Vec<String> = Vec::new(),
         /// Addresses or ranges of proxies, such as `"10.0.0.0/8"`, whose `X-Forwarded-For` header
         /// is trusted to contain the client's address. The header is ignored for other clients.

@@ -34,8 +34,8 @@ section! {
         /// Keys with which the plugin can verify tokens, such as JSON Web Tokens.
         pub key_sets: Vec<KeySetConfig> = Vec::new(),
         /// Names of the listeners that use the plugin; all if empty. Bridges, webhooks and
-        /// connectors are named `"bridge/NAME"`. Plugins that transform bridge messages serve the
-        /// bridges that refer to them.
+        /// connectors are named `"bridge/NAME"`. This key does not select the bridges whose
+        /// messages a plugin transforms: such a bridge names the plugin in its own `map` key.
         pub listeners: Vec<String> = Vec::new(),
         /// What to do with a message if a filter plugin fails. `"auto"` refuses it, unless the
         /// plugin only derives other messages from it, as `rules` does. A message that is too large

@@ -3,16 +3,17 @@
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// Reason why a node needs the bans of another node.
+/// Reason why this node has no ban list of its own, and must get the list from another node before it accepts clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MissingBans {
-    /// The node has never stored a ban list, and its cluster may have none.
+    /// This node has never stored a ban list. That need not mean data loss, because its cluster may never have had
+    /// bans.
     NeverStored,
     /// The stored ban list is damaged or deleted.
     Lost,
 }
 
-/// Gate for connecting clients, which is open unless bans are missing.
+/// Keeps clients from connecting while this node has no ban list and waits to get it from another node.
 #[derive(Debug, Default)]
 pub struct BanGate {
     missing: Mutex<Option<MissingBans>>,
@@ -23,7 +24,7 @@ impl BanGate {
     /// Message that tells clients and operators why this node refuses connections while its ban list is missing.
     pub const REASON: &str = "waiting for the bans of another node";
 
-    /// Returns why the gate is closed, or `None` if it is open.
+    /// Returns why this node has no ban list, which keeps clients from connecting, or `None` if it has the list.
     pub fn missing(&self) -> Option<MissingBans> {
         *self.missing.lock()
     }

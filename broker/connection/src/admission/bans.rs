@@ -151,7 +151,7 @@ pub struct BanList {
     bans: Mutex<HashMap<BanTarget, Ban>>,
     // Locked briefly to copy the rules when a login fails or a connection ends abnormally.
     rules: Mutex<BanRules>,
-    // Locked for failed logins only.
+    // This mutex is only taken when a login fails.
     logins: Mutex<HashMap<IpAddr, FailedLogins>>,
     // Locked briefly when a connection ends abnormally.
     broken_connections: Mutex<Vec<BrokenConnections>>,
@@ -378,8 +378,8 @@ impl BanList {
         }
         let broken_connections = &mut all[hash as usize % CLIENT_SLOTS];
         let is_expired = now.monotonic - broken_connections.since > BROKEN_CONNECTIONS_WINDOW;
-        // Several clients may share a slot of the table. A client with only one abnormally closed connection is
-        // replaced by the current client.
+        // Several clients may hash to the same table entry. The current client takes the entry over if it has expired,
+        // or if the other client in it has only one abnormally closed connection, and so is far from being banned.
         if is_expired || broken_connections.hash != hash && broken_connections.count <= 1 {
             *broken_connections = BrokenConnections {
                 hash,
@@ -442,7 +442,8 @@ impl Ban {
     }
 
     fn is_expired(&self, now: WallTime) -> bool {
-        // A ban lifted on another node is over even if that node's clock is ahead.
+        // Lifting a ban sets `until` to the time of the update. If the node that lifted it has a clock that is ahead,
+        // this time is still in the future here, so also compare with `updated_at`.
         self.until
             .is_some_and(|until| until <= now.max(self.updated_at))
     }

@@ -11,8 +11,9 @@ use super::bans::{BanList, BanTarget};
 /// Maximum number of warnings per process about rules or bans that name a tenant's user without `@TENANT`.
 const MAX_WARNINGS: usize = 100;
 
-/// Full names of the users that were logged, each with the kind of warning. Each warning is logged only once, because the
-/// short name may correctly refer to a user outside the tenants.
+/// Warnings that were logged about a rule or ban that names a tenant's user as `USER` instead of `USER@TENANT`. Each
+/// entry is "rule" or "ban" with the full user name. A warning isn't repeated, because `USER` may be correct: it may
+/// mean another user, who belongs to no tenant.
 #[derive(Debug, Default)]
 pub(super) struct ShortNames(Mutex<HashSet<(&'static str, String)>>);
 
@@ -46,11 +47,13 @@ impl ShortNames {
         tracing::warn!(
             name,
             full_name,
-            "a {kind} does not apply to a tenant's user of the same name; if it should, use the full name USER@TENANT in the {kind}"
+            "a {kind} names a user without @TENANT, so it does not apply to the tenant's user with that name who is \
+             connecting; if it should, write the full name USER@TENANT in the {kind}"
         );
         if logged.len() == MAX_WARNINGS {
             tracing::warn!(
-                "too many warnings about rules and bans that name a tenant's user without @TENANT, not logging further ones"
+                "many rules or bans do not apply to users of tenants because their user names lack @TENANT; further \
+                 cases are not logged, so check all rules and bans for such names"
             );
         }
     }

@@ -21,8 +21,9 @@ pub(crate) struct Consumer {
     /// QoS of the deliveries, which is at most 1.
     pub qos: Qos,
     pub identifiers: Identifiers,
-    /// Number that ties sent messages to this consumer. It changes when the link to a queue's host ends, because the host
-    /// then no longer knows those deliveries.
+    /// ID that is stored with each message sent to the client, to find this consumer when the message is acknowledged.
+    /// The consumer gets a new ID when it loses its link to the task that serves the queue, because that task then
+    /// forgets the unacknowledged deliveries.
     pub number: u64,
     /// Messages that were not sent to the client yet. The flow control of the link limits their number.
     pub pending: VecDeque<Item>,
@@ -41,7 +42,8 @@ pub(crate) struct QueueConsumerState {
     pub window: u16,
     /// Outcomes of deliveries, each with its message number, that were not reported to the queue's host task yet.
     outcomes: Vec<(u64, Outcome)>,
-    /// Number of the first message whose acknowledgement timeout must restart, until [`Answer::Renew`] is sent for it.
+    /// Request to restart the acknowledgement timeouts of the queue's messages, from this message number on. Cleared
+    /// when the request is sent to the queue as [`Answer::Renew`].
     renewal: Option<u64>,
     /// Whether the subscription is gone, and the consumer only waits for acknowledgements.
     pub is_retired: bool,
@@ -51,7 +53,8 @@ pub(crate) struct ReaderState {
     /// Reader's position in the stream, as recorded in the store if the session is stored. A new link starts reading
     /// here until the stream's host has reported a start offset.
     pub position: StreamPosition,
-    /// Range that the stream's host has opened, and the offset of the first message that the host has not sent yet.
+    /// Range of stream offsets that the task serving the stream (its host) has reported for this reader, and the offset
+    /// of the next message that this task will send.
     read: Option<(Opened, u64)>,
     /// For each batch in `Consumer::pending`, the stream offset after its last message.
     batch_ends: VecDeque<u64>,
@@ -97,7 +100,8 @@ impl Role {
 }
 
 impl ReaderState {
-    /// Drops the batches that were not sent completely, and returns the offset at which the reader continues.
+    /// Drops the stream messages in `pending`, which were not sent to the client yet. Returns the stream offset from
+    /// which they must be read again, or `None` if reading hasn't started.
     fn drop_unsent(&mut self, pending: &mut VecDeque<Item>) -> Option<u64> {
         let unsent = std::mem::take(pending).front().map(|item| item.number);
         self.batch_ends.clear();
@@ -108,9 +112,9 @@ impl ReaderState {
 }
 
 impl Consumer {
-    /// Creates a consumer and opens its link to the host of the queue or stream. A stream reader begins at
-    /// `first_cursor`, if given. If this link ends before the host has answered, the next link begins at the reader's
-    /// recorded position instead.
+    /// Creates a consumer and connects it to the task that serves its queue or stream. A stream is read from
+    /// `first_cursor`, if given. That cursor isn't kept: if the consumer must reconnect before the task has answered,
+    /// it reads from the position in `role`.
     pub fn open(
         feeds: &Feeds,
         (number, client_id): (u64, &str),
@@ -144,7 +148,8 @@ impl Consumer {
         matches!(&self.role, Role::QueueConsumer(state) if state.is_retired)
     }
 
-    /// Returns until when SUBACK waits for this consumer, or `None` if it doesn't.
+    /// Returns the time until which SUBACK is delayed so that this consumer can open its stream first, or `None` if
+    /// SUBACK isn't delayed.
     pub fn opens_until(&self) -> Option<Monotonic> {
         match &self.role {
             Role::Reader(reader) => reader.opens_until,
@@ -219,8 +224,8 @@ impl Consumer {
         self.link = feeds.link(&self.address.id, self.role.request(&self.description));
     }
 
-    /// Called when the client could receive messages but none are pending. Frees a large buffer, and requests the
-    /// batches again that a stream's host has recalled.
+    /// Called when the client could receive messages but none are pending. Frees a large buffer. If unsent batches of
+    /// stream messages were dropped earlier to free memory, requests them again from the stream.
     pub fn note_idle(&mut self) {
         // Free the buffer: it may have grown for large batches while the stream had few other readers.
         if self.pending.capacity() > MAX_IDLE_CAPACITY {
@@ -240,8 +245,9 @@ impl Consumer {
         }
     }
 
-    /// Notes that the client has acknowledged a message of another consumer, so that the timeouts of this consumer's later
-    /// messages restart. `next_sent` returns the number of the first such message that was already sent to the client.
+    /// Restarts the acknowledgement timeouts of this queue consumer's messages that were waiting behind a message of
+    /// another subscription, which the client has now acknowledged. `next_sent` returns the number of this consumer's
+    /// first message that was sent after the acknowledged one.
     pub fn renew(&mut self, next_sent: impl FnOnce() -> Option<u64>) {
         if let Role::QueueConsumer(state) = &mut self.role
             && state.renewal.is_none()

@@ -32,9 +32,11 @@ pub(crate) struct Consumers {
 #[derive(Clone, Copy)]
 pub(crate) struct Sent {
     pub packet_id: PacketId,
-    /// [Number](Consumer::number) that the message's consumer had when the message was sent.
+    /// [ID](Consumer::number) of the consumer when the message was sent. A queue consumer gets a new ID when it
+    /// reconnects to its queue, so that acknowledgements of earlier deliveries no longer match it.
     pub consumer: u64,
-    /// Offset of the message in its stream, or the number with which it is settled in its queue.
+    /// Offset of the message in its stream, or the number by which its queue identifies it when the outcome of the
+    /// delivery is reported.
     pub number: u64,
     /// Bytes that the message counts against the send quota, as returned by [`Server::replace_last_with_stub`].
     pub bytes: u32,

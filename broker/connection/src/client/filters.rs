@@ -13,7 +13,7 @@ use crate::client::publish_refusal::{PublishRefusal, RefusedMessage};
 #[derive(Default)]
 pub(crate) struct MessageChanges {
     pub topic: Option<String>,
-    /// Position of the filter plugin that has set `topic`.
+    /// Index, in the list of filter plugins, of the plugin that has replaced the message's `topic`.
     pub topic_filter: usize,
     /// Position of the last filter plugin that has changed the message.
     pub last_filter: usize,
@@ -111,7 +111,8 @@ pub(crate) fn visible_topic<'t>(
     TopicName::new_bounded(mount_point.strip_prefix(topic.as_str()), usize::MAX).unwrap_or(topic)
 }
 
-/// Returns whether a plugin sees and sets topics without the mount point. No plugin can move a message out of a tenant.
+/// Returns whether a filter plugin sees and sets topics without the mount point. Always `true` for a tenant's client:
+/// the broker then adds the tenant's prefix again, so the plugin can't move a message out of the tenant.
 fn sees_client_topics(filter: &dyn PublishFilter, mount_point: &MountPoint) -> bool {
     filter.uses_client_topics() || mount_point.tenant().is_some()
 }

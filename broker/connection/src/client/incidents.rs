@@ -107,7 +107,8 @@ impl Client {
         });
     }
 
-    /// Counts and logs that the client waits for other clients, because it has used up its plugin time.
+    /// Counts and logs that plugins have used more CPU time for this client than `limits.plugin_time` allows. The
+    /// worker then handles the messages of other clients first.
     #[cold]
     pub fn report_throttled(&self, counters: &WorkerCounters) {
         counters.add(Counter::PluginTimeExceeded, 1);

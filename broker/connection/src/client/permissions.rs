@@ -44,7 +44,8 @@ impl Permissions {
         std::mem::replace(&mut self.checked_epoch, epoch) != epoch
     }
 
-    /// Makes the next call of [`Permissions::take_rules_changed`] return `true`.
+    /// Forces the messages that are queued for the client to be checked against the access rules again, by making the
+    /// next call of [`Permissions::take_rules_changed`] return `true`.
     pub fn recheck_deliveries(&mut self) {
         self.checked_epoch = !self.access.epoch();
     }
@@ -60,9 +61,9 @@ impl Permissions {
             .authorize(&self.access, &self.principal, request, now)
     }
 
-    /// Decides whether a message from the client is accepted. Returns whether further messages on this topic need no
-    /// permission check. `topic` includes the listener's mount point. `is_known` means that an earlier check has already
-    /// allowed this topic.
+    /// Checks a PUBLISH from the client, and returns `Err` if it is refused. `Ok(true)` means that further messages on
+    /// this topic need no permission check either, `Ok(false)` that only this message is accepted. `topic` includes the
+    /// listener's mount point. `is_known` means that an earlier check has already allowed this topic.
     #[inline]
     pub fn check_publish(
         &mut self,
@@ -211,8 +212,9 @@ impl Permissions {
         Ok(changed.derived)
     }
 
-    /// Returns properties with the client ID and user name to store with a retained message. Empty if no present or
-    /// future access rule checks the publisher.
+    /// Encodes the client ID and user name as properties to store with a retained message, so that the publisher's
+    /// permission can be checked at delivery. Empty if that check is off, or if there are no rules for it and none can
+    /// be added through the admin API.
     pub fn source_properties(&self) -> Vec<u8> {
         if self.access.records_retain_source() {
             let (client, is_checked) = (&self.principal, self.access.checks_retain_source());

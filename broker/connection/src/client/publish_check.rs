@@ -36,9 +36,10 @@ pub(crate) struct PublishTerms<'a> {
 }
 
 impl PublishTerms<'_> {
-    /// Decides whether a message from the client is accepted. Returns whether further messages on this topic need no
-    /// permission check. `topic` includes the listener's mount point. `is_known` means that an earlier check has already
-    /// allowed this topic. Otherwise, `authorize` asks the access rules.
+    /// Checks a PUBLISH from the client, and returns `Err` if it is refused. `Ok(true)` means that further messages on
+    /// this topic need no permission check either, `Ok(false)` that only this message is accepted. `topic` includes the
+    /// listener's mount point. `is_known` means that an earlier check has already allowed this topic. Otherwise,
+    /// `authorize` asks the access rules.
     #[inline]
     pub fn check(
         self,
@@ -116,7 +117,8 @@ fn may_publish_sys(
     is_own_bridge: impl FnOnce() -> bool,
 ) -> Option<bool> {
     let (topic, client_id) = (tenant::local(topic), tenant::local(client_id));
-    // Clients and services use other topics that begin with `$`.
+    // Only `$SYS/` is reserved. Applications use other topics that begin with `$`, so the access rules decide about
+    // those.
     if !topic.starts_with("$SYS/") {
         return None;
     }

@@ -23,14 +23,15 @@ struct Buckets {
     bytes: Option<TokenBucket>,
     /// Limits the time that plugins run for this client. The unit is microseconds.
     plugin_time: Option<TokenBucket>,
-    /// Limits that the client shares with others.
+    /// Rate limits that count this client's traffic together with that of other clients, such as those of its tenant.
     shares: Vec<Share>,
     tenant: Option<TenantSlot>,
     /// Whether the broker has assigned the client ID, so that the client's next connection has another one.
     has_assigned_id: bool,
     /// Whether the client's DISCONNECT has arrived.
     has_disconnect: bool,
-    /// Whether the closing connection has dropped a packet. Later packets must not overtake its retransmission.
+    /// Whether a packet from the client was dropped because it exceeded a rate limit while the connection was closing.
+    /// All later packets are then dropped too, so that the client can resend them in order after it reconnects.
     is_dropping: bool,
 }
 
@@ -182,8 +183,9 @@ impl RateLimits {
         let bucket = &mut self.0.get_or_insert_default().plugin_time;
         bucket.take_if(|bucket| bucket.limit() != limit);
         let bucket = bucket.get_or_insert_with(|| TokenBucket::new(limit, now));
-        // A client in debt only gets time that no other client needs, so that time isn't charged. Each charge is capped, so
-        // that no debt takes more than a second to repay.
+        // Don't charge a client that has already exceeded its plugin time: its plugins only run while no other client
+        // needs the worker. Cap each charge at one second's allowance, so that the client is within its limit again
+        // after a second at most.
         if !bucket.is_in_debt() {
             bucket.take(micros(time.min(per_second)).into(), now);
         }
@@ -205,8 +207,9 @@ impl RateLimits {
         input.flatten().any(TokenBucket::is_waiting) || self.shares_blocked_until().is_some()
     }
 
-    /// Returns whether the client must not be read, because it has exceeded a limit with work that can't wait, such as
-    /// acknowledgements.
+    /// Returns whether the client has overdrawn its message or byte rate with packets that are handled without waiting
+    /// for tokens, such as acknowledgements. Reading from its socket must then pause, because nothing else slows such
+    /// packets down.
     #[inline]
     pub fn is_in_debt(&self) -> bool {
         let input = self
@@ -233,7 +236,8 @@ impl RateLimits {
             .max()
     }
 
-    /// Records that the client's DISCONNECT has arrived, if a limit for messages or bytes applies to it.
+    /// Records that the client's DISCONNECT has arrived. Has no effect on a client without a message or byte rate
+    /// limit, because no packets before its DISCONNECT wait for tokens.
     pub fn note_disconnect(&mut self) {
         if let Some(buckets) = &mut self.0 {
             buckets.has_disconnect =
@@ -278,8 +282,8 @@ impl Buckets {
     /// Charges a packet to all shared limits, or to none if it must wait for one.
     fn charge_shares(&mut self, messages: usize, bytes: usize, now: Monotonic) -> bool {
         if messages > 1 {
-            // Refuse a batch of several messages if a shared limit applies. Otherwise, its first message would wait for
-            // the tokens of the whole batch.
+            // If a shared rate limit applies, return `false` for a batch, so that the caller handles its messages one
+            // by one. Otherwise, the first message would wait until the limit permits the whole batch.
             return self.shares.is_empty();
         }
         let units = |share: &Share| [messages, bytes][share.unit as usize] as u64;

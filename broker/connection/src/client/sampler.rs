@@ -9,8 +9,9 @@ use dunlin_time::Monotonic;
 
 use crate::worker::samples::window_of;
 
-/// Base-2 logarithm of the number of blocks after which the block length doubles. One message is sampled per block, and
-/// the first 32 messages of a time window are all sampled.
+/// Controls how fast sampling thins out. A client's messages in a sampling window (about one second) are split into
+/// blocks, and one message per block is sampled. The first 32 blocks contain one message each. After that, the messages
+/// per block double every 2^4 = 16 blocks; this constant is the exponent.
 const BLOCKS_PER_DOUBLING_LOG: u32 = 4;
 
 /// Sampling state of a connection.
@@ -28,7 +29,8 @@ pub(crate) struct Sampler {
 pub(crate) struct SelectedSample {
     /// Number of messages that the sample represents.
     pub weight: u32,
-    /// Position among the client's messages in this window, starting at 0.
+    /// Position among the messages that the client has published in the current sampling window (about one second),
+    /// starting at 0.
     pub position: u32,
 }
 
@@ -54,7 +56,7 @@ impl Sampler {
         is_skipped
     }
 
-    /// Samples the current message, and uses `random` to choose the next one.
+    /// Takes the current message as a sample, and uses `random` to choose which later message becomes the next sample.
     pub fn select(&mut self, now: Monotonic, random: u32) -> SelectedSample {
         if self.window != window_of(now) {
             (self.window, self.position) = (window_of(now), 0);

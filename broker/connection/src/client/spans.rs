@@ -102,7 +102,8 @@ pub(crate) fn finish_sending(worker: &Worker, mut span: Span, outcome: &SendOutc
     record(worker, span);
 }
 
-/// Returns the parent of a span. Connections of other nodes have no spans, because they only pass messages on.
+/// Returns the trace parent in a message's properties. Returns `None` if `client` is another cluster node: it only
+/// forwards messages, so no spans are recorded for it.
 fn parent_for(client: &Client, properties: Properties<'_>) -> Option<TraceParent> {
     if client.is_node() {
         None

@@ -90,8 +90,9 @@ impl ConnectingClient {
             listener,
         };
         if client.is_node() {
-            // If the store has lost its latest changes, it may have lost the whole queue for this peer node, including
-            // the flag that the peer may still hold unknown packet IDs. So always assume that the peer holds some.
+            // The other node may still remember QoS 2 packet IDs that this node has forgotten: after a crash, the store
+            // may have lost the queue of messages for that node, and any record of the loss. So always release each
+            // packet ID with PUBREL before using it.
             client.mqtt.assume_unknown_ids();
         }
         client.resume_rates(self.admission.recent_rates(), has_assigned_id);
@@ -120,7 +121,8 @@ impl ConnectingClient {
             client.install_read_permissions(CheckScope::Marked);
         }
         if resumes {
-            // A stored session lacks a position in a stream only if it subscribed before the stream was declared.
+            // Choose where to read streams for which the session has no saved read position. A stored session lacks one
+            // only if it subscribed before the stream was declared, so all messages of the stream are new to it.
             let start = if client.session.is_stored() {
                 Start::Earliest
             } else {

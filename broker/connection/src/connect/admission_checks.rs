@@ -81,8 +81,8 @@ impl ConnectingClient {
         }
     }
 
-    /// Returns whether a client may own an offline session with queued messages. Only that client can free their
-    /// memory, by receiving them.
+    /// Returns whether there is an offline session with queued messages that possibly belongs to this client. Only the
+    /// session's client can free the memory of these messages, by receiving them.
     fn would_free_memory(&self, client_id: &str, user: Option<&str>) -> bool {
         let named = user.and_then(tenant::split_user);
         let of_tenant = named.map(|(name, _)| tenant::client_id(name, client_id));

@@ -92,7 +92,8 @@ impl ConnectingClient {
         let connection =
             self.into_connection(authenticated, attached, limits, slot, may_acknowledge);
         if !may_acknowledge {
-            // Packets that the client has sent without waiting for CONNACK must not precede its connect event.
+            // The connection must close before its connect event was published. Close it without handling the packets
+            // that the client has sent ahead of CONNACK, because their messages would appear before that event.
             Box::pin(finish_unstarted(connection)).await;
             return None;
         }

@@ -16,8 +16,8 @@ use crate::listener::PresenceSource;
 /// Interval at which a connection that waits checks whether it must close.
 const CLOSE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Reports the client as online, after the disconnects of its earlier connections. Returns `false` if the connection must close
-/// before its connect is durable.
+/// Publishes the client's online state and connect event, once the disconnect events of its earlier connections are
+/// published. Returns `false` if the connection is told to close before the state and the event are stored durably.
 pub(super) async fn report_connect(
     connecting: &ConnectingClient,
     source: &PresenceSource,

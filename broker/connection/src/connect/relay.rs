@@ -48,7 +48,8 @@ pub enum ReachedSession {
 /// Pause before CONNECT is relayed again after the other node has closed the stream. Doubles with each attempt.
 const MIN_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 const MAX_RETRY_INTERVAL: Duration = Duration::from_millis(400);
-/// Maximum margin by which a waiting client is refused before `limits.connect_timeout` ends.
+/// A client whose session is still unavailable is refused this long before `limits.connect_timeout` expires, so that it
+/// still gets a CONNACK. The margin is smaller if the timeout is short.
 const REFUSAL_MARGIN: Duration = Duration::from_millis(500);
 
 impl ConnectingClient {

@@ -3,9 +3,9 @@
 
 use crate::close_reason::CloseReason;
 
-/// Maximum number of turns in which a closing connection is read. They are enough for 6 MiB, which is the most that a
-/// socket buffers with the default settings of Linux. The limit is needed because a client whose session was taken over
-/// may keep sending.
+/// Maximum number of times that a closing connection reads from its socket to handle the client's remaining packets.
+/// That is enough for 6 MiB, the most that a socket buffers with the default settings of Linux. The limit is needed
+/// because a client whose session was taken over may keep sending.
 const MAX_READS: u8 = 100;
 
 /// Set while a connection is closing and the client's remaining packets are handled.
@@ -19,7 +19,8 @@ struct State {
 }
 
 impl Draining {
-    /// Returns whether the connection is closing.
+    /// Returns whether draining is in progress: the connection is closing, and only handles the client's remaining
+    /// packets.
     pub fn is_active(&self) -> bool {
         self.0.is_some()
     }

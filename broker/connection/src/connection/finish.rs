@@ -22,7 +22,8 @@ const CLOSE_WORK: usize = 8;
 
 /// Ends a connection that was told to close before its first turn, without handling any of its packets.
 pub(crate) async fn finish_unstarted(mut connection: Connection) {
-    // No control message is left if the newer connection has given up its takeover in the meantime.
+    // Take the close reason from the request that told this connection to close. If a newer connection has withdrawn
+    // its takeover request in the meantime, there is no such request, and the reason defaults to `TakenOver`.
     let reason = connection.handle_controls().err();
     finish(connection, reason.unwrap_or(CloseReason::TakenOver)).await;
 }
@@ -114,9 +115,9 @@ pub(crate) async fn finish(mut connection: Connection, reason: CloseReason) {
         // Boxed, because the future contains a buffer that most connections don't need.
         Box::pin(close(socket.stream, client.protocol, output.unsent())).await;
     } else {
-        // The socket is closed when this function returns. That is expensive, and other clients shouldn't wait for it if
-        // thousands of connections break at once. The steps above don't wait, because a returning client could overtake a
-        // delayed will.
+        // Wait for the worker's budget before the socket is closed at the end of this function. Closing is expensive,
+        // and would delay other clients if thousands of connections broke at once. The will is published above without
+        // this wait, because otherwise the client could reconnect and publish before its will appears.
         worker.close_budget.acquire(CLOSE_WORK).await;
     }
 }

@@ -23,7 +23,8 @@ use crate::worker::turn::Turn;
 
 /// Maximum number of reads each time a connection is polled. TLS and WebSocket may return data in small portions.
 const MAX_READS: usize = 4;
-/// Number of messages below which a connection continues to read although it has filled the read buffer.
+/// If a full read buffer held fewer messages than this, the messages count as large. The connection then keeps reading,
+/// because they are cheap to route, and subscribers should get several of them with one write.
 const MAX_LARGE_MESSAGES: u64 = 32;
 /// Number of missing bytes above which an incomplete packet counts as activity for Keep Alive, as in Mosquitto: on a
 /// slow connection, a large packet may take longer than the Keep Alive interval. A client that sends slowly on purpose
@@ -168,7 +169,8 @@ impl Connection {
         Ok(turn.worker.check_memory(self.partial_packet.len())?)
     }
 
-    /// Handles the packets in the connection's own buffer, and leaves the start of an incomplete one there.
+    /// Handles the bytes that were kept in `partial_packet` after more data was appended to them. Processes all packets
+    /// that are now complete, and keeps the start of the next incomplete one.
     fn handle_partial_packet(&mut self, turn: &mut Turn<'_, '_>) -> Result<(), CloseReason> {
         let mut packet = std::mem::take(&mut self.partial_packet);
         if packet.is_large() && packet.is_complete() {
@@ -242,7 +244,8 @@ impl Connection {
             if used == bytes.len() {
                 break Ok(used);
             }
-            // Each packet is traced before the next one is handled, so that it gets its own notes.
+            // Trace each packet before the next one is handled, so that a trace note, such as the reason for a refusal,
+            // is attached to the right packet.
             if is_traced {
                 self.client.trace_input(turn, &bytes[traced..used]);
                 traced = used;
@@ -363,7 +366,8 @@ impl Connection {
         publish: Publish<'p>,
         known_topic: &mut Option<TopicName<'p>>,
     ) -> Result<(), CloseReason> {
-        // The commit that the client waits for must include its earlier acknowledgements.
+        // First pass the buffered changes from the client's earlier acknowledgements to the store, so that the commit
+        // for this PUBLISH includes them.
         turn.record_collected();
         let Connection {
             client, publisher, ..

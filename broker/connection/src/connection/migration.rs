@@ -14,8 +14,8 @@ use crate::client::Client;
 use crate::connection::Connection;
 use crate::read_access::identity;
 
-/// Applies the client's new address if it has one. The connection is polled again after the next move. The driver of
-/// the QUIC connection runs on the same thread, so the address can't change during the rest of the turn.
+/// Applies the new IP address of a QUIC client, if it has changed. Otherwise, registers the task to be woken when it
+/// changes. The QUIC driver runs on the same thread, so the address can't change during the rest of this poll.
 ///
 /// # Errors
 /// The client may not use its new address.

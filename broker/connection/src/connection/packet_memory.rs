@@ -11,24 +11,26 @@ use dunlin_time::Monotonic;
 
 use crate::worker::Worker;
 
-/// Time in which a client must send one of the `PROGRESS_PARTS` of its packet while other packets wait for memory.
+/// Interval at which a client that is sending a large packet is checked for progress. If it has sent less than
+/// 1/`PROGRESS_INTERVALS_PER_PACKET` of the packet in this time, and other packets wait for memory, it is disconnected.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
-/// Number of parts into which a packet is divided for the progress check. With one part per `PROGRESS_INTERVAL`, a client
-/// delays others for five minutes at most.
+/// Number of `PROGRESS_INTERVAL`s in which a client must send a large packet, at an even minimum rate, while other
+/// clients wait for the memory that is reserved for it. A slow client thus holds that memory for five minutes at most.
 const PROGRESS_PARTS: usize = 30;
 
 /// If a progress check is later than this, the broker is assumed to have been paused, and the client doesn't count as
 /// stalled.
 const MAX_TIMER_DELAY: Duration = Duration::from_secs(1);
 
-/// Bit in the first byte of a PUBLISH with QoS 2, which no other packet has.
+/// Bit in the first byte of an MQTT packet that marks a PUBLISH with QoS 2. It is 0 at other QoS levels and in all
+/// other packet types.
 const QOS_2_FLAG: u8 = 0b100;
 
 /// Memory reservation for a large incoming packet, and how fast its client is sending it.
 pub(crate) struct PacketMemory {
     reservation: Reservation,
     packet_bytes: usize,
-    /// Start of the current [`PROGRESS_INTERVAL`], and the bytes that had been received then.
+    /// Start of the current [`PROGRESS_INTERVAL`]. `checked_bytes` is the number of bytes that had been received then.
     checked_at: Monotonic,
     checked_bytes: usize,
     /// Whether the broker was not reading at the last check.

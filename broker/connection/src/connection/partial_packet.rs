@@ -39,7 +39,8 @@ impl PartialPacket {
         self.bytes().is_empty()
     }
 
-    /// Returns whether the received bytes are too large to be copied.
+    /// Returns whether at least `LARGE_PACKET_BYTES` were received. The message then shares this buffer, because
+    /// copying its payload would be expensive.
     pub fn is_large(&self) -> bool {
         self.len() >= LARGE_PACKET_BYTES
     }

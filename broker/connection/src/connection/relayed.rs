@@ -29,12 +29,15 @@ pub(crate) struct RelayEnd {
 
 enum Phase {
     Running(oneshot::Receiver<ParkRequest>),
-    /// The connection runs until it has nothing left to do for the packets that the relay has passed on.
+    /// The relaying node wants to take the session over, and has asked this connection to pause (park). The connection
+    /// first finishes handling the packets that were already relayed, and then becomes `Parked`.
     Parking(ParkRequest),
     Parked(oneshot::Receiver<()>),
-    /// The connection runs, and has yet to register for requests to pause (park).
+    /// The connection serves its client, but isn't registered for requests to pause (park), with which the relaying
+    /// node starts to take the session over. It registers on its next poll.
     Idle,
-    /// The relaying node has opened another stream for this client, so this connection gets no more requests to pause.
+    /// The relaying node has opened another stream for this client. Requests to pause for moving the session to that
+    /// node no longer reach this connection.
     Replaced,
 }
 
@@ -113,7 +116,8 @@ impl RelayEnd {
         Presence(&connection.worker.router).withdraw(&connection.client.session);
         let (has_moved, outcome) = oneshot::channel();
         let mqtt = &connection.client.mqtt;
-        // If the request was withdrawn, `has_moved` is dropped and the connection continues.
+        // If the request to pause for a session move was withdrawn, sending fails and drops `has_moved`. `outcome` then
+        // reports a closed channel, on which the connection resumes.
         let _ = request.reply.send(ParkedConnection {
             relay_id: self.id,
             session: connection.client.session.clone(),
@@ -149,7 +153,8 @@ fn is_settled(connection: &Connection) -> bool {
         && connection.output.is_empty()
 }
 
-/// Ends a parked connection whose session has moved to the relaying node.
+/// Ends a connection that was paused (parked) to move its session, after the session has moved to the node to which the
+/// client is directly connected. Publishes no will and sends no DISCONNECT.
 pub(crate) async fn leave(mut connection: Connection) {
     let worker = &connection.worker;
     worker.timers.disarm(&mut connection.timer);

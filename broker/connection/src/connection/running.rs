@@ -14,7 +14,8 @@ pub(crate) struct RunningConnection(Rc<ConnectionCell>);
 /// Connection that is shared between its task and the worker's write batch, which borrow it at different times.
 struct ConnectionCell {
     connection: RefCell<Connection>,
-    /// Waker of the connection's task. `None` if its writes aren't system calls, so that a batch would gain nothing.
+    /// Waker of the connection's task, for use by the worker's write batch, which groups the socket writes of many
+    /// connections. `None` if the stream only writes to memory, so that batching would gain nothing.
     waker: Option<Waker>,
 }
 

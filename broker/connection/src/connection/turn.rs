@@ -29,7 +29,7 @@ const MAX_ACK_BYTES: usize = 16;
 /// Interval at which a connection checks whether its node is still [paused](ServiceState::Paused).
 const PAUSE_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Delay of a timer from which the process is assumed to have been paused.
+/// If a timer fires more than this late, the broker assumes that its process was paused.
 const MAX_TIMER_DELAY: Duration = Duration::from_secs(1);
 
 impl Connection {
@@ -180,8 +180,8 @@ impl Connection {
     }
 
     /// Fails if the client has sent nothing for too long. Called after reading, so that received data counts even if
-    /// the connection is polled late. After a pause of the whole process, timers expire before the runtime has polled
-    /// the sockets.
+    /// the connection is polled late. Before failing, it reads the socket once more, because after a pause of the whole
+    /// process, timers expire before the runtime reports the sockets as readable.
     fn check_keep_alive(&mut self, turn: &mut Turn<'_, '_>) -> Result<(), CloseReason> {
         if self.client.mqtt.check_keep_alive(turn.now).is_ok() {
             return Ok(());
@@ -344,7 +344,8 @@ impl Connection {
         Err(self.draining.finish())
     }
 
-    /// Reads and handles some of the client's last packets. Returns whether there may be more.
+    /// Reads and handles some of the packets that remain in the socket of a closing connection. Returns whether there
+    /// may be more.
     fn read_more(&mut self, turn: &mut Turn<'_, '_>) -> Result<bool, CloseReason> {
         if !self.draining.count_read() {
             return Ok(false);

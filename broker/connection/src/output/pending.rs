@@ -17,7 +17,8 @@ struct Part {
     conditions: ReleaseConditions,
     /// Whether the part consists of PUBACK and PUBREC only.
     only_acks: bool,
-    /// Number of bytes that were queued up to the end of this part, including those that were released.
+    /// End offset of this group of withheld packets, counted over all bytes that were ever queued, including those that
+    /// have already left the queue.
     end: u64,
 }
 
@@ -59,7 +60,8 @@ impl Part {
     }
 
     /// Returns whether the state that the packets in `bytes` acknowledge is committed with the required durability, and
-    /// other nodes have confirmed it. Used to check released output independently of [`Part::must_wait`].
+    /// other nodes have confirmed it. A debug assertion calls this on packets that are about to be sent, to catch bugs
+    /// in [`Part::must_wait`].
     fn is_confirmed(&self, bytes: &[u8], router: &Router, durability: Durability) -> bool {
         let conditions = &self.conditions;
         let mut rest = bytes;
@@ -143,8 +145,9 @@ impl PendingOutput {
         }
     }
 
-    /// Moves all output whose conditions are met to `out`. PUBACK and PUBREC only need `durability`, other packets full
-    /// durability. Wakes `waker` when more output may be ready.
+    /// Moves all withheld packets that may now be sent to `out`. PUBACK and PUBREC wait until the store reaches the
+    /// level in the parameter `durability`; all other packets wait for [`Durability::Full`]. Wakes `waker` when more
+    /// output may be ready.
     pub fn release(
         &mut self,
         router: &Router,
@@ -201,9 +204,10 @@ fn may_overtake(first_byte: u8) -> bool {
     }
 }
 
-/// Returns the topics whose later messages must not overtake a packet, as a bit set of hashes. All topics if the packet
-/// has a topic alias, because other packets may depend on it. Also all topics for SUBACK, because some clients can't
-/// handle messages of a subscription before it.
+/// Returns a 64-bit mask of the topics whose later messages must not be sent before the withheld `packet`. Each topic
+/// is hashed to one bit, and a PUBLISH sets the bit of its own topic. A PUBLISH with a topic alias sets all bits,
+/// because other packets may depend on the alias. SUBACK also sets all bits, because some clients can't handle messages
+/// of a subscription before its SUBACK.
 fn topic_bits(packet: &[u8], version: Version) -> u64 {
     match packet
         .first()

@@ -13,8 +13,9 @@ use crate::listener::ListenerContext;
 use crate::worker::turn::{MAX_TURN_BYTES, Turn};
 use crate::worker::write_batch::{BatchEntry, BatchWriter, WriteBatch};
 
-/// Total size of a turn's large payloads above which they are written in several turns. A turn takes messages until it has
-/// [`MAX_TURN_BYTES`], so only a very large last message exceeds this size.
+/// If the large payloads from one poll of a connection exceed this size, writing them is spread over several polls.
+/// That only happens with a very large message, because a poll stops adding messages at [`MAX_TURN_BYTES`], half of
+/// this size.
 const MAX_PAYLOAD_BYTES_AT_ONCE: usize = 2 * MAX_TURN_BYTES;
 
 /// Output that may be sent, but isn't in the socket yet. It is either in the worker's write batch or in the
@@ -31,7 +32,9 @@ impl Sender {
         self.batched.is_some()
     }
 
-    /// Sends the output of a turn after all earlier output. With a `writer`, small output is left to the worker's batch.
+    /// Sends the packets from one poll of the connection (`turn`) after all earlier output. If `writer`, a handle to
+    /// this connection, is given, small output goes into the worker's [`WriteBatch`] and is written later, together
+    /// with that of other connections.
     pub fn send(
         &mut self,
         turn: &mut Turn<'_, '_>,
@@ -157,7 +160,8 @@ impl Sender {
         }
     }
 
-    /// Takes the connection's output back from the worker's batch, so that it counts as unsent.
+    /// Moves this connection's bytes from the worker's [`WriteBatch`] into its own buffer of unsent bytes, so that they
+    /// are written before any later output.
     pub fn leave_batch(&mut self, batch: &WriteBatch) {
         if let Some(entry) = self.batched.take() {
             debug_assert!(self.unsent.is_empty(), "output must keep its order");

@@ -97,7 +97,8 @@ impl Socket {
         Ok(())
     }
 
-    /// Sets whether to read and write only if the runtime has reported that the socket is ready.
+    /// Sets whether reads and writes wait until the tokio runtime reports the socket as ready, or always try the socket,
+    /// which costs a system call each time.
     pub fn set_readiness_source(&mut self, source: ReadinessSource) {
         self.stream.set_readiness_source(source);
     }

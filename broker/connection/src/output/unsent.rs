@@ -136,7 +136,8 @@ impl Unsent {
         self.0.get_or_insert_default().failure = Some(reason);
     }
 
-    /// Fails once after [`Unsent::set_failure`], and drops all unsent bytes.
+    /// If [`Unsent::set_failure`] has stored a write error, returns it and drops all unsent bytes. That clears the
+    /// error, so the next call succeeds.
     pub fn check_failure(&mut self) -> Result<(), CloseReason> {
         let failed = self.0.take_if(|backlog| backlog.failure.is_some());
         failed

@@ -20,13 +20,16 @@ use crate::publisher::plugin_time;
 use crate::worker::Worker;
 use crate::worker::turn::Turn;
 
-/// Maximum time for which a publisher pauses until a subscriber's queue has drained. Each timeout halves this time for the
-/// publisher, so that many slow subscribers delay it little more than one. The time doubles again whenever a subscriber
-/// catches up in time. Messages above QoS 0 also [wait for full queues](DelayedPublish), regardless of this time.
+/// Maximum time for which a publisher pauses until a slow subscriber's queue has drained. The publisher's next pause is
+/// halved after each timeout, so all slow subscribers together delay it by about twice this time at most. The pause
+/// doubles again whenever a subscriber catches up in time. Messages above QoS 0 also [wait for full
+/// queues](DelayedPublish), regardless of this time.
 const MAX_PAUSE: Duration = Duration::from_secs(1);
-/// Interval at which a client that isn't read because of a full queue is checked for unacknowledged messages of its own.
+/// While a full subscriber queue has paused reading from a publisher, the broker checks at this interval whether it
+/// awaits acknowledgements from that publisher. They are stuck in the unread input, which could cause a deadlock.
 const FULL_INPUT_CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// Maximum value of a publisher's timeout counter. With this value, it no longer pauses for slow subscribers.
+/// Maximum count of a publisher's pauses for slow subscribers that have timed out. Each one halves the next pause, so
+/// at this count the publisher no longer pauses.
 const MAX_TIMEOUTS: u8 = 31;
 
 /// Received packets of a client that can't be handled yet, for example because a subscriber is slow or the store is
@@ -51,7 +54,8 @@ impl BackPressure {
         self.blocked.is_some()
     }
 
-    /// Returns whether every message is handled at once, without waiting or being dropped.
+    /// Returns whether the client's next PUBLISH can be handled immediately: no earlier packets are waiting, and no
+    /// earlier message was dropped, which would require dropping later ones too.
     #[inline]
     pub fn handles_messages_at_once(&self) -> bool {
         !self.is_blocked() && !self.has_dropped_message
@@ -153,7 +157,8 @@ impl BackPressure {
         self.block(WaitReason::Delayed(Box::new(delayed)), has_qos_0);
     }
 
-    /// Returns the fill level of a subscriber's queue from which the client's messages wait, or `None` if they don't.
+    /// Returns how full a subscriber's queue must be before this client's messages wait for space in it. Returns `None`
+    /// if the connection is closing, in which case they never wait for a queue.
     #[inline]
     pub fn wait_level(&self, client: &Client) -> Option<WaitLevel> {
         // While reading from a client is paused, its acknowledgements aren't read either. If it sends messages to
@@ -192,8 +197,8 @@ impl BackPressure {
         }
     }
 
-    /// Keeps QoS 0 messages from passing the waiting packets if plugins may derive messages from them, because the
-    /// derived messages may have to wait themselves.
+    /// If a filter plugin may derive additional messages, forbids new QoS 0 messages to overtake the client's waiting
+    /// packets. The derived messages might have to wait too, and only one wait is possible at a time.
     pub fn keep_order_for_filters(&mut self, client: &Client) {
         if let Some(blocked) = &mut self.blocked {
             let mut filters = client.permissions.access.filters().iter();
@@ -209,7 +214,8 @@ impl BackPressure {
             return;
         }
         if let Some(blocked) = &mut self.blocked {
-            // QoS 0 messages would evade the limit by passing the packets that wait for the store.
+            // QoS 0 messages may normally overtake packets that wait for the store. Forbid that for a client above
+            // `limits.plugin_time`, because it could otherwise keep running plugins without a pause.
             blocked.has_qos_0 |= client.rates.exceeds_plugin_time();
         } else if plugin_time::must_pause(client, turn, self.is_disabled) {
             plugin_time::report_pause(client, turn);
@@ -291,7 +297,8 @@ impl BackPressure {
         }
     }
 
-    /// Ends the wait for a SUBSCRIBE or UNSUBSCRIBE, and returns this packet if there is one.
+    /// Marks the SUBSCRIBE or UNSUBSCRIBE in progress as finished, so that the client's later packets can be handled.
+    /// Returns its state, or `None` if none was in progress.
     pub fn complete_filter_changes(&mut self) -> Option<FilterChanges> {
         self.filter_changes()?;
         match std::mem::replace(&mut self.blocked.as_mut()?.reason, READY) {
@@ -349,7 +356,8 @@ impl BackPressure {
             WaitReason::RateLimit => !client.rates.is_waiting(),
             WaitReason::PluginTime => true,
         };
-        // Don't pause a connection that has just been granted the worker's budget, because it would lose the grant.
+        // Don't pause for plugin time if the connection has just reached the front of the queue for the worker's work
+        // budget. It must use the budget in this poll, or else queue again.
         let must_pause = is_ready
             && !matches!(blocked.reason, WaitReason::Budget)
             && plugin_time::must_pause(client, turn, self.is_disabled);
@@ -369,8 +377,8 @@ impl BackPressure {
         Some(blocked.packets)
     }
 
-    /// Continues to publish the client's last message if that message is the `reason` for the delay. Returns the next
-    /// reason to wait, or `None` if the current reason remains.
+    /// If the client waits because its last message isn't completely published, tries to continue publishing it.
+    /// Returns the value that replaces `reason` if that step has finished, and `None` if `reason` stays unchanged.
     fn poll_message(
         &mut self,
         reason: &mut WaitReason,
@@ -411,8 +419,8 @@ impl BackPressure {
         }
     }
 
-    /// Returns why the client's next packets must wait after its last derived message was published, or `None` if they
-    /// needn't.
+    /// Called when all messages that plugins have derived from a client's PUBLISH are published. Returns why the
+    /// client's next packets must still wait, such as a slow subscriber, or `None` if they needn't.
     fn wait_reason_after_derived(
         &mut self,
         client: &Client,
@@ -426,8 +434,9 @@ impl BackPressure {
             .or(should_yield.then_some(WaitReason::Yield { requested: false }))
     }
 
-    /// Returns what a client waits for after a message with very many recipients. Their queues are not checked before
-    /// such a message is published, so its publisher waits for a full one afterwards.
+    /// Returns why a publisher must pause after a message with very many recipients, if at all. Their queues aren't
+    /// checked before such a message is published, so if one is full afterwards, the publisher waits until it has space
+    /// again.
     fn wait_reason_after_fan_out(
         &self,
         client: &Client,
@@ -478,8 +487,8 @@ impl BackPressure {
     }
 
     /// Stops delaying the client's packets for slow subscribers and the store, because the connection is closing. A
-    /// message that waits for the store is dropped without an acknowledgement. Other connections are still polled in
-    /// between.
+    /// message that waits for the store is dropped without an acknowledgement. The connection still yields to other
+    /// connections while it handles its remaining packets.
     pub fn disable(&mut self, turn: &Turn<'_, '_>) {
         self.cancel_wait_for_consumer(turn.context);
         self.timeouts = MAX_TIMEOUTS;

@@ -51,7 +51,8 @@ pub(super) enum WaitReason {
     PluginTime,
 }
 
-/// Wait reason that is already over, so that the waiting packets are handled at once.
+/// Placeholder for the wait reason after a wait has ended: a yield that was already made, so the waiting packets are
+/// handled on the next check.
 pub(super) const READY: WaitReason = WaitReason::Yield { requested: true };
 
 impl BlockedInput {

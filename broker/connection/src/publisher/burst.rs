@@ -31,8 +31,9 @@ pub(crate) fn find<'p>(
 }
 
 impl Publisher {
-    /// Publishes all messages of a burst, on a topic to which the client may publish without a check. Returns `false`,
-    /// and publishes nothing, if they must be handled one by one.
+    /// Publishes a burst, a run of consecutive PUBLISH packets on one topic, in a single step. The client must already
+    /// be permitted to publish to `topic`. Returns `false`, and publishes nothing, if the messages must be handled one
+    /// by one.
     #[inline(never)]
     pub fn publish_burst(
         &mut self,

@@ -57,7 +57,8 @@ impl DelayedPublish {
         }
     }
 
-    /// Creates a wait that only delays the client's next packets.
+    /// Creates a wait that holds no message to publish, because the client's last message is already published. It only
+    /// delays the client's next packets until `obstacle`, such as a full queue, is gone.
     pub fn without_message(obstacle: Obstacle) -> Self {
         DelayedPublish {
             message: None,
@@ -70,7 +71,8 @@ impl DelayedPublish {
         self.wait.is_for_store()
     }
 
-    /// Returns whether [`DelayedPublish::poll`] drops a message that the client will send again.
+    /// Returns whether the next [`DelayedPublish::poll`] will drop a QoS 1 or 2 message without acknowledging it. That
+    /// happens if the connection is closing (`level` is `None`) while the message waits for the store.
     pub fn would_drop_message(&self, level: Option<WaitLevel>) -> bool {
         level.is_none() && self.waits_for_store() && self.message.is_some() && !self.has_qos_0()
     }
@@ -81,11 +83,13 @@ impl DelayedPublish {
             .is_some_and(|it| it.deferred_ack.is_none())
     }
 
-    /// Publishes and acknowledges the message once its obstacle is gone. If work remains, returns that work, which then
-    /// includes sending the acknowledgement.
+    /// Publishes and acknowledges the delayed message once the store or the subscriber's queue can take it. If it still
+    /// has to be queued for very many recipients, or plugins have derived messages from it, returns that work, which
+    /// then includes sending the acknowledgement.
     ///
-    /// `level` is `None` if the connection is closing. The message then passes full queues, but is dropped if the store is
-    /// busy. It wasn't acknowledged, so the client can send it again if it is above QoS 0.
+    /// `level` is how full a queue must be to delay the message, or `None` if the connection is closing. Full queues
+    /// then don't delay it, but it is dropped if the store is busy. It wasn't acknowledged, so the client can send it
+    /// again if it is above QoS 0.
     pub fn poll(
         &mut self,
         client: &mut Client,
@@ -115,8 +119,9 @@ impl DelayedPublish {
                 Ok(published) => return Poll::Ready(pending.finish(client, turn, published)),
                 Err(obstacle) => self.wait.obstacle = obstacle,
             }
-            // Return before the message is dropped, so that the caller can notice through `would_drop_message` that the
-            // next poll drops it.
+            // The message now waits for the store on a closing connection, so it will be dropped. Leave that to the
+            // next poll: the caller checks `would_drop_message` before each poll, and must learn of the drop to discard
+            // the client's later messages too.
             if self.would_drop_message(level) {
                 turn.schedule_next();
                 return Poll::Pending;

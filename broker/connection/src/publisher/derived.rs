@@ -97,7 +97,8 @@ impl DerivedMessages {
         None
     }
 
-    /// Publishes the messages of a connection that has ended, and can't wait any longer.
+    /// Publishes all remaining messages that plugins have derived from a client's message, without waiting for full
+    /// queues or a busy store. Used when the client's connection has ended.
     pub fn publish_now(&mut self, client: &mut Client, worker: &Worker) {
         while let Some(result) = self.publish_next(client, worker, None) {
             let mut published =
@@ -156,8 +157,8 @@ fn check_limits<'t>(
     };
     let principal = &permissions.principal;
     terms.check(principal.client_id(), topic, false, &publish, |request| {
-        // The client may have supplied the start of the topic, so a message for a tenant's topic needs the client's own
-        // permission.
+        // A plugin may build the derived topic from text that the client has supplied. If the result is a tenant's
+        // topic, require that the client itself may publish there. Other derived topics need no permission.
         let decision = if permissions
             .access
             .needs_tenant_grant(principal, name.as_bytes())

@@ -16,8 +16,8 @@ use crate::publisher::obstacle_wait::ObstacleWait;
 use crate::worker::Worker;
 use crate::worker::turn::Turn;
 
-/// Message of a client (the *original*) that the router has taken, and the messages that plugins have derived from it. Each
-/// derived message is published when the previous message is in all its queues.
+/// Progress of publishing a client's message (the *original*) and the messages that plugins have derived from it. They
+/// are published in order: each one starts when the previous one is queued for all its subscribers.
 pub(crate) struct DerivedPublish {
     current: Step,
     derived: DerivedMessages,
@@ -25,15 +25,16 @@ pub(crate) struct DerivedPublish {
     qos: Qos,
     /// PUBACK or PUBREC to send at the end; `None` for QoS 0.
     deferred_ack: Option<DeferredAck>,
-    /// Reason code for the acknowledgement, based on the messages published so far. `None` until the client's original
-    /// message is in all its queues.
+    /// Reason code for the acknowledgement, based on the messages published so far. `None` until the client's own
+    /// message is queued for all its subscribers.
     reason: Option<ReasonCode>,
     commit: Commit,
-    /// Pending acknowledgements from other nodes for the messages that were published before the current wait.
+    /// Acknowledgements that other nodes still owe for the messages published so far. Saved here when the next derived
+    /// message has to wait.
     node_acks: Option<Arc<PendingAcks>>,
     /// Slow subscriber for which the publisher should pause after all derived messages are published.
     pub slow_consumer: Option<Arc<Session>>,
-    /// Whether the original was refused without an acknowledgement, so that the client will send it again.
+    /// Whether the client's PUBLISH was refused without a PUBACK or PUBREC, so that the client will send it again.
     pub is_unanswered: bool,
 }
 
@@ -72,8 +73,8 @@ impl DerivedPublish {
         }
     }
 
-    /// Publishes messages until one must wait, without registering a waker. Returns `true` if all are published and
-    /// the original is answered.
+    /// Publishes derived messages until one must wait, without registering a waker. Returns `true` if all are published
+    /// and the client's PUBLISH, from which they were derived, is acknowledged or refused.
     pub fn advance(
         &mut self,
         client: &mut Client,
@@ -101,15 +102,16 @@ impl DerivedPublish {
             };
         }
         if self.deferred_ack.is_some() {
-            // These pending acknowledgements also cover the earlier messages of this turn, so the turn's output waits for
-            // them.
+            // Take the acknowledgements that other nodes still owe. They also cover the client's earlier messages in
+            // this poll, so the packets that this poll sends to the client must wait for them too.
             self.node_acks = turn.worker.dispatch.borrow_mut().take_pending_acks();
             turn.conditions.hold_for_acks(self.node_acks.clone());
         }
         false
     }
 
-    /// Publishes the remaining messages, and answers the original. `level` is `None` if the connection is closing.
+    /// Publishes the remaining derived messages, and then acknowledges or refuses the client's PUBLISH. `level` is how
+    /// full a subscriber's queue must be to delay a message, or `None` if the connection is closing.
     pub fn poll(
         &mut self,
         client: &mut Client,
@@ -150,7 +152,8 @@ impl DerivedPublish {
         }
     }
 
-    /// Waits until the router takes a delayed message, or has queued one with very many recipients.
+    /// Makes progress on the message that is being published. If the store or a full queue has delayed it, waits until
+    /// the router accepts it. If it is already accepted, waits until it is queued for all its subscribers.
     fn poll_current(
         &mut self,
         client: &Client,
@@ -190,8 +193,9 @@ impl DerivedPublish {
         let learns_reason = self.deferred_ack.is_some() && client.mqtt.version().has_reason_codes();
         let reason = match self.reason {
             None if learns_reason => published.reason(),
-            // Only refuse at QoS 1. At QoS 2, the client's message is already published, and sending it again would
-            // duplicate it.
+            // A full queue has refused a derived message, after the client's own message was published. At QoS 1,
+            // return an error, so that the client sends its message again. At QoS 2, don't: that would publish the
+            // client's message twice.
             Some(_) if published.is_refused && self.qos == Qos::AtLeastOnce => {
                 ReasonCode::QuotaExceeded
             }

@@ -7,7 +7,8 @@ use dunlin_router::ports::Commit;
 use dunlin_router::{FullQueue, Obstacle, Router, WaitLevel};
 use dunlin_time::Monotonic;
 
-/// Wait of a message for a busy store or a full queue, with the state of its wake-up.
+/// State of a message that can't be published yet because the store is busy or a subscriber's queue is full: what it
+/// waits for, and when to try again.
 pub(crate) struct ObstacleWait {
     pub obstacle: Obstacle,
     /// Commit for which the connection's waker is registered, or the default value if there is none.
@@ -45,8 +46,9 @@ impl ObstacleWait {
         }
     }
 
-    /// Returns whether the message must still wait for the store or the full queue. If so, `waker` is woken when that
-    /// may have changed.
+    /// Returns whether the message must still wait for the store or a subscriber's queue. If so, `waker` is woken when
+    /// that may have changed. `level` is how full a queue must be to delay the message; with `None`, queues don't delay
+    /// it.
     pub fn remains(&mut self, router: &Router, level: Option<WaitLevel>, waker: &Waker) -> bool {
         if let Obstacle::Queue(queue) = &self.obstacle {
             self.until = level.and_then(|level| queue.wait_until(router, level, Some(waker)));

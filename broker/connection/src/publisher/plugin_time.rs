@@ -3,8 +3,8 @@
 use crate::client::Client;
 use crate::worker::turn::Turn;
 
-/// Returns whether the client must wait for its next slice of plugin time. If so, it is polled again when it may
-/// continue.
+/// Returns whether the client must pause before plugins handle its next packet, so that other clients of the worker get
+/// their share of CPU time. If so, the connection's task is woken when it may continue.
 pub(super) fn must_pause(client: &Client, turn: &Turn<'_, '_>, is_closing: bool) -> bool {
     // The limit doesn't apply to a closing connection, because its will and the client's next connection wait for it.
     let is_over_limit = client.rates.exceeds_plugin_time() && !is_closing;

@@ -10,7 +10,7 @@ use crate::client::spans::{self, PublishResult};
 use crate::close_reason::CloseReason;
 use crate::worker::turn::Turn;
 
-/// Message of a client that isn't answered yet.
+/// Received PUBLISH that the broker has neither acknowledged nor refused yet.
 #[derive(Clone, Copy)]
 pub(super) struct UnansweredPublish<'a> {
     /// Topic with the client's mount point.

@@ -36,8 +36,9 @@ pub(super) fn derive_and_acknowledge(
                 DerivedPublish::new(original, publish.qos, Some(pubrec), derived),
             );
         }
-        // The message was already accepted, so it can't be refused. Close the connection instead: the client then sends the
-        // message again on its next connection.
+        // Deriving messages from this retransmission has failed through the broker's fault. PUBREC can't report an
+        // error, because the first transmission was accepted. Close the connection instead, so that the client
+        // retransmits once more and the derived messages aren't lost.
         Err(refusal)
             if refusal.is_server_fault()
                 && let Some(cause) = refusal.cause() =>
@@ -64,7 +65,8 @@ fn derive(
     let Ok(topic) = TopicName::new_bounded(&name, usize::MAX) else {
         return Ok(None);
     };
-    // A retransmission is only known to have the same packet ID, not the same content, so the permissions are checked again.
+    // Charge and check the retransmission like a new message, because only its packet ID is known to match the first
+    // transmission, and its content may differ.
     client.rates.charge_messages(1, turn.now.monotonic);
     client.check_publish(turn, topic, false, publish)?;
     let changed = client

@@ -29,11 +29,13 @@ impl Publisher {
         let will = self.will.as_deref().cloned();
         let will =
             will.and_then(|will| permitted_will(client, turn.worker, turn.now.monotonic, will));
-        // Derived messages are discarded, because the will isn't due.
+        // Discard the messages that filter plugins have derived from the will, because the will is only saved here, not
+        // published.
         let mut will = will.map(|(will, _)| will);
         if let Some(cluster) = cluster {
-            // `client_connected` is called even without a will, because the cluster may still have the will of the
-            // client's previous session.
+            // The cluster only gets the will of a session that isn't stored; otherwise, the store saves it below. Call
+            // `client_connected` in both cases, because the cluster may still have the will of the client's previous
+            // session.
             let will = will.take_if(|_| !is_stored);
             let (session, principal) = (&client.session, &client.permissions.principal);
             let encode = || identity::encode(&session.client_info(), principal, &client.listener);

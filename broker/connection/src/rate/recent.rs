@@ -30,7 +30,8 @@ pub(crate) enum RateKey<'a> {
     },
 }
 
-/// Buckets of closed connections that aren't full yet. Only used if a rate limit is set.
+/// Token buckets that are kept after their connections have closed, until they have refilled, so that reconnecting
+/// doesn't reset a rate limit. Only used if a rate limit is set.
 #[derive(Debug, Default)]
 pub(crate) struct RecentRates {
     /// Keys are hashed, so that long client IDs need no more memory than short ones.

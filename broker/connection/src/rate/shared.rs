@@ -114,7 +114,8 @@ impl Share {
         self.credit = self.credit.saturating_sub(units);
     }
 
-    /// Stops blocking the client once its reserved tokens are available.
+    /// Ends the client's wait for this shared rate limit if, by `now`, the bucket has refilled the tokens that the
+    /// client took in advance.
     pub fn advance(&mut self, now: Monotonic) {
         self.blocked_until.take_if(|at| *at <= now);
     }

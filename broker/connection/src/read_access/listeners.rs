@@ -66,7 +66,8 @@ impl Listeners<'_> {
             let listener = self.find(&name, Some(&restored.listener_key));
             if let Some(listener) = &listener {
                 listener.limits.load().mount_points.assign(session);
-                // The stored name may be another node's address, under which later checks would find no listener.
+                // An unnamed listener is named after its bind address, so a session that comes from another node has a
+                // listener name that doesn't exist here. Store the local name, so that later lookups find the listener.
                 session.update_client_info(|info| info.listener = Some(listener.name.clone()));
             }
             let mount_point = listener.as_ref().map(|listener| {
@@ -77,7 +78,8 @@ impl Listeners<'_> {
             }
             ReadPermissions::new(principal, listener, mount_point.unwrap_or_default())
         } else if session.is_connected() {
-            // Only the connection knows its listener for certain, so it installs the permissions itself.
+            // Don't set the read permissions of a connected client here, because only its connection knows its listener
+            // for certain. If that listener seems to have access rules, wake the connection, which then sets them.
             let listener = self.find(&name, None);
             if listener.is_some_and(|it| !it.access.load().allows_every_topic()) {
                 session.wake();
@@ -97,8 +99,9 @@ impl Listeners<'_> {
         if let (Some(only), None) = (named.next(), named.next()) {
             return Some(only.clone());
         }
-        // Only the nodes of a cluster must have their listeners in the same positions. On a single broker, another
-        // listener may have taken the position of a removed one.
+        // Find the listener by `key`, its position in the configuration's list of listeners, which is the same on all
+        // nodes of a cluster. On a single broker, the name must match too, because another listener may have taken the
+        // position of a removed one.
         let mut all = self.all.iter();
         let found =
             all.find(|it| Some(&*it.key) == key && (self.is_clustered || *it.name == *name));

@@ -157,7 +157,8 @@ fn send_pending(
                     bytes,
                 });
             }
-            // The queue drops an expired message itself.
+            // Return the message to the queue as `Unreadable`. An expired message needs no outcome of its own, because
+            // the queue notices the expiry and drops it.
             Some(SendOutcome::Expired) | None => consumer.settle(number, Outcome::Unreadable),
             Some(SendOutcome::TooLarge) if kind == FeedKind::Queue => {
                 consumer.settle(number, Outcome::TooLarge)

@@ -86,7 +86,8 @@ pub(super) fn check(
     Ok(Some(Consumption { address, start }))
 }
 
-/// Starts to consume after a SUBSCRIBE. A reader keeps its position unless it names another start, because many clients repeat
+/// Starts delivering the messages of a queue or stream after a SUBSCRIBE to it. If the client already reads this
+/// stream, it keeps its position unless the SUBSCRIBE requests a different starting point, because many clients repeat
 /// their subscriptions on each connection.
 pub(super) fn start(
     client: &mut Client,
@@ -226,7 +227,9 @@ pub(crate) fn reconcile_consumers(client: &mut Client, worker: &Worker, default_
     }
 }
 
-/// Removes the subscriptions to a stream that differ from a new one only in their start. Returns the position of one of them.
+/// Removes the client's subscriptions that read the same topics of a stream as the new `subscription`, but request a
+/// different starting point. Returns the read position of the last one removed, so that the new subscription can
+/// continue there.
 fn replace_readers(
     client: &mut Client,
     worker: &Worker,

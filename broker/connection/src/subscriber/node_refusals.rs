@@ -78,8 +78,8 @@ impl NodeRefusals {
         is_kept
     }
 
-    /// Retransmits messages that the client, another node, has refused for lack of disk space. Returns whether new
-    /// messages to that node must wait.
+    /// For a connection from another cluster node, returns whether new messages must wait because that node has refused
+    /// earlier ones for lack of disk space. As a side effect, retransmits the refused messages when it has space again.
     #[inline]
     pub fn must_wait(
         &mut self,
@@ -127,7 +127,8 @@ impl NodeRefusals {
     }
 }
 
-/// Drops a message that another node has refused although it has free disk space.
+/// Drops and reports a message that another node has refused although that node has free disk space. The refusal then
+/// means that the queues of its subscribers there are full, so the message isn't sent again.
 fn drop_refused(
     client: &mut Client,
     turn: &mut Turn<'_, '_>,
@@ -147,8 +148,9 @@ fn drop_refused(
     }
 }
 
-/// Removes the unacknowledged test message for free disk space, so that the node's next connection doesn't retransmit
-/// it.
+/// If `client` is another cluster node, removes the unacknowledged probe from its session, so that the probe isn't
+/// retransmitted on the next connection. The probe is an empty message that the node refuses only if its disk is low on
+/// space.
 pub(crate) fn remove_probe(client: &mut Client) {
     if client.is_node() {
         client

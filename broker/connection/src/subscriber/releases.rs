@@ -11,7 +11,8 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 /// Number of connections that may end without the client's PUBCOMP before the broker stops waiting for it.
 const MAX_UNANSWERED_CONNECTIONS: u8 = 3;
 
-/// Returns whether QoS 2 messages wait for a PUBCOMP that the client may never send. Other nodes always send it.
+/// Returns whether QoS 2 messages are currently held back until the client answers a PUBREL for a packet ID that it may
+/// not know, which some clients never do. Always `false` for cluster nodes, because they do answer.
 pub(super) fn may_never_get_pubcomp(client: &Client) -> bool {
     client.mqtt.unanswered_releases().is_some() && !client.is_node()
 }
@@ -24,7 +25,8 @@ pub(crate) fn stop_waiting_after_reconnects(client: &mut Client, worker: &Worker
     }
 }
 
-/// Stops waiting for the PUBCOMP that confirms that a packet ID is free, so that QoS 2 messages are sent again.
+/// Stops waiting for the PUBCOMP that confirms that a packet ID is free, so that the delivery of QoS 2 messages
+/// resumes.
 #[cold]
 pub(super) fn stop_waiting_for_pubcomp(client: &mut Client, worker: &Worker) {
     if may_never_get_pubcomp(client) {

@@ -155,7 +155,8 @@ fn apply(
     Ok(changes.is_complete() && feeds::are_streams_open(client, turn)?)
 }
 
-/// Returns the units of work for the topic filters of a packet, without retained messages.
+/// Returns the estimated cost, in units of the worker's budget, of adding or removing the topic filters in a SUBSCRIBE
+/// or UNSUBSCRIBE. The cost of looking up retained messages isn't included.
 pub(crate) fn filter_work(packet: &Packet<'_>) -> usize {
     let filters = match packet {
         Packet::Subscribe(subscribe) => subscribe.filters.iter().count(),

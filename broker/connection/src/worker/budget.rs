@@ -43,8 +43,9 @@ fn task_id(waker: &Waker) -> TaskId {
 }
 
 impl WorkBudget {
-    /// Returns whether a task may do a step of expensive work now. Otherwise, the task joins the queue and is woken when
-    /// it is first. A task that isn't interested any more needn't do anything.
+    /// Returns whether a task may do a step of expensive work now. Otherwise, the task joins the queue of waiting tasks
+    /// and is woken when it is first. If it no longer has work by then, it can ignore the wake-up, and needn't cancel
+    /// its entry.
     pub fn admit(&self, waker: &Waker) -> bool {
         let id = task_id(waker);
         let mut queue = self.queue.borrow_mut();
@@ -84,12 +85,14 @@ impl WorkBudget {
         self.queue.borrow().len()
     }
 
-    /// Returns whether a task has just left the queue, and loses its place unless it runs now.
+    /// Returns whether the task of `waker` was just woken as the first of the tasks that wait for this budget. It must
+    /// do its work in this poll, or else wait again at the end of the queue.
     pub fn is_granted(&self, waker: &Waker) -> bool {
         self.granted.get() == Some(task_id(waker))
     }
 
-    /// Charges work to the budget. The last step before a poll of the sockets may exceed it.
+    /// Charges work that was done to the budget. This never fails, so the charge that uses the budget up may overdraw
+    /// it. The budget is refilled after the runtime has polled the sockets.
     pub fn spend(&self, units: usize) {
         let before = self.spent.replace(self.spent.get() + units);
         if before < UNITS_PER_POLL && self.is_spent() {
@@ -102,7 +105,8 @@ impl WorkBudget {
         self.run_unless(|| false).await;
     }
 
-    /// Works like [`WorkBudget::run`], but postpones the renewal to the next poll while `is_busy` returns `true`.
+    /// Refills the budget and wakes waiting tasks like [`WorkBudget::run`], but doesn't refill it while `is_busy`
+    /// returns `true`. `is_busy` is called after each poll of the sockets.
     pub async fn run_unless(&self, is_busy: impl Fn() -> bool) {
         loop {
             while !self.is_spent() && self.queue.borrow().is_empty() {

@@ -13,7 +13,8 @@ use crate::worker::budget::WorkBudget;
 /// Plugin time that a client within `limits.plugin_time` may use in one poll without queueing behind other clients.
 const UNQUEUED_PLUGIN_TIME: Duration = Duration::from_micros(250);
 
-/// Number of busy polls in a row from which the worker counts as having no spare time.
+/// The worker counts as having no spare time if clients within `limits.plugin_time` had work in this many consecutive
+/// iterations of its event loop.
 const MIN_BUSY_POLLS: u32 = 32;
 
 #[derive(Default)]
@@ -22,14 +23,17 @@ pub(crate) struct PluginScheduler {
     regular: WorkBudget,
     /// Work budget of the clients that exceed `limits.plugin_time`. They only get time that other clients don't need.
     spare: WorkBudget,
-    /// Whether a client within its limit has had a turn since the last attempt to renew `spare`.
+    /// Whether a client within `limits.plugin_time` was polled since the last attempt to refill `spare`, the work
+    /// budget of the clients above that limit.
     is_busy: Cell<bool>,
-    /// Number of polls for which the renewal of `spare` has been postponed.
+    /// Number of consecutive event loop iterations in which `spare`, the work budget of the clients above
+    /// `limits.plugin_time`, wasn't refilled because other clients had work.
     busy_polls: Cell<u32>,
 }
 
 impl PluginScheduler {
-    /// Records that a client within `limits.plugin_time` was polled, so that clients above the limit have to wait.
+    /// Records that a client within `limits.plugin_time` was polled. Such clients have priority: the work budget of
+    /// clients above the limit is only refilled after an event loop iteration without this call.
     #[inline]
     pub fn note_turn(&self) {
         self.is_busy.set(true);
@@ -58,8 +62,8 @@ impl PluginScheduler {
         self.regular.is_granted(waker) || self.spare.is_granted(waker)
     }
 
-    /// Returns whether clients that exceed `limits.plugin_time` are noticeably delayed by other clients, or by each
-    /// other.
+    /// Returns whether clients above `limits.plugin_time`, which only get the worker's spare time, currently wait
+    /// noticeably: either clients within the limit keep the worker busy, or several clients compete for the spare time.
     pub fn is_contended(&self) -> bool {
         self.busy_polls.get() >= MIN_BUSY_POLLS || self.spare.waiting_tasks() > 1
     }

@@ -10,7 +10,8 @@ use dunlin_router::ports::{Barrier, Commit, PendingAcks};
 pub(crate) struct ReleaseConditions {
     /// Last change that the store must have committed before the output is sent.
     pub commit: Commit,
-    /// Last announcement of subscriptions that other nodes must have applied before the output is sent.
+    /// Position in this node's sequence of subscription updates. Other nodes must have applied the updates up to here
+    /// before the withheld packets, such as SUBACK, are sent to the client.
     pub barrier: Barrier,
     /// Acknowledgements that other nodes must have sent for messages that the client published.
     pub pending_acks: Option<Arc<PendingAcks>>,
@@ -72,7 +73,8 @@ impl AckedMessages {
         });
     }
 
-    /// Adds the messages that another part of the output acknowledges.
+    /// Adds the message count of `other` to this count of acknowledged messages, and keeps the earlier start time. Used
+    /// when two groups of withheld packets are merged.
     pub fn merge(&mut self, other: AckedMessages) {
         self.since_us = match (self.count, other.count) {
             (_, 0) => self.since_us,

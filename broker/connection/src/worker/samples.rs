@@ -16,9 +16,11 @@ const MAX_PAYLOAD_BYTES: usize = 1024;
 const MAX_CLIENT_ID_BYTES: usize = 256;
 /// Size in bytes at which a batch accepts no further samples.
 const MAX_BATCH_BYTES: usize = 4 * 1024 * 1024;
-/// Number of samples per window that each [`Budget`] accepts before it thins them out further.
+/// Number of samples that a [`Budget`] keeps in one sampling window (about one second) before it starts to halve the
+/// share of samples that it keeps.
 const SAMPLES_PER_WINDOW: u32 = 1024;
-/// Number of messages at the start of each client's window that use the budget for quiet clients.
+/// In each sampling window (about one second), this many first messages of each client are sampled from a separate
+/// quota, so that clients that publish a lot can't displace those that publish rarely.
 const QUIET_CLIENT_MESSAGES: u32 = 4;
 
 /// Sample of a published message.
@@ -98,8 +100,8 @@ impl SampleBatch {
 pub(crate) struct TopicSamples {
     pub is_enabled: bool,
     batch: SampleBatch,
-    /// Budgets for the first messages of each client and for all further ones, so that floods can't displace the
-    /// messages of quiet clients.
+    /// Quota of samples for each client's first few messages in a sampling window. Later messages use `busy`, so that
+    /// floods can't displace the messages of clients that publish rarely.
     quiet: Budget,
     busy: Budget,
     random_state: u64,
@@ -145,15 +147,18 @@ pub(crate) fn window_of(now: Monotonic) -> u32 {
 #[derive(Default)]
 struct Budget {
     window: u32,
-    /// Number of samples that were offered and kept in this window.
+    /// Number of samples that were offered in the current sampling window, including those that were dropped.
     offered: u32,
     kept: u32,
-    /// Base-2 logarithm of the weight below which a sample may be dropped.
+    /// Base-2 logarithm of the threshold for keeping samples. A sample that represents fewer messages than the
+    /// threshold (its weight) may be dropped at random.
     threshold_log: u32,
 }
 
 impl Budget {
-    /// Returns the weight with which to keep a sample, or `None` to drop it.
+    /// Decides at random whether to keep a sample that represents `weight` messages. Returns the number of messages
+    /// that it represents from now on, or `None` to drop it. `window` is the number of the current sampling window
+    /// (about one second).
     fn admit(&mut self, window: u32, weight: u32, random: u32) -> Option<u32> {
         if window != self.window {
             let is_overloaded =

@@ -16,7 +16,8 @@ pub(crate) struct TraceNotes(Option<Box<Notes>>);
 struct Notes {
     /// Note for the packet that is being handled.
     current: Option<String>,
-    /// Notes of handled packets whose acknowledgement is not traced yet. Bounded by the input of one turn.
+    /// Explanations for the packet trace, such as the reason for a refusal, by the ID of the received packet. Each is
+    /// kept until the packet's acknowledgement is traced. Bounded by the input of one poll of the connection.
     unacknowledged: BTreeMap<PacketId, String>,
     /// Notes of messages in the output of the turn, in their order.
     deliveries: VecDeque<DeliveryNote>,
@@ -65,7 +66,8 @@ impl TraceNotes {
         self.0.get_or_insert_default().deliveries.push_back(note);
     }
 
-    /// Returns the note for a received packet that was just handled, and keeps it for the acknowledgement.
+    /// Takes the explanation, such as the reason for a refusal, that the packet trace shows for the packet that was
+    /// just received. Keeps a copy to show with the acknowledgement of `packet_id`.
     pub fn for_input(&mut self, packet_id: Option<PacketId>) -> Option<String> {
         let notes = self.0.as_mut()?;
         let note = notes.current.take()?;

@@ -35,15 +35,17 @@ pub(crate) struct Turn<'t, 'c> {
     pub now: Now,
     /// Whether the disk is low on space.
     pub is_storage_low: bool,
-    /// Received bytes that are being handled, if they are too large to be copied.
+    /// Buffer of the large packet that is being handled, if any. The published message shares this buffer, because
+    /// copying the payload would be expensive.
     pub large_packet: Option<Bytes>,
     /// Encoded packets for the client.
     pub out: &'t mut Vec<u8>,
-    /// Payloads that belong into `out`, but aren't copied there.
+    /// Large payloads of the packets in `out`, kept by reference to avoid a copy. They are inserted at their offsets
+    /// when `out` is written to the socket.
     pub large_payloads: LargePayloads,
     /// Commits and confirmations that must exist before `out` may be sent.
     pub conditions: ReleaseConditions,
-    /// Message counts that are added to the metrics at the end of the turn.
+    /// Messages received and sent in this poll of the connection. They are added to the metrics when the poll ends.
     pub messages: MessageCounts,
     /// Reasons for refusals in this turn, collected only while the client is traced.
     pub trace_notes: TraceNotes,
@@ -130,7 +132,8 @@ impl<'t, 'c> Turn<'t, 'c> {
         }
     }
 
-    /// Records the changes from [`Turn::collect`].
+    /// Passes the session changes that [`Turn::buffer_store_change`] has buffered, such as acknowledged deliveries, to
+    /// the store.
     #[inline]
     pub fn record_collected(&mut self) {
         if !self.collected.is_empty() {
@@ -139,11 +142,13 @@ impl<'t, 'c> Turn<'t, 'c> {
         }
     }
 
-    /// Holds the PUBREC for a repeated retained message until all nodes have the first transmission of the message, which an
-    /// earlier connection may have published.
+    /// Delays the PUBREC for a retransmitted QoS 2 retained message until the other nodes have acknowledged all
+    /// messages forwarded so far. The retransmission isn't published again, but the original, possibly from an earlier
+    /// connection, may not have reached all nodes yet.
     #[cold]
     pub fn hold_for_all_nodes(&self) {
-        // The pending acknowledgements aren't taken from the dispatch yet, because later messages of this turn add to them.
+        // Ask other nodes to acknowledge all messages forwarded so far. `finish` makes the output wait for these
+        // acknowledgements, after later messages of this poll have added theirs.
         self.worker.dispatch.borrow_mut().expect_all_acks();
     }
 

@@ -15,11 +15,12 @@ use super::budget::run_ready_tasks;
 
 /// Maximum bytes of one connection in a batch. Larger output isn't worth the copy.
 const MAX_WRITE_BYTES: usize = 4096;
-/// Maximum bytes of all connections in a batch. Further connections write at once.
+/// Maximum total size of the output in a write batch. If a connection's output doesn't fit, the connection writes it to
+/// its socket immediately.
 const MAX_BATCH_BYTES: usize = 256 * 1024;
-/// Minimum number of writes for which a batch also waits for the subscribers that its publishers have woken. Otherwise,
-/// only some subscribers would get their messages before the batch, and clients would respond with more and smaller
-/// TCP segments.
+/// A batch with at least this many writes is delayed until the ready tasks have run once more, so that subscribers
+/// woken by the batch's publishers can add their output. Otherwise, only some subscribers would be included, and
+/// clients would respond with more and smaller TCP segments.
 const MIN_LONG_BATCH_WRITES: usize = 16;
 
 /// Connection that can have output in a [`WriteBatch`].
@@ -33,14 +34,16 @@ pub(crate) trait BatchWriter {
 #[derive(Debug)]
 pub(crate) struct BatchEntry(u32);
 
-/// Output that the worker writes after the current round of turns, or after the next one if the batch is long.
+/// Small outputs of several connections, which the worker writes together after it has polled all ready connections.
+/// With many writes, it first polls the newly woken subscribers too, so that their output joins the batch.
 #[derive(Default)]
 pub(crate) struct WriteBatch(RefCell<Batch>);
 
 #[derive(Default)]
 struct Batch {
     bytes: Vec<u8>,
-    /// Connections with the position of their output in `bytes`. The range is empty if the output was taken back.
+    /// Connections with the position of their output in `bytes`. The range is empty if the connection has removed its
+    /// output with [`WriteBatch::take_back`] to write it directly.
     writes: Vec<(Weak<dyn BatchWriter>, Range<usize>)>,
     /// Waker of [`WriteBatch::run`], while the batch is empty.
     waker: Option<Waker>,
@@ -87,7 +90,8 @@ impl WriteBatch {
         true
     }
 
-    /// Removes the output of a connection that must write by itself, and passes it to `keep`.
+    /// Removes a connection's bytes from the batch and passes them to `keep`. Used when the connection writes to its
+    /// socket directly, and must send these earlier bytes first.
     pub fn take_back(&self, entry: BatchEntry, keep: impl FnOnce(&[u8])) {
         let Batch { bytes, writes, .. } = &mut *self.0.borrow_mut();
         keep(&bytes[std::mem::take(&mut writes[entry.0 as usize].1)]);

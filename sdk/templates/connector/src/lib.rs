@@ -140,7 +140,8 @@ impl Lines {
     }
 }
 
-/// Encodes a message. Clients choose topics and payloads, which must not become requests of their own.
+/// Encodes a message as the line `PUT topic payload`. Refuses line breaks, with which a publisher
+/// could inject additional requests.
 fn request(message: &Message) -> Result<Vec<u8>, String> {
     if message.topic.contains([' ', '\r', '\n']) {
         return Err("the topic contains a space or a line break".into());

@@ -3,7 +3,8 @@
 use dunlin_sdk::{Client, Filter, Manifest, Message, Plugin, Replacement, Verdict};
 use serde::Deserialize;
 
-/// Configuration from `config` in dunlin.toml.
+/// Example filter plugin that checks sensor readings. Its fields are read from `config` in
+/// dunlin.toml.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Readings {

@@ -12,8 +12,9 @@ pub struct Directive {
     pub scope: Scope,
     /// Effect of the directive in Dunlin.
     pub treatment: Treatment,
-    /// Mosquitto's default value, if setting it explicitly would otherwise change the configuration
-    /// or cause a warning or error. A line with the default resets the value of earlier lines.
+    /// Mosquitto's default value. A line with this value isn't translated, and only resets what earlier lines have set.
+    /// Only `Some` for directives where translating that value would override Dunlin's own default, or cause a warning
+    /// or error.
     default: Option<&'static str>,
 }
 

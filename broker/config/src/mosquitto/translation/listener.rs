@@ -66,7 +66,7 @@ impl ListenerDraft {
         self.is_opened || !settings.is_empty_table() || !self.authorities.is_empty()
     }
 
-    /// Returns the origin of a line with a setting for this listener.
+    /// Returns the file and line of this listener's first setting, or [`Origin::Default`] if it has none.
     pub fn first_origin(&self) -> Origin {
         let keys = match &self.node.value {
             Value::Table(keys) => keys.first().map(|(_, node)| node),

@@ -48,8 +48,8 @@ section! {
         /// only `limits.disk` applies, or 2,000,000 without a store on disk.
         pub queued_messages: Auto<u32> = Auto(None); 1..=4_294_967_295,
         /// Maximum bytes of queued messages, instead of `limits.queued_bytes`. With `"auto"`, only
-        /// `limits.disk` applies. Without a store on disk, it is a quarter of `limits.memory`,
-        /// shared equally among all webhooks and connectors with `topics`.
+        /// `limits.disk` applies. If there is no store on disk, `"auto"` means a quarter of
+        /// `limits.memory`, shared equally among all webhooks and connectors with `topics`.
         pub queued_bytes: Auto<ByteSize> = Auto(None); 1024..=u64::MAX,
         /// What happens when the connector's queue is full. Overrides `limits.when_full`.
         pub when_full: Override<WhenFull> = Override(None),

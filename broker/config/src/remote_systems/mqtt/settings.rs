@@ -51,8 +51,9 @@ pub fn bridge_settings(
         outgoing_retain: wanted.outgoing_retain,
         attempt_unsubscribe: wanted.attempt_unsubscribe,
         max_outgoing_packet_bytes: wanted.packet_size.map(|size| bytes(size.0)),
-        // The remote broker silently drops messages above this limit. It is never below the default, so that the bridge
-        // can receive and count messages that the local broker refuses as too large.
+        // The bridge announces this size as its Maximum Packet Size, and the remote broker silently drops larger
+        // messages. Keep it at least at the default of `BridgeSettings`, even if the local packet limit is lower, so
+        // that the bridge can receive and count messages that the local broker refuses as too large.
         max_incoming_packet_bytes: bytes(packet_bytes)
             .max(BridgeSettings::default().max_incoming_packet_bytes),
         receive_maximum: wanted.receive_maximum,

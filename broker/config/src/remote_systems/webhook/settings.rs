@@ -59,8 +59,8 @@ pub fn webhook_settings(config: &WebhookConfig) -> Result<WebhookSettings, Syste
     })
 }
 
-/// Returns the header templates. References to files and environment variables are not resolved, so that secrets never
-/// become templates.
+/// Returns the names and templates of the headers. `from_file` and `from_env` are refused here: they usually contain
+/// secrets, and a secret must not be parsed as a template.
 fn header_templates(config: &WebhookConfig) -> Result<Vec<(String, String)>, SystemError> {
     let Some(tree::Value::Table(entries)) = config.header_templates.value() else {
         return Ok(Vec::new());

@@ -95,7 +95,8 @@ impl Forwarding {
                 }
             }
             status.has_remote_closed.set(true);
-            // The other node closes the stream when the session has moved.
+            // If the relay is paused to move the session to this node, the end of the stream isn't an error: the other
+            // node closes it after the move. Wait here, so that the upstream half completes the move.
             if status.is_paused.get() {
                 pending::<()>().await;
             }

@@ -144,8 +144,9 @@ impl AsyncWrite for CheckedStream<'_> {
         let stream = Pin::new(&mut self.connection.stream);
         let count = ready!(stream.poll_write(context, bytes))?;
         self.sent.advance(&bytes[..count]);
-        // Check the address only after the write, so that CONNACK precedes a DISCONNECT. Pipelined packets still wait
-        // for the check.
+        // Check only after the write whether the client has moved to an IP address that it may not use. That sends
+        // DISCONNECT, which must not precede CONNACK. Packets that the client has sent ahead of CONNACK still wait for
+        // the check.
         self.check(context)?;
         Poll::Ready(Ok(count))
     }

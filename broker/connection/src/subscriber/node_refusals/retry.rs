@@ -13,7 +13,8 @@ use std::time::Duration;
 use dunlin_codec::{AckKind, PacketId};
 use dunlin_time::Monotonic;
 
-/// Time until the second test for free disk space on another node. Each further failed test doubles the time.
+/// Pause after another node first refuses a probe, an empty message that it refuses only if its disk is low on space.
+/// The pause before the next probe doubles with each further refusal.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 /// Maximum time between two tests for free disk space on another node.
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
@@ -27,7 +28,8 @@ pub(crate) struct Retry {
     retransmitted: BTreeSet<PacketId>,
     step: Step,
     pause: Duration,
-    /// Whether a test has shown that the other node was low on disk space. Stays set until this value is discarded.
+    /// Whether the node that receives the messages has refused a probe, an empty message that it refuses only if its
+    /// disk is low on space. Never reset during the life of this `Retry`.
     pub is_disk_low: bool,
 }
 
@@ -53,9 +55,11 @@ enum Step {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Action {
     Nothing,
-    /// Send a test message (probe) for free disk space, then call [`Retry::probe_sent`].
+    /// Send the other node a probe, an empty message that it refuses only if its disk is low on space. Then call
+    /// [`Retry::probe_sent`].
     Probe,
-    /// The other node has disk space again: retransmit or drop the messages that it has refused.
+    /// The other node has disk space again. Retransmit the refused messages in `send`, and drop those in `give_up`,
+    /// which it has refused even with free disk space.
     Resend {
         /// Refused messages to retransmit.
         send: Vec<RefusedMessage>,
@@ -78,7 +82,8 @@ impl Retry {
         }
     }
 
-    /// Adds a refused message. Returns `false` if it is only the probe, the test message for free disk space.
+    /// Handles a refusal from the other node: keeps the message for retransmission and returns `true`. If the refused
+    /// message is the probe that tests for free disk space, only schedules the next probe and returns `false`.
     pub fn refuse(&mut self, refused: RefusedMessage, now: Monotonic) -> bool {
         match self.step {
             Step::Probe(probe) if probe == refused.packet_id => {
