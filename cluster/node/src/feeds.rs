@@ -134,9 +134,9 @@ pub async fn wait_until_moved(node: &Node, client_id: &str) -> bool {
     timeout(MOVE_TIMEOUT, moved).await.is_ok()
 }
 
-/// Returns whether this process is ready, and the sessions in its store will stay here. The sessions can leave if the
-/// process is a failover instance, and either the failed node is still a member or other nodes may still ask for the
-/// store's bridges.
+/// Returns whether this process is ready, and the sessions in its store will stay here. Sessions can only leave a
+/// failover instance: they return to the failed node while that is still a member, and for a short time after its
+/// removal, other nodes can take over the sessions of bridges that are configured on them.
 pub async fn owns_sessions_permanently(node: &Node) -> bool {
     let (Some(view), Some(store)) = (node.view().await, node.store_id()) else {
         return false;

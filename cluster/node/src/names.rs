@@ -7,8 +7,8 @@ use std::collections::VecDeque;
 use dunlin_meta::NodeInfo;
 use parking_lot::RwLock;
 
-/// Maximum number of names. The names that were registered first are forgotten. Removed nodes keep
-/// their names, because their links are logged after the removal.
+/// Maximum number of remembered node names. Above it, the oldest name is forgotten. Removing a node from the cluster
+/// does not delete its name, because later log lines can still mention the node.
 const MAX_NAMES: usize = 1_024;
 /// Number of characters in a displayed node ID.
 const ID_LENGTH: usize = 16;

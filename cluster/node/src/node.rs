@@ -86,7 +86,8 @@ pub struct Node {
     is_draining: AtomicBool,
     /// State of the disk at the last report.
     disk: Mutex<DiskState>,
-    /// Start of the last expired lease for which `report_disk` has disconnected the clients.
+    /// Start time of the last lease whose expiry `report_disk` has handled by disconnecting the clients, which it does
+    /// when the metadata thread is blocked on the disk. Prevents handling the same expiry twice.
     closed_lease: AtomicU64,
     /// Last result of [`Node::status_view`].
     status_view: Mutex<Option<ClusterView>>,
@@ -337,7 +338,8 @@ impl Node {
         self.directory().members_changed()
     }
 
-    /// Returns whether the owner of a session store has ended this incarnation on purpose.
+    /// Returns whether the given incarnation (period of ownership) of a session store ended with a planned shutdown of
+    /// its owner.
     pub fn has_stopped(&self, store: StoreId, incarnation: Incarnation) -> bool {
         self.directory().has_stopped(store, incarnation)
     }
@@ -382,7 +384,8 @@ impl Node {
     /// Waits until the wills of closed connections are published and removed from their backup nodes, for a few seconds
     /// at most. Call it before this node is marked as down, or the backup nodes could publish the wills again.
     pub async fn finish_wills(&self) {
-        /// Time after which wills are published although other nodes have not responded.
+        /// Time for which a stopping node waits for other nodes to confirm its contact to the cluster. Afterwards, it
+        /// publishes its clients' wills without that confirmation.
         const CONTACT_TIMEOUT: Duration = Duration::from_millis(1_500);
         const PUBLICATION_TIMEOUT: Duration = Duration::from_secs(1);
         let finished = async || {
@@ -393,7 +396,8 @@ impl Node {
             }
         };
         if timeout(CONTACT_TIMEOUT, finished()).await.is_err() {
-            // If all nodes are stopping, none would publish the wills later.
+            // Publish the wills now, without confirmation. If the other nodes are silent because they are stopping too,
+            // none of them would publish the wills later.
             self.wills.set_stopping();
             let _ = timeout(PUBLICATION_TIMEOUT, finished()).await;
         }

@@ -28,8 +28,9 @@ pub struct Settings {
     pub secret: Option<Vec<u8>>,
     /// Version of the software, shown by other nodes.
     pub software: String,
-    /// Oldest cluster version in which all nodes can read this node's store, and can thus serve its replica. It is above 1
-    /// if the node has run as a single broker, or in a newer cluster.
+    /// Lowest cluster version that this node can join, because nodes of older versions cannot read the format of its
+    /// store and so could not serve its replica. It is above 1 if the store was written in a newer format, by a single
+    /// broker or in a newer cluster.
     pub oldest_version: u16,
     /// Whether the node stays down until [`Node::come_up`](crate::Node::come_up), so that it can check its session store first.
     pub checks_store: bool,

@@ -22,9 +22,10 @@ pub struct Eviction {
 /// Request of a node to end a session on this one.
 #[derive(Clone, Copy)]
 pub(crate) enum EvictionRequest {
-    /// Request of the client ID's coordinator. `number` is shared by all its repetitions.
+    /// Request to give up the client ID, because another node has claimed it. Sent by the coordinator, the node that
+    /// decides which node owns the ID. `number` is shared by all repetitions of the request.
     Yield { coordinator: NodeId, number: u64 },
-    /// Request of the node to which the client has connected with a clean start.
+    /// Request to end the client's session, sent by the node to which the client has connected with a clean start.
     End { node: NodeId, request: u64 },
 }
 
@@ -48,8 +49,8 @@ struct PendingAttach {
     /// Number of [`ClaimGuard`]s for the client ID: one for each connection that is about to
     /// attach, one while the session is being ended, and one for each unfinished will.
     guards: u32,
-    /// Number of the client ID's [`ClaimGuard`]s that only delay further evictions, and don't imply that this node owns
-    /// the ID.
+    /// Number of the client ID's [`ClaimGuard`]s that are held while its session is being ended (evicted). Unlike the
+    /// other guards, they don't imply that this node owns the ID.
     evicting: u32,
     /// Requests to end the session, delayed until all [`ClaimGuard`]s for the client ID are
     /// dropped.
@@ -75,15 +76,16 @@ impl AttachingClients {
         }
     }
 
-    /// Keeps a client ID that this node owns, until the guard is dropped.
+    /// Returns a guard that prevents other nodes from taking over a client ID that this node owns, until it is dropped.
     pub fn begin(self: &Arc<Self>, client_id: Arc<str>, is_takeover: bool) -> ClaimGuard {
         let mut guard = self.guard(client_id, false);
         guard.is_takeover = is_takeover;
         guard
     }
 
-    /// Delays further evictions and the release of a client ID, until the guard is dropped. Coordinators aren't told about
-    /// the ID, because its session may be outdated and the client connected to another node.
+    /// Returns a guard to hold while a client's session is being ended. Until it is dropped, other requests to end the
+    /// session wait, and the client ID is not released. The guard doesn't make this node report itself as the owner of
+    /// the ID, because the session may be outdated and the client connected to another node.
     pub fn begin_eviction(self: &Arc<Self>, client_id: Arc<str>) -> ClaimGuard {
         self.guard(client_id, true)
     }
@@ -105,7 +107,7 @@ impl AttachingClients {
         self.ids.lock().contains_key(client_id)
     }
 
-    /// Returns the client IDs that [`AttachingClients::begin`] keeps on this node.
+    /// Returns the client IDs that this node owns because a guard from [`AttachingClients::begin`] exists for them.
     pub fn ids(&self) -> Vec<Arc<str>> {
         let ids = self.ids.lock();
         let owned = ids.iter().filter(|(_, it)| it.guards > it.evicting);
@@ -124,7 +126,8 @@ impl AttachingClients {
         self.yields.lock().by_client.remove(client_id);
     }
 
-    /// Makes all requests of coordinators obsolete, because the members of the cluster have changed.
+    /// Cancels all pending requests that this node give up a client ID. Call it when the members of the cluster change,
+    /// because the nodes that sent the requests may no longer decide who owns those IDs.
     pub fn cancel_all_yield_requests(&self) {
         self.yields.lock().by_client.clear();
     }

@@ -56,7 +56,7 @@ pub(crate) struct Claims {
     /// Wakes pending requests about client IDs, oldest first, when the members of the cluster
     /// change or a link comes up.
     changes: Notify,
-    /// Owners of the client IDs for which this node grants claims.
+    /// Records which node owns each client ID that this node coordinates, and answers requests for ownership (claims).
     coordinator: Mutex<ClaimCoordinator>,
     // Requests of this node about client IDs that wait for a response.
     requests: Mutex<ClaimRequests>,
@@ -106,7 +106,8 @@ impl Claims {
         self.version.load(Ordering::Relaxed) >= 4
     }
 
-    /// Keeps a client ID on this node while messages of one of its sessions wait in the queues for other nodes.
+    /// Keeps this node the owner of a client ID while messages of the session `publisher` wait in the queues for other
+    /// nodes, so that the client can't overtake them by publishing on another node.
     pub fn keep_client_id_while_queued(&self, client_id: &Arc<str>, publisher: SessionId) {
         if self.is_version_2() {
             self.queued.keep(client_id, publisher);
@@ -134,7 +135,8 @@ impl Claims {
         if *before == members {
             return;
         }
-        // A former coordinator must not hand over a client ID that the reports below still list.
+        // This node is about to report the client IDs that it owns to their new coordinators. It must not give up one
+        // of these IDs afterwards on an old request, because the new coordinator would not learn of that.
         self.attaching.cancel_all_yield_requests();
         let empty = |node: &NodeId| {
             let report = ClientIdReport {
@@ -153,14 +155,15 @@ impl Claims {
         for (coordinator, report) in reports {
             self.report(coordinator, report);
         }
-        // Other nodes only accept requests of this coordinator after they have received its report of client IDs.
+        // The loop above must run first: `set_members` can ask other nodes to give up client IDs, and they ignore such
+        // requests until they have received this node's list of client IDs for the new members.
         let replies = self.coordinator.lock().set_members(members);
         self.send_replies(replies);
         self.changes.notify_waiters();
     }
 
-    /// Reports client IDs to their coordinators that could not be sent before because links were
-    /// full.
+    /// Sends the lists of this node's client IDs that did not fit into full links before. Each list goes to the node
+    /// that coordinates the ownership of its IDs.
     pub fn retry(&self) {
         let unsent = std::mem::take(&mut *self.unsent.lock());
         for (coordinator, report) in unsent {

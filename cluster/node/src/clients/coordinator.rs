@@ -21,11 +21,12 @@ pub(crate) type Replies = Vec<(NodeId, ClaimFrame)>;
 pub(crate) struct ClaimCoordinator {
     members: LiveMembers,
     holders: HashMap<String, ClientIdOwner, RandomState>,
-    /// Further nodes that have reported a client ID, for example because each has adopted one of the client's wills.
-    /// Claims of the ID wait until these nodes have given it up.
+    /// Nodes that have told this coordinator that they own a client ID although another node is recorded as its owner,
+    /// for example because each publishes a will of the client for a failed node. Claims of the ID wait until these
+    /// nodes have given it up.
     extra_holders: HashMap<String, BTreeSet<NodeId>, RandomState>,
-    /// Latest report of each node about its client IDs. It may refer to older or newer members than
-    /// `members`.
+    /// Latest list that each node has sent of the client IDs that it owns. The sender may have known an older or newer
+    /// set of live nodes than `members`.
     reports: BTreeMap<NodeId, ReportedClientIds>,
     /// Number of claims accepted so far. Serves as a logical clock that orders the claims.
     changes: u64,
@@ -56,11 +57,12 @@ impl ClientIdOwner {
     }
 }
 
-/// Client IDs that a node owns or claims, as reported for one list of live nodes.
+/// Client IDs that a node has reported to own or has claimed. Only valid for the set of live nodes with the ID
+/// `members`, because that set determines which node coordinates each client ID.
 #[derive(Default)]
 struct ReportedClientIds {
     members: u64,
-    /// Client IDs that are not in [`ClaimCoordinator::holders`] yet.
+    /// Client IDs that the node has reported to own, and that are still to be entered in [`ClaimCoordinator::holders`].
     holds: BTreeSet<String>,
     /// Whether the list of client IDs that the node owns is complete.
     is_all: bool,
@@ -71,9 +73,9 @@ struct ReportedClientIds {
 /// Claim of a client ID.
 pub(crate) struct Claim {
     pub client_id: String,
-    /// Value of [`ClaimCoordinator::changes`] at which the client is known to have still been waiting, if any. The
-    /// claim may only displace claims that were accepted up to that value, because the client can give up and connect
-    /// to another node while its claim is on the way.
+    /// Logical time ([`ClaimCoordinator::changes`]) at which the claiming node confirmed that its client still waits,
+    /// if it did. This claim cannot take the ID from a claim that was accepted later, because the client may have given
+    /// up and connected to another node since.
     pub confirmed_as_of: Option<u64>,
 }
 
@@ -126,7 +128,8 @@ impl ClaimCoordinator {
         request: u64,
         claim: Claim,
     ) -> Replies {
-        // Extra holders are asked again, because the first request may have been lost.
+        // Nodes that hold the client ID besides its owner are asked again to give it up, because the first request may
+        // have been lost.
         let extra_holders = self
             .extra_holders
             .get(&claim.client_id)
@@ -148,7 +151,7 @@ impl ClaimCoordinator {
         self.holders.contains_key(client_id)
     }
 
-    /// Returns whether the latest report of a node refers to this list of live nodes.
+    /// Returns whether `node` last reported its client IDs for the set of live nodes whose ID is `members`.
     pub fn has_reported(&self, node: NodeId, members: u64) -> bool {
         let report = self.reports.get(&node);
         report.is_some_and(|report| report.members == members)
@@ -210,7 +213,7 @@ impl ClaimCoordinator {
         }
     }
 
-    /// Records that a node no longer needs a client ID. Returns whether the node was an extra holder.
+    /// Removes a node from those that hold a client ID besides its owner. Returns whether the node was one of them.
     fn remove_extra_holder(&mut self, node: NodeId, client_id: &str) -> bool {
         let Some(nodes) = self.extra_holders.get_mut(client_id) else {
             return false;
@@ -268,9 +271,9 @@ impl ClaimCoordinator {
     /// Handles the end of a session whose client ID another node has claimed, and grants that
     /// claim.
     pub fn handle_yielded(&mut self, from: NodeId, client_id: &str) -> Replies {
-        // The sender has applied a change of members that this node has not applied yet. The sender may have reported
-        // the client ID to the next coordinator, or it may be a new process whose predecessor's wills are not adopted
-        // yet.
+        // Ignore the frame if the sender knows other live nodes than this node does. Granting the client ID would be
+        // unsafe: the sender may have reported it as its own to the ID's next coordinator, or it may have restarted,
+        // and no node has taken over the wills of its previous process yet.
         if self.current_report(from).is_none() {
             return Replies::new();
         }
@@ -297,8 +300,9 @@ impl ClaimCoordinator {
     pub fn handle_kept(&mut self, from: NodeId, client_id: &str) -> Replies {
         let holder = self.holders.get_mut(client_id);
         let Some(holder) = holder.filter(|holder| holder.node == from) else {
-            // The client can't be sent to two nodes, so an extra holder loses the ID. If the extra holder reported the
-            // ID to the next coordinator, that coordinator could close the connection of the owner.
+            // The sender is not the recorded owner, and the client can only be relayed to one node, so the sender is
+            // told to drop the ID. Otherwise it would report the ID after the next change of members, and the new
+            // coordinator could record it as the owner and close the connection on the real owner.
             let is_extra = |nodes: &BTreeSet<NodeId>| nodes.contains(&from);
             let mut replies = Replies::new();
             if self.extra_holders.get(client_id).is_some_and(is_extra)
@@ -323,8 +327,8 @@ impl ClaimCoordinator {
         }
     }
 
-    /// Tells a node to relay its client to the present or next owner of the client ID. If the ID has no owner any more,
-    /// the node's next repetition of its claim succeeds.
+    /// Tells the node `from` to relay its client to the owner of the client ID or, if a handover is in progress, to the
+    /// node that receives the ID. Sends nothing if the ID has no owner: `from` then resends its claim and gets the ID.
     pub fn handle_follow(&self, from: NodeId, request: u64, client_id: &str) -> Replies {
         let holder = self.holders.get(client_id);
         let owner = holder.map(|holder| holder.next.map_or(holder.node, |(next, _)| next));

@@ -39,7 +39,8 @@ pub struct SessionMoves {
 #[derive(Default)]
 struct State {
     moving: HashSet<Arc<str>>,
-    /// Clients that were disconnected to move their sessions. At most the sessions in the store of one removed node.
+    /// IDs of the clients that were disconnected so that their sessions could move. The size of the set is limited by
+    /// the number of sessions in the store of one removed node.
     disconnected: HashSet<Arc<str>>,
     /// Bridges that run on this node, each with the signal that asks it to stop.
     running_bridges: HashMap<Arc<str>, Arc<Notify>>,
@@ -83,7 +84,8 @@ impl SessionMoves {
         }
     }
 
-    /// Updates the stores after a change of the cluster's members or version.
+    /// Recomputes which nodes serve session stores and which stores belong to removed nodes. Call it after a change of
+    /// the cluster's members or version.
     pub(crate) fn update_stores(&self, cluster: &ClusterState) {
         let stores = &mut self.state.lock().stores;
         let before = std::mem::take(stores);
@@ -113,7 +115,8 @@ impl SessionMoves {
         self.state.lock().stores.clone()
     }
 
-    /// Returns for how long the sessions of a store have been able to move, if its node was removed.
+    /// For the store of a removed node, returns the time since other nodes became able to take over its sessions.
+    /// Returns `None` for other stores, and while sessions cannot move.
     pub fn abandoned_for(&self, store: StoreId) -> Option<Duration> {
         let stores = &self.state.lock().stores;
         let abandoned = stores.abandoned.iter().find(|(it, _)| *it == store);
@@ -224,7 +227,8 @@ impl SessionMoves {
         self.state.lock().running_bridges.remove(client_id);
     }
 
-    /// Waits until a bridge that this node has claimed must stop, so that its session can move.
+    /// Waits until another node asks for the session of a bridge that runs on this node. The bridge must then stop, so
+    /// that its session can move.
     pub async fn wait_until_bridge_is_wanted(&self, client_id: &str) {
         let signal = self.state.lock().running_bridges.get(client_id).cloned();
         signal.unwrap_or_default().notified().await;

@@ -36,7 +36,7 @@ pub enum PlacementError {
     /// A newer connection has the client ID.
     #[error("{0}")]
     Claim(#[from] ClaimError),
-    /// This node has no session store yet.
+    /// This node has not joined the cluster yet, so it has no session store for a new session.
     #[error("this node has not joined the cluster yet")]
     NotAMember,
     /// The client's session moved between nodes at each attempt to find it.
@@ -108,8 +108,8 @@ impl SessionPlacer {
                         }
                     }
                     None => {
-                        // A node that is down deletes sessions at its restart if they have ended in
-                        // the metadata log.
+                        // The session's node is down, so the end of the session is only recorded in the metadata log.
+                        // That node deletes its copy when it restarts and reads the entry.
                         self.end_session(client, session).await;
                         // The node may have restarted before the session ended in the metadata log,
                         // and then still has the session.
@@ -120,9 +120,9 @@ impl SessionPlacer {
                     }
                 }
             }
-            // This node learns late if a relayed client gives up. Unless the client's session is here, a connection
-            // that owns the ID on another node is newer than the decision to relay the client, so the claim must not
-            // close that connection.
+            // A relayed client may have given up and reconnected elsewhere without this node knowing yet. If it has no
+            // persistent session here, any connection with its ID on another node is newer than the relayed one. So
+            // this node gives up instead of closing that connection.
             let contest = if is_relayed && sessions.session(client).is_none() {
                 ConflictPolicy::GiveUp
             } else if may_be_foreign && !is_relayed && self.claims.is_version_4() {
@@ -175,8 +175,9 @@ impl SessionPlacer {
         let is_here = match sessions.session(client) {
             Some(session) => session.store == store,
             None => {
-                // A failover instance only runs bridges of the session store that it serves. If
-                // several nodes request a bridge, the first one in the metadata log runs it.
+                // A bridge runs on the node whose store has the bridge's session. If several nodes propose to create
+                // the session, the first proposal in the metadata log wins. A failover instance proposes none: it only
+                // continues the bridges of the failed node.
                 let begin = Command::BeginSession { client, store };
                 !self.is_failover_instance().await && self.metadata.propose(begin).await.is_ok()
             }
@@ -212,8 +213,8 @@ impl SessionPlacer {
     /// Waits until this node has applied all entries that were in the metadata log at the time of
     /// the call.
     async fn catch_up(&self, client: ClientHash) {
-        // No session has generation 0, so this command ends none. It is refused once all earlier
-        // log entries are applied.
+        // The response to a command only arrives once this node has applied all earlier log entries, so a command
+        // without effect serves as a barrier. This one has no effect, because no session has generation 0.
         let generation = Generation(0);
         let end = Command::EndSession { client, generation };
         let _ = self.metadata.propose(end).await;

@@ -12,8 +12,8 @@ use foldhash::fast::RandomState;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// Positions of the undelivered messages in the queues for other nodes. Each entry stands for at least one queued
-/// message, so the limits of the queues also limit the number of entries.
+/// Tracks which clients have undelivered messages in the queues for other nodes, by the queue position of each client's
+/// last message. The limits of the queues also limit the number of tracked clients.
 #[derive(Default)]
 pub(crate) struct QueuedClients {
     /// Queues by the ID of the session store that they are for.
@@ -33,7 +33,8 @@ struct QueuePositions {
     delivered: u64,
     /// Position of the last undelivered message of each publisher, by the number of its session.
     sessions: HashMap<u64, u64, RandomState>,
-    /// Position of the last undelivered message of each client whose session has ended.
+    /// For each client whose session has ended, the position in this queue of its last message that the other node has
+    /// not received yet.
     clients: HashMap<Arc<str>, u64, RandomState>,
 }
 
@@ -59,23 +60,25 @@ impl QueuedClients {
         queue.sessions.insert(publisher.number(), queue.added);
     }
 
-    /// Keeps a client on this node until the messages that a session has published so far are delivered.
+    /// Keeps this node the owner of a client ID until other nodes have received the queued messages that the client has
+    /// published so far. `publisher` is the client's session.
     pub fn keep(&self, client_id: &Arc<str>, publisher: SessionId) {
         for queue in self.queues.lock().values_mut() {
             queue.keep(client_id, publisher);
         }
     }
 
-    /// Keeps a client ID on this node until one session store has received the messages that the client's session has
-    /// queued for it.
+    /// Keeps this node the owner of a client ID until the node that serves `store` has received the messages that the
+    /// client's session `publisher` has published so far.
     pub fn keep_for(&self, store: u16, client_id: &Arc<str>, publisher: SessionId) {
         if let Some(queue) = self.queues.lock().get_mut(&store) {
             queue.keep(client_id, publisher);
         }
     }
 
-    /// Returns whether the queue for a session store may have undelivered messages of a publisher's client. Messages of
-    /// any ended session count, because the client ID of the publisher is unknown here.
+    /// Returns whether the queue for the node that serves `store` may contain undelivered messages of the client with
+    /// the session `publisher`. Also returns `true` if it contains messages of any ended session, because that may have
+    /// been an earlier session of the same client.
     pub fn may_have_messages(&self, store: u16, publisher: SessionId) -> bool {
         let may_have = |queue: &QueuePositions| {
             queue.sessions.contains_key(&publisher.number()) || !queue.clients.is_empty()
@@ -95,14 +98,16 @@ impl QueuedClients {
         client_ids.cloned().collect()
     }
 
-    /// Lets a client move to another node although its messages are not delivered.
+    /// Stops tracking a client, so that another node can take over its client ID even though messages that the client
+    /// has published are still queued here.
     pub fn remove(&self, client_id: &str) {
         for queue in self.queues.lock().values_mut() {
             queue.clients.remove(client_id);
         }
     }
 
-    /// Lets all clients move to other nodes, because this node was marked as down and has lost their client IDs.
+    /// Stops tracking all clients. Call it after this node was marked as down, because other nodes may have taken over
+    /// their client IDs since.
     pub fn clear(&self) {
         let mut queues = self.queues.lock();
         queues.values_mut().for_each(|it| it.clients.clear());
@@ -115,7 +120,8 @@ impl QueuedClients {
         }
     }
 
-    /// Returns the position of the last message in the queue for a session store.
+    /// Returns how many messages this process has added to its outgoing queue for the node that serves `store`. This is
+    /// also the position of the last message in that queue.
     pub fn last_position(&self, store: u16) -> u64 {
         self.queues
             .lock()

@@ -32,11 +32,13 @@ pub(crate) struct ClaimRequest {
 /// Behaviour of a request that would close a connection on another node.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ConflictPolicy {
-    /// Confirms that its client still waits, so that the other connection is closed.
+    /// Takes over the client ID: this node confirms that the new client is still waiting, and the node with the
+    /// existing connection closes it.
     Insist,
-    /// Fails with [`ClaimError::Superseded`].
+    /// Leaves the existing connection open. The request for the client ID fails with [`ClaimError::Superseded`].
     GiveUp,
-    /// Asks for the node of the other connection, so that the client can be relayed there.
+    /// Follows the client ID to its owner: asks which node has the existing connection with the ID, so that the new
+    /// client can be relayed to that node.
     Follow,
 }
 
@@ -76,8 +78,8 @@ impl ClaimRequests {
         Some(request)
     }
 
-    /// Returns the number of the last request about any client ID, or `None` if a pending request
-    /// claims this client ID.
+    /// Returns the highest request number used so far, which tells a coordinator which claims a release of `client_id`
+    /// covers. Returns `None` if a claim of `client_id` is pending, in which case the ID must not be released.
     pub fn last_request_unless_claimed(&self, client_id: &str) -> Option<u64> {
         (!self.claims.contains_key(client_id)).then_some(self.last)
     }
@@ -91,7 +93,7 @@ impl ClaimRequests {
     }
 }
 
-/// Request about a client ID that is removed when its caller stops waiting.
+/// Guard that removes a pending request from [`ClaimRequests`] when dropped, that is, when the caller stops waiting.
 pub(crate) struct RequestGuard<'r> {
     requests: &'r Mutex<ClaimRequests>,
     pub number: u64,

@@ -20,8 +20,8 @@ use tokio::time::Instant;
 /// Time within which a session store is expected to be served again. It starts when the owner stops on purpose, when
 /// the owner of a store with a replica fails, or when the store begins to move or to start.
 const EXPECTED_BACK_WITHIN: Duration = Duration::from_secs(30);
-/// Time for which a session store still counts as expected after it is served again, because the link to its owner may
-/// come up later.
+/// Time for which clients may still wait for a session store after it is served again, because this node's link to the
+/// store's owner may come up later.
 const LINK_GRACE_PERIOD: Duration = Duration::from_secs(1);
 
 /// Persistent sessions according to the metadata log, for threads that accept clients.
@@ -35,10 +35,11 @@ pub(crate) struct SessionDirectory {
     own_store: AtomicU16,
     /// Node that currently serves each session store. Stores that no node serves are missing.
     owners: DashMap<StoreId, NodeId, RandomState>,
-    /// Session stores that were expected to be served again soon, each with the incarnation that has caused the
-    /// expectation and the time at which the expectation ends.
+    /// Session stores that are expected to be served again soon. Each has the incarnation (period of ownership) for
+    /// which the wait began, and the time at which clients stop waiting.
     expected: DashMap<StoreId, (Incarnation, Instant), RandomState>,
-    /// Latest incarnation of each session store that its owner has ended on purpose, with the owner's epoch.
+    /// For each session store, the latest incarnation (period of ownership) that ended with a planned shutdown of the
+    /// owner, and the owner's epoch at that time.
     stopped: DashMap<StoreId, (Incarnation, Epoch), RandomState>,
     /// Session stores with a replica whose owner was marked as down, and the time until which their failover is expected.
     failing_over: DashMap<StoreId, Instant, RandomState>,
@@ -149,14 +150,15 @@ impl SessionDirectory {
         expected.is_some_and(|expected| Instant::now() < expected.1)
     }
 
-    /// Returns whether the owner of a session store has ended this incarnation on purpose.
+    /// Returns whether the given incarnation (period of ownership) of a session store ended with a planned shutdown of
+    /// its owner.
     pub fn has_stopped(&self, store: StoreId, incarnation: Incarnation) -> bool {
         self.stopped
             .get(&store)
             .is_some_and(|it| it.0 == incarnation)
     }
 
-    /// Returns whether a member has ended its last epoch on purpose.
+    /// Returns whether a member has marked itself as down since it last came up, as it does in a planned shutdown.
     pub fn has_left(&self, member: &Member) -> bool {
         let stop = self.stopped.get(&member.store);
         stop.is_some_and(|it| it.1 == member.epoch)
@@ -192,7 +194,8 @@ impl SessionDirectory {
         }
     }
 
-    /// Records that a session store is expected to be served again soon. Has an effect only once for each incarnation.
+    /// Records that a session store is expected to be served again soon. Repeated calls for the same incarnation
+    /// (period of ownership) of the store don't extend the time.
     fn expect_back(&self, store: StoreId, incarnation: Incarnation) {
         let known = self.expected.get(&store).map(|expected| expected.0);
         if known != Some(incarnation) {
@@ -204,8 +207,8 @@ impl SessionDirectory {
     /// Updates the names of the cluster's members and the nodes that serve session stores.
     pub fn update_members(&self, state: &ClusterState) {
         for (store, record) in state.stores() {
-            // A session store whose owner was removed from the cluster belongs to the follower, but
-            // is only served after a failover.
+            // After a store's owner is removed, the node with the replica becomes the owner, but does not serve the
+            // store before a failover. So an owner only counts if the store is its own (`it.store == store`).
             let owner = state.member(record.owner).ok();
             match owner.filter(|it| it.status == MemberStatus::Ready && it.store == store) {
                 Some(owner) => {
@@ -216,7 +219,8 @@ impl SessionDirectory {
                     }
                 }
                 None => {
-                    // The store was assigned since its owner last came up, or the owner is starting.
+                    // The owner is about to serve the store if it got the store after it last came up, or if it is
+                    // starting.
                     let is_arriving = owner.is_some_and(|it| {
                         record.incarnation.0 > it.epoch.0 || it.status == MemberStatus::Starting
                     });

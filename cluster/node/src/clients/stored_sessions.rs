@@ -26,8 +26,8 @@ pub(crate) struct StoredSessions {
     /// while the node was down. These sessions must be deleted before the node is ready for
     /// clients.
     outdated: BTreeSet<Arc<str>>,
-    /// IDs of clients whose connections from before this node was marked as up are still closing. This node doesn't own
-    /// these IDs.
+    /// IDs of clients with an old connection that is still closing. The connections date from a time before this node
+    /// was last marked as up, so this node doesn't own the IDs.
     closing: BTreeSet<Arc<str>>,
     /// Time after which this node no longer waits for the deletion of outdated sessions.
     deadline: Monotonic,
@@ -74,12 +74,14 @@ impl StoredSessions {
         }
     }
 
-    /// Deletes an outdated session on this node, before the node becomes ready for clients. Once the node is ready, the
-    /// metadata log no longer remembers that the session has ended.
+    /// Deletes a local session that has ended or was replaced on another node while this node was down. This must
+    /// complete before this node reports that it is ready, because that report clears the metadata log's list of the
+    /// store's ended sessions.
     fn delete_outdated_session(&mut self, client_id: &Arc<str>) {
         self.deadline = self.router.now().monotonic + OUTDATED_SESSION_TIMEOUT;
         self.outdated.insert(client_id.clone());
-        // The client has connected to another node, so the will would follow the messages of its new connection.
+        // Discard the session's will. The client has since connected to another node, so subscribers would get the will
+        // after the client's newer messages and take the client for offline.
         if let Some(session) = self.router.session(client_id) {
             self.router.discard_will(&session);
         }
@@ -112,7 +114,7 @@ impl StoredSessions {
             && router.is_committed(self.deletion, Durability::Full)
     }
 
-    /// Returns the persistent sessions on this node, except queues for other nodes.
+    /// Returns the persistent sessions on this node, except the internal ones that queue messages for other nodes.
     fn list(&self) -> Vec<Arc<Session>> {
         let mut sessions = self.router.list_sessions(usize::MAX);
         let is_node = |it: &Session| it.client_id.starts_with(NODE_CLIENT_ID_PREFIX);
@@ -167,7 +169,8 @@ impl StoredSessions {
         commands
     }
 
-    /// Returns the IDs of all clients that are connected to this node and own their ID.
+    /// Returns the IDs of all clients connected to this node, except reserved IDs and those of old connections that are
+    /// being closed because this node was marked as down.
     pub fn connected_clients(&self) -> Vec<Arc<str>> {
         let sessions = self.router.list_sessions(usize::MAX).into_iter();
         let connected =
@@ -188,7 +191,8 @@ impl StoredSessions {
         }
     }
 
-    /// Ends the queue on this node for a removed session store. Only its messages for shared subscriptions are passed on.
+    /// Deletes this node's queue of outgoing messages for a session store that was removed from the cluster. Messages
+    /// for shared subscriptions go to other members of those subscriptions. All other messages are dropped.
     pub fn drop_queue(&self, store: StoreId) {
         let queue = format!("{NODE_CLIENT_ID_PREFIX}{store}");
         self.claims.end_local_session(&queue);
@@ -211,7 +215,7 @@ pub(crate) fn drop_queues(router: &Router, claims: &Claims) {
     if messages > 0 {
         tracing::warn!(
             messages,
-            "deleted the messages that were queued for other nodes, because this node now creates a new cluster without them"
+            "deleted the messages that were queued for other nodes of this node's former cluster, because this node is starting a new cluster of which those nodes are not members"
         );
     }
     let ended = queues.iter().map(|queue| &queue.client_id);

@@ -34,9 +34,11 @@ pub(crate) use crate::clients::wills::own::{DueWill, WillEvent};
 use crate::clients::wills::own::{Milestone, OwnWills};
 use crate::frames::clients::{NodeEpoch, WillFrame, WillId};
 
-/// Cluster version from which backups contain the identity of the client and the later backup nodes.
+/// Cluster version from which the backup of a will also contains the client's identity, and the list of nodes that come
+/// after the receiver in the will's order of backup nodes.
 const COMPLETE_BACKUPS_SINCE_VERSION: u16 = 4;
-/// Cluster version from which a will gets a further backup node if its node has no link to the others.
+/// Cluster version from which a will gets an extra backup node if the client's node has no link to any of the will's
+/// existing backup nodes.
 const EXTRA_BACKUPS_SINCE_VERSION: u16 = 5;
 
 pub(crate) struct Wills {
@@ -106,15 +108,15 @@ impl Wills {
         self.state.lock().own.discard(client_id);
     }
 
-    /// Returns confirmations that are complete once no node can publish a will of the client's ended connections any
-    /// more, or `None` if this is already the case.
+    /// Returns a handle for waiting until the wills of the client's ended connections are removed from all backup
+    /// nodes. Returns `None` if there is nothing to wait for.
     pub fn wait_until_removed(&self, client_id: &str) -> Option<Arc<PendingAcks>> {
         let own = &mut self.state.lock().own;
         own.wait_for(client_id, Milestone::Removed)
     }
 }
 
-/// Disconnect events of this node's clients.
+/// Methods for the disconnect events of this node's clients. These events are backed up and published like wills.
 impl Wills {
     /// Sets the presence record of a connection, from which its disconnect event is made. Returns the confirmations
     /// that the connect event waits for.
@@ -193,7 +195,7 @@ impl Wills {
 
 /// Methods that are called when members of the cluster or links change.
 impl Wills {
-    /// Handles that the metadata log has marked this process as up.
+    /// Records this node's epoch, after the metadata log has marked this process as up.
     pub fn set_up(&self, epoch: Epoch) {
         self.state.lock().own.nodes.set_own_epoch(Some(epoch));
     }

@@ -60,7 +60,8 @@ impl Effects {
         for change in changes {
             self.perform_one(change, state, proposals);
         }
-        // Client IDs are reported last, so that the report includes those of all adopted wills.
+        // `update_members` tells the coordinators of client IDs which IDs this node owns. It runs after the changes, so
+        // that it includes the clients whose wills this node has just taken over from failed nodes.
         if have_members_changed {
             self.update_members(state, proposals.is_up);
         }
@@ -125,7 +126,7 @@ impl Effects {
                 self.peers.set_down(node, state);
             }
             Change::Removed { node } if node != self.me => {
-                // A snapshot reports the removal of a node without the end of its epoch.
+                // A node that is removed in a snapshot gets no `Change::Down`, so its wills must be taken over here.
                 self.wills.node_down(node);
                 self.peers.remove(node, state);
             }
@@ -163,23 +164,23 @@ impl Effects {
         }
     }
 
-    /// Handles that this process or an earlier one of this node was marked as up.
+    /// Applies a log entry that marks this node as up. The entry may refer to this process or to an earlier one.
     fn set_up(&mut self, epoch: Epoch, state: &ClusterState, proposals: &mut Proposals) {
         let process = state.member(self.me).map_or(0, |member| member.process);
         proposals.up(epoch, process);
-        // If the entry marks an earlier process of this node as up, this process uses a higher epoch than the entry, so
-        // that messages sent to that process are refused.
+        // `is_up` is false if the `Up` entry was proposed before this node restarted. The links then use a higher epoch
+        // than the entry's, so that they refuse messages addressed to the process before the restart.
         let own_epoch = epoch.0 + u64::from(!proposals.is_up);
         self.routing.links.set_own_epoch(Epoch(own_epoch));
         if proposals.is_up {
             self.sessions.end_outdated(state);
             self.sessions.drop_leftover_queues(state);
             self.wills.set_up(epoch);
-            // Clients have been free to connect to other nodes while this one was down.
+            // While this node was down, its clients may have connected to other nodes, so it owns none of their IDs.
             self.claims.queued.clear();
             self.sessions.disown_connections();
-            // Subscriptions and sessions are logged even if all other nodes are down, because those
-            // nodes do not request them when they return.
+            // `is_alone` means that the cluster has no other members. Members that are down count, because they read
+            // this node's subscriptions and sessions from the metadata log when they return.
             if !self.peers.is_alone() {
                 self.announce_all(state, proposals);
             }
@@ -199,9 +200,9 @@ impl Effects {
         self.directory.update_members(state);
         let mut members = LiveMembers::from_state(state);
         if !is_up {
-            // The log may still list an earlier process of this node as up. This process must not report or grant
-            // client IDs in the name of that process, or clients could connect before the wills of that process are
-            // published.
+            // The log may still list an earlier process of this node as up. `NO_ID` matches no other node's list of
+            // members, so this process takes no part in deciding who owns client IDs. Otherwise clients could reconnect
+            // before the wills of the earlier process are published.
             members.id = LiveMembers::NO_ID;
         }
         self.claims

@@ -69,7 +69,8 @@ pub struct Metadata {
     term: u64,
     leader_contact: LeaderContact,
     next_tick: Option<Instant>,
-    /// Time at which a node that checks its store proposes to end the epoch of its previous process.
+    /// Time at which this node, if it is still checking its session store for damage after a restart, proposes to mark
+    /// its previous process as down.
     epoch_end_due: Option<Instant>,
     /// Time at which a stopping node exits even if the metadata log has not marked it as down yet.
     shutdown_deadline: Option<Instant>,
@@ -154,8 +155,9 @@ impl Metadata {
         self.turn_with(|| now)
     }
 
-    /// Like [`Metadata::turn`], but reads the time after each event has arrived. With an earlier time, the leader could
-    /// consider a lease expired too early.
+    /// Handles pending events and due tasks like [`Metadata::turn`], but calls `clock` after receiving each event. A
+    /// time read before the event would date the contact with its sender too early, so the leader could consider the
+    /// sender's lease expired while it is still valid.
     fn turn_with(&mut self, clock: impl Fn() -> Instant) -> Result<bool, MetadataError> {
         for _ in 0..MAX_EVENTS_PER_ITERATION {
             match self.events.try_recv() {
@@ -201,7 +203,8 @@ impl Metadata {
                 self.reachability.reset();
             }
         }
-        // Clients may be waiting for a node that is starting, so its first lease doesn't wait for ticks.
+        // A starting node needs a lease from the leader before it serves clients, which may already be waiting. So
+        // leases are requested right away instead of at the next periodic tick.
         let is_starting = |member: &Member| member.status == MemberStatus::Starting;
         if self.state().members().any(is_starting) {
             self.request_lease();
@@ -322,8 +325,9 @@ impl Metadata {
                     self.member.proposals.push(down, self.exits.add(node));
                 }
                 self.consensus.process_exited(node);
-                // Clients that are relayed to the node must not wait until the link times out. A stopping node closes
-                // its links by itself, and in release 0.2.0 it sends the notice before its handover is complete.
+                // Close the link to the exited node now, so that clients relayed to it needn't wait for a timeout. Skip
+                // this for a planned shutdown: that node closes its links itself, and in release 0.2.0 it announces its
+                // exit before it has finished handing over its sessions.
                 let (member, directory) =
                     (self.state().member(node), &self.member.effects.directory);
                 if !member.is_ok_and(|member| directory.has_left(member)) {

@@ -16,8 +16,8 @@ use crate::metadata::proposals::Reply;
 pub(crate) struct PendingNodeExits(BTreeMap<NodeId, Receiver<Result<(), Refusal>>>);
 
 impl PendingNodeExits {
-    /// Returns the reply channel for the proposal to mark a node as down, or `None` if an earlier proposal has no
-    /// result yet.
+    /// Starts to track the exit of a node. Returns the reply channel that the caller passes along with its proposal to
+    /// mark the node as down, or `None` if an earlier such proposal has no result yet.
     pub fn add(&mut self, node: NodeId) -> Option<Reply> {
         if self.0.contains_key(&node) {
             return None;

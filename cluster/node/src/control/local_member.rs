@@ -123,7 +123,8 @@ impl LocalMember {
         let Ok(member) = state.member(self.proposals.node_id()) else {
             return;
         };
-        // The snapshot may contain the batch that this node has proposed, which is then complete.
+        // The snapshot may already include this node's pending batch of commands. No log entry will then be applied for
+        // the batch, so it is marked as committed here.
         if self.proposals.is_up
             && let Some(barrier) = self.proposals.skipped(member.sequence)
         {
@@ -137,7 +138,8 @@ impl LocalMember {
         }
     }
 
-    /// Reports a store whose data is gone, if it had sessions. Call it before the changes are performed.
+    /// Records for operators that a store was deleted, if it had sessions. Call it before `perform`, which removes the
+    /// store's sessions from the directory in which they are counted.
     fn report_deleted_store(&mut self, store: StoreId, owner: NodeId) {
         let sessions = self.effects.directory.count_sessions(store);
         if sessions > 0 {
@@ -196,11 +198,12 @@ impl LocalMember {
                     };
                     return self.lost_members.push(proposal, reply);
                 }
-                // The cluster version is too old to replace a lost member while this node is down, so the command is
-                // queued until this node is up.
+                // This node is running but not marked as up yet, and the cluster version only allows nodes that are up
+                // to propose a replacement. So the command is queued until this node is up.
                 Err(Refusal::RequiresNewerVersion { .. })
                     if matches!(command, Command::Replace { .. }) => {}
-                // A queued command would only be proposed when this node is up, which may depend on that very command.
+                // Refuse the removal now instead of queueing it. Queued commands are only proposed once this node is
+                // up, and it may be unable to come up until the member is removed.
                 Err(refusal) => {
                     let _ = reply.send(Err(refusal));
                     return;
@@ -421,7 +424,7 @@ impl ConsensusHandler for LocalMember {
         {
             self.barriers.logged(index, barrier);
         }
-        // A process that is not up may be applying old entries again.
+        // A process that is not up yet may be replaying old entries, and must not report old deletions as new.
         if self.proposals.is_up {
             for (store, owner) in sole_copies.lost_in(self.state_machine.state()) {
                 self.report_deleted_store(store, owner);

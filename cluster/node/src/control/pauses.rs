@@ -30,7 +30,8 @@ impl PauseDetector {
         let remaining = end.until - now.monotonic;
         let is_past_pause = now.system_ms >= end.pause_at_ms;
         let was_paused = self.is_paused;
-        // A lease that expires normally ends at about the same time on all clocks, which must not count as a pause.
+        // The system clock passing `pause_at_ms` suggests that the machine was suspended, but also happens just before
+        // a lease expires normally. So clients are only paused if the monotonic clock shows more than a margin left.
         let margin = if was_paused {
             Duration::ZERO
         } else {
@@ -43,10 +44,12 @@ impl PauseDetector {
         let has_ended = was_paused && !is_past_pause && !remaining.is_zero();
         if self.is_paused && !was_paused {
             tracing::info!(
-                "a clock has jumped ahead, so this machine may have been suspended: pausing clients until the lease is renewed"
+                "the system or boot clock has jumped ahead, so this machine may have been suspended: pausing clients, without disconnecting them, until the cluster leader renews this node's lease (its permission to serve clients)"
             );
         } else if has_ended {
-            tracing::info!("lease renewed, serving clients again");
+            tracing::info!(
+                "lease renewed, serving clients again: the cluster leader has confirmed this node's permission to serve them"
+            );
         }
     }
 
@@ -56,7 +59,7 @@ impl PauseDetector {
         let is_recent = |at: Monotonic| now.monotonic - at < lease;
         if self.stalled_at.is_some_and(is_recent) {
             tracing::warn!(
-                "the lease expired while this process or its machine was suspended or stalled, disconnecting all clients until the lease is renewed"
+                "the lease expired while this process or its machine was suspended or stalled, disconnecting all clients until the lease is renewed: the cluster leader grants it as this node's permission to serve clients"
             );
         } else if missing.is_empty() {
             tracing::warn!(

@@ -89,8 +89,9 @@ impl PeerInfo {
         self.credentials.clock.forget(node);
     }
 
-    /// Sends the key of the certificate authority to new voters. A new voter's request for the key could come after
-    /// this node has stopped, and without the key, the voter can't take over this node's sessions.
+    /// Sends the private key of the certificate authority to new voters without waiting for their request, because this
+    /// node may stop before a request arrives. A voter needs the key to issue a certificate for the failover instance
+    /// that takes over this node's sessions.
     pub fn update_voters(&mut self, voters: Vec<NodeId>) {
         // The first call only reports the voters with which this process has started.
         if !self.voters.is_empty() {

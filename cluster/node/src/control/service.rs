@@ -26,7 +26,7 @@ pub enum ReadyError {
     Removed,
     /// The metadata log has stopped, because the node is stopping or has failed.
     #[error(
-        "this node will not accept clients: its metadata log has stopped, because the node is stopping or has failed"
+        "this node will not accept clients: its metadata log has stopped being processed, because the node is shutting down or has failed; unless you stopped the node, look for an earlier error in its log and restart it"
     )]
     Stopped,
 }
@@ -67,7 +67,7 @@ impl Service {
         self.0.subscribe()
     }
 
-    /// Handles that this node was removed from the cluster, which is final.
+    /// Sets this node's state to removed from the cluster. The state never changes afterwards.
     pub fn remove(&self) {
         self.0.send_replace(NodeState::Removed);
     }

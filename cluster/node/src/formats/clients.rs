@@ -11,7 +11,7 @@ use crate::clients::session_directory::SessionDirectory;
 use crate::node::inbox::process_number;
 use crate::serving::relay::{confirm_description, read_description, send_description};
 
-/// Client descriptions are sent to the node that has the client's session.
+/// Checks the encoding of the header (address, listener, login) that a node sends ahead of a relayed client's packets.
 #[tokio::test]
 async fn client_descriptions_match_version_1() {
     let rules = [

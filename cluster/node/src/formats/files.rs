@@ -36,8 +36,8 @@ fn the_list_of_members_has_the_bytes_of_version_1() {
     assert_eq!(file.expect("a file"), golden(&written));
 }
 
-/// A node that has the replica of a failed node's sessions, but cannot issue certificates, sends
-/// this request. It gets a certificate for the process that will serve the sessions.
+/// Checks the encoding of [`FailoverRequest`]. With it, a node that has the replica of a failed node's sessions, but
+/// cannot issue certificates, requests a certificate for the process that will serve the sessions.
 #[test]
 fn failover_requests_have_the_bytes_of_version_1() {
     let asks = FailoverRequest {

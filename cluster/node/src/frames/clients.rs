@@ -26,28 +26,31 @@ pub(crate) enum ClaimFrame {
     /// Response to `Yield`: the sender's session with this client ID has ended, or remains because
     /// it is persistent.
     Yielded { client_id: String },
-    /// Reports that the sender's session with this client ID has ended. The sender still owns the
-    /// ID if it has claimed it again in a request numbered above `last`.
+    /// Reports that the sender's session with this client ID has ended. `last` is the highest `request` number of the
+    /// sender's `Claim` frames that the report covers: if a later claim was granted, the sender still owns the ID.
     Released { client_id: String, last: u64 },
     /// Requests that the receiver end its session with this client ID, even if the session is
     /// persistent.
     End { request: u64, client_id: String },
-    /// Lists client IDs that the sender owns. `is_all` is set in the last frame of the list.
+    /// Lists client IDs that the sender owns. A long list is split into several frames, and `is_all` is set in the last
+    /// one to say that all IDs have now been sent.
     Holds {
         members_id: u64,
         client_ids: Vec<String>,
         is_all: bool,
     },
-    /// Response to a `Claim` or, with `ends_session`, to an `End` that would close another connection. Asks whether the
-    /// client still waits, because the request may have been delayed. `as_of` is the number of changes of
-    /// owners that the coordinator has seen, or 0 with `ends_session`.
+    /// Asks whether the client is still waiting, because the receiver's request would close another connection and may
+    /// have been delayed. The request is a `Claim` of the client ID or, with `ends_session`, an `End` of its session.
+    /// `as_of` is the coordinator's count of accepted claims (0 with `ends_session`), which `Insist` echoes to show how
+    /// recent the confirmation is.
     Contested {
         request: u64,
         as_of: u64,
         client_id: String,
         ends_session: bool,
     },
-    /// Response to `Contested`: confirms that the client is still waiting, and repeats the claim or the `End` request.
+    /// Confirms that the sender's client is still waiting, in response to `Contested`. Repeats the request for the
+    /// client ID or, with `ends_session`, the request to end the client's session.
     Insist {
         request: u64,
         as_of: u64,
@@ -55,13 +58,16 @@ pub(crate) enum ClaimFrame {
         client_id: String,
         ends_session: bool,
     },
-    /// Response to `Yield`: the sender keeps the client ID, because messages of the client wait in its queues.
+    /// Refuses a request to give up a client ID (`Yield`). The sender remains the owner, because messages that the
+    /// client has published still wait in the sender's queues for other nodes.
     Kept { client_id: String },
     /// Response to a `Claim` or an `End`: the client must be relayed to `node`, which keeps its client ID.
     Redirect { request: u64, node: NodeId },
-    /// Response to `Contested`: asks for a `Redirect` to the owner instead of closing its connection.
+    /// Asks the coordinator of a client ID which node owns the ID, so that the sender can relay its new client there
+    /// instead of taking over the ID. Sent in response to `Contested`, and answered with `Redirect`.
     Follow { request: u64, client_id: String },
-    /// Response to `Kept`: another node owns the client ID, so the receiver must not report it again.
+    /// Tells a node that refused to give up a client ID (`Kept`) that another node owns the ID. The receiver must stop
+    /// listing the ID as its own.
     Overruled { client_id: String },
 }
 
@@ -95,7 +101,8 @@ pub(crate) enum WillFrame {
     },
     /// Removes a will that was set by `Will`. This release neither sends nor handles it.
     Removed { client_id: String },
-    /// Removes all wills that the sender has set by `Will`. This release neither sends nor handles it.
+    /// Obsolete frame of cluster version 1, which removed all wills that the sender had stored on the receiver. This
+    /// release never sends it, and ignores it.
     Reset { epoch: Epoch },
     /// Requests that the receiver keep a backup of a will.
     Store { request: StoreWill },
@@ -106,7 +113,7 @@ pub(crate) enum WillFrame {
         identity: String,
         /// Node that has accepted the connection, or has adopted the will.
         sender: NodeEpoch,
-        /// Nodes that get a backup after the receiver.
+        /// Backup nodes of the will that come after the receiver in the order in which nodes would take over the will.
         later_backups: Vec<NodeEpoch>,
     },
     /// Requests that the receiver keep a backup of a connection's presence record, from which it creates the disconnect
@@ -145,7 +152,8 @@ pub(crate) struct StoreWill<T = WillContent> {
     pub id: WillId,
     /// Epoch of the receiver, as far as the sender knows.
     pub receiver_epoch: Epoch,
-    /// Nodes that already have a backup. The receiver publishes the will only if they and the sender are down.
+    /// Backup nodes of the will that come before the receiver in the order in which nodes would take over the will.
+    /// They already have a copy. The receiver publishes the will only if they and the sender are down.
     pub earlier_backups: Vec<NodeEpoch>,
     pub client_id: String,
     pub will: T,

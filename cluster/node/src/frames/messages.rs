@@ -18,7 +18,8 @@ pub(crate) struct BatchHeader {
     pub epoch: Epoch,
     /// Epoch of the receiver (the period since it was marked as up), as far as the sender knows.
     pub receiver_epoch: Epoch,
-    /// Number of the sender's lane. A lane is an ordered sequence of batches, and each sending thread has two lanes.
+    /// Number of the sender's lane, an ordered sequence of batches. Despite the field's name, this is not a thread
+    /// number: each sending thread has two lanes with different numbers.
     pub thread: u16,
     /// Sequence number of the batch in its lane, or 0 if the batch needs no confirmation.
     pub number: u64,
@@ -41,7 +42,8 @@ const HAS_SHARED_SUBSCRIPTION: u8 = 16;
 /// Flag of a message whose encoding includes its provenance. Used since cluster version 4.
 const HAS_PROVENANCE: u8 = 32;
 const RETAINED_ONLY: u8 = 64;
-/// RETAIN flag of a message that the receiver must not retain. Since cluster version 4.
+/// Flag of a message that is delivered with RETAIN set, but that the receiving node doesn't store as a retained
+/// message. Used since cluster version 4.
 const RETAIN_FLAG_ONLY: u8 = 128;
 
 /// Store number in the session IDs of publishers on other nodes, so that these IDs match no session
@@ -62,7 +64,8 @@ impl BatchHeader {
 pub(crate) enum MessageFrame<'f> {
     /// Batch of client messages: its header, and the encoded messages.
     Batch(BatchHeader, Reader<'f>),
-    /// Reports that no member of this shared subscription is connected to the sender.
+    /// Reports that the node that sends this frame cannot take messages for this shared subscription, because none of
+    /// the subscription's members is connected to it.
     Busy { subscription: &'f str },
     /// Asks publishers on the receiver to wait, because a queue on the sender has reached `level`. Without a level, they may
     /// continue.
@@ -224,8 +227,8 @@ pub(crate) struct Envelope<'f> {
 }
 
 /// Appends a message to a batch for another node. The batch contains the remaining time until expiry instead of the
-/// absolute time, because the nodes' clocks differ. Before cluster version 4, the message must have no provenance, and
-/// it must have a stamp if its RETAIN flag is set.
+/// absolute time, because the nodes' clocks differ. Before cluster version 4, the message must have no provenance (data
+/// about its publisher), and if its RETAIN flag is set, it needs the stamp that orders retained messages.
 pub(crate) fn put_message(
     message: &MessageParts<'_>,
     envelope: Envelope<'_>,
@@ -263,8 +266,8 @@ pub(crate) fn put_message_before_version_4(
     now: WallTime,
     out: &mut Vec<u8>,
 ) {
-    // Nodes before cluster version 4 retain every message with the RETAIN flag, except messages for a shared
-    // subscription.
+    // Nodes before cluster version 4 store every message with the RETAIN flag, except messages for a shared
+    // subscription. So only those can keep the flag without being stored. The flag requires a stamp, so they get 0.
     if message.retain && envelope.shared.is_some() {
         envelope.stamp = Some(0);
     }

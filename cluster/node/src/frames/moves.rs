@@ -34,9 +34,10 @@ pub(crate) enum MoveFrame {
     Session {
         session: HeldSession,
     },
-    /// Asks the source to take its sessions out of shared subscriptions.
+    /// Asks the node that the sessions are leaving to take them out of their shared subscriptions.
     LeaveGroups {},
-    /// Asks the source for the queues of its sessions. From then on, the target may assign them to itself.
+    /// Asks the node that the sessions are leaving for their message queues. After this request, the target node may
+    /// assign the sessions to itself in the metadata log.
     Export {},
     /// Next entries of a queue, encoded by [`put_entry`]. `session` is the position among the `Session` frames. A
     /// session only moves if its last part has arrived.
@@ -48,14 +49,15 @@ pub(crate) enum MoveFrame {
     /// Asks the source to delete the sessions that have moved, and to continue the others.
     Finish {},
     Done {},
-    /// Asks a node to move sessions to the nodes of their clients without the usual delay, for some time.
+    /// Asks a node to take over the sessions of the clients that it relays right away, instead of waiting until they
+    /// have been connected for a while. Applies for the next 60 seconds.
     Hurry {},
-    /// Asks the source for the next part of a backlog, as of `Export`. The source responds with a
-    /// `Part` unless all parts have been sent.
+    /// Asks the node that a session is leaving for the next part of the session's backlog, as the backlog was at the
+    /// `Export` request. The node responds with a `Part` unless all parts have been sent.
     Fetch {
         session: u64,
     },
-    /// Messages that precede those of the previous part, encoded by [`put_entry`].
+    /// One part of a session's backlog, encoded by [`put_entry`]. Parts are sent from the newest to the oldest.
     Part {
         entries: Vec<u8>,
         /// See [`BacklogPart::first_offset`](dunlin_router::BacklogPart::first_offset).
@@ -63,32 +65,35 @@ pub(crate) enum MoveFrame {
     },
     /// Lists the damaged messages that are missing from the `Part` that follows this frame.
     Damaged {
-        /// See [`BacklogPart::damaged`](dunlin_router::BacklogPart::damaged).
+        /// Numbers that identify the damaged messages in the session's backlog, see
+        /// [`BacklogPart::damaged`](dunlin_router::BacklogPart::damaged).
         numbers: Vec<u64>,
     },
 }
 
-/// Sessions that the target of a move asks for.
+/// Request of a move's target node that the source node freeze (hold) sessions, so that they can be transferred.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct HoldRequest {
     /// Log index at which the move began.
     pub began_at: u64,
     /// Paused relays of the target's clients.
     pub relays: Vec<RelayPosition>,
-    /// Number of further sessions that the target takes from the store of a removed node.
+    /// Number of sessions that the target takes from the store of a removed node, besides those named by `relays` and
+    /// `bridges`. The source chooses them.
     pub spare: u64,
-    /// Client IDs of bridges in the store of a removed node that are configured on the target.
+    /// Client IDs of bridges that the target node is configured to run, but whose sessions are in a removed node's
+    /// store.
     pub bridges: Vec<String>,
 }
 
-/// Relay that has stopped between two packets.
+/// Position at which a client's relay was paused between two packets: the relay's ID and the bytes forwarded so far.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RelayPosition {
     pub id: u64,
     pub forwarded_bytes: u64,
 }
 
-/// Session that the source of a move holds.
+/// State of a session that the source node of a move has frozen (held) for the transfer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct HeldSession {
     /// Snapshot of the session without its queue, as in the store's log.

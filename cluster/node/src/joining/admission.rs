@@ -122,8 +122,8 @@ async fn admit_node(
     let asks = NodeInfo::read(&mut Reader(details))?;
     let id = derive_node_id(token, asks.id);
     add_member(metadata, token, &NodeInfo { id, ..asks }, now).await?;
-    // A node that is alone in its cluster does not log its subscriptions. They must be in the
-    // metadata log before the new node starts.
+    // A node that is alone in its cluster does not write its subscriptions to the metadata log. They must be there
+    // before the new node starts, so wait for them.
     let logged = metadata.wait_until_logged().await;
     logged.ok_or(AdmissionError::Stopping)?;
     Ok(id)
@@ -151,7 +151,8 @@ async fn add_member(
         let version = node.versions.oldest;
         if state.version() < version && state.members().all(|it| it.node.versions.contains(version))
         {
-            // A cluster of one node keeps an old version until another node joins.
+            // A cluster of one node stays at its old cluster version until another node joins. Raise it now to the
+            // oldest version that the joining node supports.
             metadata.propose(Command::Version { version }).await?;
             continue;
         }

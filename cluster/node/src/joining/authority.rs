@@ -49,8 +49,8 @@ pub enum AuthorityError {
     NoKey,
     /// The authority is derived from `cluster.secret`, which has not changed.
     #[error(
-        "the certificate authority is derived from cluster.secret: first change the secret on all nodes and \
-         restart them one after another"
+        "cannot replace the certificate authority, because it is derived from cluster.secret: first change the secret on all nodes and \
+         restart them one after another, then repeat this command"
     )]
     SameSecret,
     /// The new authority or join token could not be created or stored.
@@ -115,11 +115,11 @@ impl NodeCredentials {
         self.authority_with_key.store(Some(Arc::new(authority)));
     }
 
-    /// Replaces the certificate authority of the cluster. If `cluster.secret` is set, the new
-    /// authority is derived from it, and the join token that belongs to the secret is returned.
-    /// `permanent` lists the join tokens of secrets in the metadata log: one if the current
-    /// authority is derived from a secret, and more if an earlier call was interrupted before it
-    /// revoked old tokens.
+    /// Replaces the certificate authority of the cluster. If `cluster.secret` is set, the new authority is derived from
+    /// it, and the join token derived from the same secret is returned.
+    ///
+    /// `permanent` lists the join tokens without expiry in the metadata log, each derived from a value of
+    /// `cluster.secret`. There are several if an earlier call was interrupted before it revoked the old secret's token.
     ///
     /// # Errors
     /// Returns an error if this node does not have the key of the current authority, if the

@@ -38,17 +38,18 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// temporary ID. Other nodes parse this text, so it must not change.
 const NEW_NODE_RESPONSE: &str = "in no cluster yet: ";
 
-/// Text after the temporary ID in [`NEW_NODE_RESPONSE`], followed by the number of the node's [`InitialData`]. Releases
-/// before 0.3.0 don't send it.
+/// Separator in [`NEW_NODE_RESPONSE`] between the node's temporary ID and the discriminant of its [`InitialData`],
+/// which says whether the node already has data. Releases before 0.3.0 send neither separator nor discriminant.
 const INITIAL_DATA_PREFIX: &str = ", data ";
 
-/// Data that a node has before it is in a cluster. A node with data creates the cluster, because clients would otherwise
-/// find a cluster without their sessions and users.
+/// Kind of data that a node's directory contains before the node is in a cluster. A node with data is preferred as the
+/// creator of the cluster, so that the cluster has the existing sessions and users from its start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InitialData {
     /// Sessions, retained messages or users.
     Main = 0,
-    /// Sessions that supplement the main data of another node.
+    /// Additional sessions only. Another node has the deployment's main data, and is preferred as the cluster's
+    /// creator.
     Supplement = 1,
     Empty = 2,
 }
@@ -137,7 +138,8 @@ fn needs_dns(address: &str) -> bool {
 
 /// Response of a seed node that has not admitted this node.
 enum SeedResponse {
-    /// The seed is in no cluster yet. Contains its temporary ID, and the number of its [`InitialData`].
+    /// The seed is in no cluster yet. Contains its temporary ID, and the discriminant of the [`InitialData`] variant
+    /// that says whether it already has sessions or users.
     NewNode(String, Option<u8>),
     /// The seed refused this node or does not respond. Contains the reason.
     Failed(String),
@@ -174,8 +176,9 @@ fn is_first_of_new_nodes(id: NodeId, responses: &BTreeMap<&str, SeedResponse>) -
     first == Some(&id.to_string()) && ids.len() == responses.len()
 }
 
-/// Returns the seed that creates the cluster: the first one among those with the most important data. If any seed
-/// doesn't report its data, returns the first of all seeds, because a node that reports no data applies that rule.
+/// Returns the seed that creates the cluster: the first one among those with the lowest [`InitialData`] value, which
+/// prefers seeds that already have sessions and users. If any seed doesn't report that value, returns the first of all
+/// seeds, because releases before 0.3.0 always choose that one and all nodes must agree.
 fn bootstrap_seed<'a>(responses: &BTreeMap<&'a str, SeedResponse>) -> Option<&'a str> {
     let ranked = responses.iter().map(|(seed, response)| match response {
         SeedResponse::NewNode(_, data) => Some(((*data)?, *seed)),
@@ -211,7 +214,8 @@ fn describe_awaited_seeds(responses: &BTreeMap<&str, SeedResponse>) -> Vec<Strin
     }
 }
 
-/// Tells joining nodes that this node is in no cluster yet. Contains its temporary ID.
+/// Handler of join requests on a node that is in no cluster yet. Refuses each request with the node's temporary ID and
+/// the kind of data that the node already has, so that all new nodes can agree on which one creates the cluster.
 struct NewNode(NodeId, InitialData);
 
 impl CertificateIssuer for NewNode {

@@ -103,7 +103,7 @@ pub(crate) async fn keep_valid(
             tracing::warn!(
                 days,
                 error,
-                "the cluster certificate of this node expires soon and cannot be renewed, retrying"
+                "the cluster certificate of this node expires soon and cannot be renewed, retrying: make sure that a voter is reachable and fix the cause in `error`, because other nodes refuse an expired certificate"
             );
             logged_error = Some(error);
         }
@@ -114,9 +114,9 @@ pub(crate) async fn keep_valid(
     }
 }
 
-/// Time of the last renewal that was made because another node refused the certificate, and the pause after that
-/// renewal. The pause is needed because a refusal remains the last error of a link until the link's next attempt, and
-/// because no renewal helps if the other node's clock is wrong.
+/// Backoff for renewals caused by another node refusing this node's certificate: the time of the last such renewal, and
+/// the pause before the next. Without the pause, the node would renew in a loop, because the link reports the old
+/// refusal until it reconnects, and because renewing doesn't help if the other node's clock is wrong.
 #[derive(Default)]
 struct RefusalBackoff(Option<(Instant, Duration)>);
 
@@ -143,7 +143,8 @@ fn is_refused_as_expired(quic: &QuicTransport) -> bool {
     errors.any(|error| error.contains(EXPIRED_MESSAGE))
 }
 
-/// Returns whether this node is the only member, so that no other clock will be reported.
+/// Returns whether this node is the only member. A renewal then needn't wait for other nodes to report their system
+/// time, against which this node otherwise checks its own clock.
 async fn is_alone(metadata: &MetadataHandle) -> bool {
     let view = metadata.view().await;
     view.is_some_and(|view| view.is_current && view.state.members().count() == 1)

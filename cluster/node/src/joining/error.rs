@@ -20,7 +20,7 @@ pub(crate) enum TokenError {
 /// text, which includes a solution.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum AdmissionError {
-    /// This member does not have the key of the certificate authority.
+    /// This member cannot issue certificates, because it lacks the key of the certificate authority, which voters hold.
     #[error("this node is not a voter and cannot admit nodes: add a voter to cluster.join")]
     NotAVoter,
     /// This version cannot decode the request.
@@ -39,13 +39,13 @@ pub(crate) enum AdmissionError {
     /// A member with this name is up, so it cannot be replaced.
     #[error(
         "a node named {0} is already a member: if it has lost its disk, it can be replaced once the cluster has \
-         marked it as down"
+         marked it as down: start the new node again then. Otherwise, give the new node another name"
     )]
     NameInUse(String),
     /// The node does not support the version of the metadata log that the cluster uses.
     #[error("{}", describe_versions(*.cluster, .node.oldest, .node.newest))]
     Version { cluster: u16, node: Versions },
-    /// Other members used up the join token at each attempt.
+    /// Every attempt to admit the node lost a race against another node that joined with the same token.
     #[error("too many nodes are joining with this token at the same time: try again")]
     TooManyNodes,
     /// The cluster refused the admission.

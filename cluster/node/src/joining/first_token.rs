@@ -62,7 +62,7 @@ impl FirstToken {
             if let Err(error) = file.remove(directory) {
                 let file = directory.join(file.0);
                 let file = file.display();
-                tracing::warn!(path = %file, %error, "cannot delete a file of the first join token, delete it by hand: otherwise each start may renew the token for a day");
+                tracing::warn!(path = %file, %error, "cannot delete a file with the join token that `dunlin cluster init` printed, delete it by hand: each start of this node activates the token in the file, which may make it valid for another day");
             }
         }
     }

@@ -30,7 +30,7 @@ impl Membership {
         secret: Option<&[u8]>,
     ) -> io::Result<Self> {
         let authority = Authority::load(directory).unwrap_or_else(|error| {
-            tracing::warn!(%error, "cannot read the private key of the certificate authority, deriving it from cluster.secret or requesting it from another voter");
+            tracing::warn!(%error, "cannot read the private key of the certificate authority, restoring it automatically: from cluster.secret if that is set, otherwise from another voter");
             None
         });
         let identity = match Identity::load(directory) {
@@ -45,7 +45,7 @@ impl Membership {
             }
         };
         let first_token = FirstToken::load(directory).unwrap_or_else(|error| {
-            tracing::warn!(%error, "cannot read the first join token, create another one with `dunlin cluster token`");
+            tracing::warn!(%error, "cannot read the join token that `dunlin cluster init` printed, so new nodes may be unable to join with it: create another one with `dunlin cluster token`");
             None
         });
         let members = load_members(directory).map_err(|error| {

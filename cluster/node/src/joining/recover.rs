@@ -40,7 +40,8 @@ pub fn saved_state(directory: &Path) -> io::Result<(NodeId, ClusterState)> {
 /// Replaces a metadata log that contradicts the leader of this term with an empty one. The next process then gets the
 /// cluster's log from the `others`, like a node that has just joined.
 pub(crate) fn discard_log(directory: &Path, term: u64, others: &Vec<NodeInfo>) -> io::Result<()> {
-    // A node without a log and without members would create a new cluster.
+    // Save the other members before the log is removed, so that the next process joins them. Without a log and a list
+    // of members, it would create a new cluster.
     save_members(directory, others)?;
     // The failover record's incarnation is reset, because it is an index of the old log, which the new log may never
     // reach.

@@ -11,8 +11,8 @@ const REMOVED_DIRECTORY: &str = "removed";
 /// File in the node's directory that marks the node as removed from the cluster. Exists until all
 /// data of the node is moved to the subdirectory for removed nodes.
 const REMOVED_FILE: &str = "removed";
-/// Entries of the data directory that stay when the data of a removed node is moved, or that are
-/// moved last.
+/// Entries of the data directory that are skipped when the data of a removed node is moved away. All of them stay in
+/// place, except `cluster`, which is moved in a separate last step.
 const KEPT_ENTRIES: [&str; 7] = [
     REMOVED_DIRECTORY,
     "cluster",

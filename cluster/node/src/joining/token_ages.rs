@@ -32,8 +32,8 @@ impl CreatedTokens {
         tokens.insert(token, (now, boot_time_ms()));
     }
 
-    /// Returns the current time as calculated from a token's creation time and its age, or `None` if another process
-    /// has created the token.
+    /// Returns the time at which this process created a token plus the time elapsed since, or `None` if another process
+    /// created it. Checking the token's expiry against this time is unaffected by later changes of the system clock.
     pub fn current_time_from_age(&self, token: TokenHash) -> Option<UnixTime> {
         let (created_at, boot_ms) = *self.0.lock().get(&token)?;
         let age_ms = boot_time_ms().saturating_sub(boot_ms);
@@ -41,7 +41,8 @@ impl CreatedTokens {
     }
 }
 
-/// Revokes the tokens that this process has known for their whole lifetime, so that no clock makes them valid again.
+/// Revokes each join token once this process has seen it in the metadata log for [`TOKEN_LIFETIME`]. An expired token
+/// would otherwise become valid again if a system clock were set back.
 pub(crate) async fn revoke_expired_tokens(metadata: MetadataHandle) {
     let mut seen = SeenTokens::default();
     loop {

@@ -31,7 +31,8 @@ pub const MAX_TOKEN_NODES: u16 = 100;
 
 /// Expiry of permanent join tokens, which are derived from `cluster.secret`.
 pub(crate) const NO_EXPIRY: UnixTime = UnixTime(u64::MAX);
-/// Time for [`Command::AddToken`] with which the command deletes no other token as expired.
+/// Value for the `now` field of [`Command::AddToken`] that leaves other tokens alone. The command deletes all tokens
+/// that have expired at `now`, and none has at time 0.
 const TIME_BEFORE_ALL_EXPIRIES: UnixTime = UnixTime(0);
 
 /// Adds a join token to the metadata log that admits this number of nodes during
@@ -45,8 +46,8 @@ pub(crate) async fn add_token(
     let token = TokenHash(token.hash());
     let expires = UnixTime(now.0 + TOKEN_LIFETIME.as_secs());
     match add_token_seats(metadata, token, nodes, TIME_BEFORE_ALL_EXPIRIES, expires).await {
-        // The log has no space for more tokens. Nodes that restart every day never revoke a token for its age, so the
-        // second attempt deletes the tokens whose expiry date has passed.
+        // The log is full of tokens. Old ones can pile up, because a process only revokes a token after it has seen it
+        // for a whole day. So retry with the real time, which makes the command delete the expired tokens.
         Err(ProposeError::Refused(Refusal::LimitReached)) => {
             add_token_seats(metadata, token, nodes, now, expires).await
         }
@@ -69,8 +70,8 @@ async fn add_token_seats(
         expires,
     };
     for number in (1..nodes).rev() {
-        // Errors are ignored here: if the metadata log has no space for this hash, adding the last
-        // hash of the token fails too and returns the error.
+        // The log gets one hash for each node that the token admits. Errors are ignored here: if the log has no space
+        // for this hash, the awaited proposal after the loop fails too and returns the error.
         metadata.propose_detached(add(number));
     }
     metadata.propose(add(0)).await
@@ -97,8 +98,8 @@ pub(crate) fn permanent_tokens(state: &ClusterState) -> Vec<TokenHash> {
 pub(crate) enum TokenMatch {
     /// Token without expiry that admits any number of nodes.
     Permanent,
-    /// Token for a fixed number of nodes. The next node uses up this seat, which is one of the
-    /// token's hashes in the log.
+    /// Token for a fixed number of nodes. The log has one hash (a seat) for each node that may still join. Contains the
+    /// hash that the next joining node uses up.
     Seat(TokenHash),
 }
 
@@ -148,8 +149,7 @@ pub(crate) fn consume_token_commands(
     [Command::RevokeToken { token: seat }, mark]
 }
 
-/// Returns the nodes that a log entry admits to the cluster, each with the hash (seat) of the join
-/// token that it uses.
+/// Returns the nodes that a log entry admits to the cluster, each with the join token hash that admitted it.
 pub(crate) fn admitted_nodes(proposal: &Proposal) -> Vec<(NodeId, TokenHash)> {
     let commands = proposal.commands().iter();
     let admitted = commands.filter_map(|command| match command {
@@ -161,8 +161,9 @@ pub(crate) fn admitted_nodes(proposal: &Proposal) -> Vec<(NodeId, TokenHash)> {
     admitted.collect()
 }
 
-/// Returns commands that use up a seat of the join token for each node that a member of version
-/// 0.1.0 has admitted. `state` is the cluster state after the log entry that admitted these nodes.
+/// Returns commands that reduce a join token's remaining uses by one for each node that was admitted by a member
+/// running release 0.1.0, because that release doesn't count uses. `state` is the cluster state after the log entry
+/// that admitted these nodes.
 pub(crate) fn consume_token_commands_for_old_admissions(
     state: &ClusterState,
     admitted: &[(NodeId, TokenHash)],
@@ -193,8 +194,8 @@ pub(crate) fn derive_node_id(token: TokenHash, applicant: NodeId) -> NodeId {
     NodeId(std::num::NonZeroU64::new(id).unwrap_or(std::num::NonZeroU64::MIN))
 }
 
-/// Returns the hash for a seat, which admits one node with a join token. Seat 0 is the hash of the
-/// token itself, the only one that version 0.1.0 knows.
+/// Returns the hash that stands in the metadata log for use `number` of a join token. Each such hash (a seat) admits
+/// one node. Use 0 has the hash of the token itself, the only one that release 0.1.0 knows.
 fn seat_hash(token: TokenHash, number: u16) -> TokenHash {
     match number {
         0 => token,

@@ -22,8 +22,8 @@ pub(crate) struct SubscriptionBarriers {
     /// Callers that wait until the metadata log contains this node's subscription changes up to a
     /// number (barrier).
     waiters: Vec<(Barrier, oneshot::Sender<()>)>,
-    /// Numbers of subscription changes on this node (barriers), each with the index of the log
-    /// entry that contains the change. Other nodes may not have applied these entries yet.
+    /// Subscription changes of this node that other nodes may not have applied yet. Each element has the index of a log
+    /// entry, and the sequence number (barrier) of the last change in that entry.
     unapplied: VecDeque<(u64, Barrier)>,
 }
 

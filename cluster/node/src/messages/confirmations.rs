@@ -14,7 +14,8 @@ use crate::frames::messages::encode_confirmed;
 
 /// Maximum number of message batches that are confirmed together.
 const MAX_CONFIRMED_BATCHES: usize = 256;
-/// Time after which a delayed confirmation is sent when the next batch arrives, which needs no additional wake-up.
+/// Minimum time for which a delayed confirmation is held back. After this time, it is sent as soon as another batch
+/// wakes the task, which saves a timer wake-up.
 const MIN_DELAY: Duration = Duration::from_millis(3);
 /// Time after which a delayed confirmation is sent even if no batch arrives.
 const MAX_DELAY: Duration = Duration::from_millis(5);
@@ -23,7 +24,8 @@ const MAX_DELAY: Duration = Duration::from_millis(5);
 /// until further nodes have confirmed those that were forwarded to them.
 pub(super) struct PendingConfirmation {
     pub commit: Commit,
-    /// Messages with very many recipients, which are still being queued.
+    /// Messages of the batch that are still being added to the queues of their very many recipients. The batch is only
+    /// confirmed once this is complete.
     pub incomplete: Vec<Published>,
     pub acks: Option<Arc<PendingAcks>>,
     /// Message path on which the batch arrived, if any.
@@ -32,7 +34,8 @@ pub(super) struct PendingConfirmation {
     pub epoch: Epoch,
     pub thread: u16,
     pub number: u64,
-    /// Arrival of the oldest batch that this confirmation covers, if it may wait for later batches of its lane.
+    /// `Some` if this confirmation may be delayed to also cover later batches of the same sequence. Contains the
+    /// arrival time of the oldest batch that it covers.
     pub delayed_since: Option<Instant>,
 }
 

@@ -72,8 +72,8 @@ impl Forwarder {
                 DeliveryClass::Awaited
             }
             Qos::AtLeastOnce if envelope.stamp.is_some() => DeliveryClass::Retained,
-            // Nothing is queued for subscribers with QoS 0, so this message is sent directly while
-            // others are being queued.
+            // The message was published with QoS 1, but the node's subscribers only get it with QoS 0. Such messages
+            // never enter the queue for an unresponsive node, so this one is sent over the link.
             Qos::AtLeastOnce if qos == Qos::AtMostOnce && link.is_queueing(self.thread) => {
                 DeliveryClass::Awaited
             }
@@ -163,10 +163,11 @@ impl Forwarder {
     }
 
     /// Sends a message for a shared subscription to another node, because no member on the node `me` has accepted it.
-    /// After `MAX_PREFERRED_NODES_TRIED` nodes, the message visits all nodes with members once, because the only member
-    /// that may read it can be on any of them. If a node is skipped as unreachable, only the node that has skipped it
-    /// may know that. So a second round follows, in which the first node that knows of an unreachable node queues the
-    /// message.
+    ///
+    /// After `MAX_PREFERRED_NODES_TRIED` nodes, the message visits every reachable node with members, because the only
+    /// member that may read it can be on any of them. That member can also be on an unreachable node, which perhaps
+    /// only one visited node has noticed. So the message makes a second round, in which the first node that knows of an
+    /// unreachable node queues the message for it.
     pub fn forward_to_next_group_node(
         &mut self,
         message: &MessageParts<'_>,
@@ -221,8 +222,8 @@ impl Forwarder {
     }
 }
 
-/// Number of preferred nodes to which a message is sent until one has an available member of the
-/// shared subscription.
+/// Maximum number of nodes that are chosen by load balancing for a shared subscription's message. If none of them has
+/// an available member, the message visits the nodes in the order of their IDs.
 const MAX_PREFERRED_NODES_TRIED: u8 = 4;
 
 impl ports::Forwarder for Forwarder {
@@ -250,8 +251,9 @@ impl ports::Forwarder for Forwarder {
                         continue;
                     }
                     Some(StoreAction::Send) => Recipients::RetainedOnly,
-                    // A retained message cannot wait for the queue, because all nodes that are up
-                    // must have it before the publisher is acknowledged.
+                    // The node's subscribers get the message later, from this node's queue for that node. The retained
+                    // copy is sent now, because all nodes that are up must have it before the publisher is
+                    // acknowledged.
                     Some(StoreAction::Queue(_)) => Recipients::RetainedOnly,
                     Some(StoreAction::Drop) | None => Recipients::All,
                 };

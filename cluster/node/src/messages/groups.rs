@@ -22,11 +22,12 @@ use foldhash::fast::RandomState;
 
 use crate::messages::link::Link;
 
-/// Time for which other nodes are preferred after a node had no connected member of a shared
-/// subscription.
+/// Time for which a shared subscription's messages are preferably sent elsewhere, after a node has reported with a
+/// `Busy` frame that no member of the subscription is connected to it.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Maximum number of members per node that count for the node's share of keys.
+/// Maximum weight of a node when a shared subscription distributes messages by a hash key, such as the topic. A node's
+/// weight is its number of connected members.
 const MAX_KEY_WEIGHT: u32 = 256;
 
 /// All shared subscriptions with members on other nodes.
@@ -87,8 +88,8 @@ impl Default for StoreState {
 }
 
 impl GroupStore {
-    /// Returns the preference of a session store for the next message. Lower is better. `None` if
-    /// the message would never be delivered.
+    /// Rates this store as the destination of a shared subscription's next message: 0 if a member is available, 1 if
+    /// its node responds, 2 if the message would have to be queued, and `None` if it would never be delivered.
     fn rank(&self, clock: Clock) -> Option<u8> {
         let is_responsive = self.link.is_responsive();
         match () {
@@ -133,7 +134,7 @@ impl RemoteGroup {
         group_identifier(&self.subscription)
     }
 
-    /// Returns the number of session stores on other nodes that have members.
+    /// Returns the number of session stores on other nodes that have members of this shared subscription.
     pub fn store_count(&self) -> usize {
         self.stores.load().len()
     }
@@ -167,9 +168,11 @@ impl RemoteGroups {
         }
     }
 
-    /// Sets the highest QoS with which members in a session store use a shared subscription. An empty interest removes
-    /// the store from the subscription. `update_index` is called if the subscription has got its first members or lost
-    /// its last ones. The topic index contains every subscription that [`RemoteGroups::availability`] knows.
+    /// Sets the highest QoS with which members in a session store use a shared subscription. `Interest::default()`
+    /// means that the store has no members, and removes it from the subscription.
+    ///
+    /// `update_index` is called if the subscription has got its first members or lost its last ones. It runs under the
+    /// lock of the subscription's entry, so that the topic index and [`RemoteGroups::availability`] stay consistent.
     pub fn set(
         &self,
         subscription: &SubscriptionBuf,
@@ -251,8 +254,9 @@ impl RemoteGroups {
         sum
     }
 
-    /// Lets the members on all nodes take turns, those with send quota first. Returns `None` if it is the turn of one of
-    /// the `local` members, and otherwise the argument for [`RemoteGroups::choose`].
+    /// Lets the members on all nodes take turns, those with send quota first. Returns `None` if it is the turn of one
+    /// of the `local` members. Otherwise returns the position of the chosen remote store, to be passed to
+    /// [`RemoteGroups::choose`] as `turn`.
     pub fn pick_round_robin(
         &self,
         group: &RemoteGroup,
@@ -328,7 +332,8 @@ impl RemoteGroups {
         Some((next.link.node, next.qos()))
     }
 
-    /// Returns the queue for a node with members that is down or unresponsive, if it would keep a message with this QoS.
+    /// Returns the queue for a down or unresponsive node that has members of the shared subscription. Only considers
+    /// nodes whose members would get the message with QoS 1 or 2, because QoS 0 messages are not queued.
     pub fn queue_of_unreachable(
         &self,
         group: &RemoteGroup,
@@ -340,9 +345,10 @@ impl RemoteGroups {
         Some(group.destination(store, qos.min(store.qos())))
     }
 
-    /// Chooses the node queue for a message to a shared subscription. Returns `None` if there is no member. Also
-    /// returns `None` if the member is not persistent and the message is not `recorded` on disk, because no queue is
-    /// needed then. `turn` is the result of [`RemoteGroup::next_turn`].
+    /// Chooses another node with members of a shared subscription, and returns this node's outgoing queue for it.
+    /// Returns `None` if there is no such node. Also returns `None` if that node has no persistent member and the
+    /// message is not `recorded` on disk: the message then needn't survive a failure, and the caller sends it directly.
+    /// `turn` is the result of [`RemoteGroup::next_turn`].
     pub fn choose_queue(
         &self,
         group: &RemoteGroup,
@@ -355,8 +361,9 @@ impl RemoteGroups {
         is_due.then(|| group.destination(store, Qos::ExactlyOnce))
     }
 
-    /// Chooses the queue for a node that has members with send quota, and that keeps a QoS 2 message on disk no matter
-    /// which member gets it. Nodes where a clean session has subscribed with QoS 2 are therefore excluded.
+    /// Chooses another node for a shared subscription's QoS 2 message, and returns this node's outgoing queue for it.
+    /// The node must have members with send quota. It must also keep the message on disk whichever member gets it,
+    /// which excludes nodes where a clean session has subscribed with QoS 2.
     pub fn choose_durable_queue(
         &self,
         group: &RemoteGroup,

@@ -27,8 +27,8 @@ use crate::messages::pauses::{FilledQueue, pause_publishers};
 use crate::messages::routing_table::RoutingTable;
 use crate::messages::sparse_publishers::SparsePublishers;
 
-/// Delivers batches of messages from other nodes. Each thread that runs message paths has its own
-/// instance, and one more handles the batches on the shared connections.
+/// Delivers batches of messages from other nodes. Each thread that serves its own connections to other nodes (message
+/// paths) has an instance. One more instance handles the batches that arrive on the main connection to each node.
 pub(crate) struct Incoming {
     me: NodeId,
     router: Arc<Router>,
@@ -52,8 +52,8 @@ struct ReceivingLane {
     /// Sender's epoch and sequence number of the last received batch that needs a confirmation.
     last: (Epoch, u64),
     publishers: SparsePublishers,
-    /// Messages above QoS 0 with very many recipients, which are still being queued. The lane's next confirmation waits
-    /// for them.
+    /// Received messages above QoS 0 that are still being added to the queues of their very many recipients. The next
+    /// batch confirmation to the sending node waits until they are complete.
     incomplete: Vec<Published>,
 }
 
@@ -67,8 +67,8 @@ struct DeliveryState {
 }
 
 impl Incoming {
-    /// Returns the handler, and a future that sends confirmations and pauses to other nodes until the handler
-    /// is dropped.
+    /// Creates the receiver of message batches. Also returns a future that sends batch confirmations and requests to
+    /// pause publishers to other nodes, until the receiver is dropped.
     pub fn new(
         me: NodeId,
         router: Arc<Router>,
@@ -81,9 +81,8 @@ impl Incoming {
         let (filled_queues, filled) = unbounded_channel();
         let counters = router.metrics().register_thread();
         let state = DeliveryState {
-            // Workers use the same mailboxes here as the threads without connections. Each session then gets these
-            // messages through one mailbox, so a confirmed message stays ahead of later messages that arrive on other
-            // paths.
+            // All messages from other nodes reach a session through the same mailbox, whichever thread receives them.
+            // So a confirmed message cannot be overtaken by a later one that arrives over another connection.
             dispatch: router.dispatch_for_peers(counters),
             scratch: Vec::new(),
             latencies: Latencies::default(),
@@ -167,7 +166,8 @@ impl Incoming {
             let mut repeats = RepeatFilter::new(&self.router);
             while !messages.is_empty() {
                 let (message, envelope) = read_message(&mut messages, now)?;
-                // If this node fails, the sender passes unconfirmed messages of shared subscriptions to other members.
+                // `may_wait` allows a delay of the batch's confirmation. Messages of shared subscriptions rule that
+                // out: if this node failed during the delay, the sender would deliver them again to other members.
                 may_wait = may_wait
                     && message.qos == Qos::AtLeastOnce
                     && envelope.shared.is_none()
@@ -189,7 +189,8 @@ impl Incoming {
                 if message.qos == Qos::AtMostOnce {
                     continue;
                 }
-                // The publisher of a message that was forwarded again is not on the sending node.
+                // Pause the publisher if its message has filled a subscriber's queue. This is impossible if the sending
+                // node only passed on a third node's message, because the publisher is not connected to the sender.
                 if let Some(session) = published.slow_consumer.take().filter(|_| !was_forwarded) {
                     self.pause_if_full(session, from, message.publisher.number());
                 }
@@ -202,8 +203,8 @@ impl Incoming {
         }
         let acks = state.forwarder.take_pending_acks();
         if header.number > 0 {
-            // The confirmation of stored messages is not delayed: they already share a commit, and the sender would
-            // queue them again if this node failed.
+            // Don't delay the confirmation if the batch wrote messages to disk. Waiting for the disk commit already
+            // groups confirmations, and if this node failed during a delay, the sender would queue duplicates.
             may_wait &= commit == Commit::default() && lane.incomplete.is_empty();
             // Confirmations must be sent in the order of the batches, because each also confirms
             // all earlier batches.

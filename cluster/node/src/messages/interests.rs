@@ -16,13 +16,13 @@ use parking_lot::Mutex;
 /// Number of subscribers on this node and their highest QoS, for each topic filter.
 pub(crate) struct InterestTable {
     filters: DashMap<Box<str>, FilterInterest, RandomState>,
-    // Changes to announce to other nodes. Not locked for subscriptions that change nothing for
-    // other nodes.
+    // Changes to announce to other nodes. A subscription only takes this lock if it changes what other nodes need to
+    // know.
     changes: Mutex<ChangedFilters>,
-    /// Whether this process has not seen other nodes in the cluster yet, so that nothing is
-    /// announced.
+    /// Whether this process has not seen other nodes in the cluster yet. Until it does, changes of subscriptions are
+    /// not written to the metadata log.
     has_no_peers: AtomicBool,
-    /// Number of the last announcement of subscriptions that all other live nodes know.
+    /// Sequence number of the last change of this node's subscriptions that all other live nodes have applied.
     pub acknowledged: Watermark,
 }
 
@@ -30,7 +30,8 @@ pub(crate) struct InterestTable {
 struct FilterInterest {
     clean: SubscriberCount,
     persistent: SubscriberCount,
-    /// Number of the announcement that tells other nodes the current interest in the filter.
+    /// Sequence number of the last announced change of this filter's subscribers. SUBACK waits until all live nodes
+    /// have applied the change with this number.
     barrier: Barrier,
 }
 
@@ -152,7 +153,7 @@ impl InterestTable {
         }
     }
 
-    /// Returns the barrier after which other nodes know all subscriptions announced so far.
+    /// Returns the sequence number of the latest subscription change that was queued for announcement to other nodes.
     pub fn last_announced(&self) -> Barrier {
         Barrier(self.changes.lock().count)
     }

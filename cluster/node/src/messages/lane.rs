@@ -23,8 +23,7 @@ const HEADER_SPACE: usize = 40;
 /// Calls of [`Lane::missing_confirmation`] (10 per second) after which a missing confirmation is
 /// requested again.
 const TICKS_BEFORE_CONFIRMATION_REQUEST: u32 = 10;
-/// Calls of [`Lane::missing_confirmation`] without a confirmation after which the node counts as
-/// unresponsive.
+/// Number of 100 ms ticks without a confirmation after which the receiving node counts as unresponsive.
 const TICKS_BEFORE_UNRESPONSIVE: u32 = 20;
 
 /// Publishers that wait for the same confirmation, each with the number of its messages that are
@@ -34,9 +33,11 @@ pub(crate) type AckWaiters = Vec<(Arc<PendingAcks>, usize)>;
 /// Confirmation for which a publisher waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum AwaitedConfirmation {
-    /// The message is stored by the node or in the queue for it.
+    /// The publisher waits until the receiving node has stored the message, or the sending node has put it into its
+    /// queue for that node.
     Queue,
-    /// The node itself has stored the message.
+    /// The publisher waits until the receiving node has stored the message. Queueing it on the sending node is not
+    /// enough.
     Node,
 }
 
@@ -59,15 +60,18 @@ pub(super) struct Lane {
     pending_messages: Vec<u8>,
     /// Header of the next batch.
     header: BatchHeader,
-    /// Publishers that wait until the next batch is stored by the node or in the queue for it.
+    /// Publishers that wait until the receiving node has stored the next batch, or until this node has moved the
+    /// batch's messages to its queue for that node.
     waiters: AckWaiters,
     /// Publishers that wait until the node itself has stored the next batch.
     node_waiters: AckWaiters,
-    /// Whether the next batch needs a confirmation even if no publisher waits for it.
+    /// Whether the next batch gets a sequence number even if no publisher waits for it. The receiving node only
+    /// confirms batches with a sequence number.
     is_next_numbered: bool,
     /// Whether a batch that needs no confirmation was sent after the last batch that needs one.
     has_unnumbered: bool,
-    /// Number that must be [released](Lane::release) before the next batch is sent.
+    /// For a lane of large messages: sequence number of the batch of small messages that must be confirmed before this
+    /// lane's next batch is sent. [`Lane::release`] reports these confirmations.
     held_until: u64,
     released: u64,
     /// Number of the last batch that needs a confirmation.
@@ -80,8 +84,8 @@ pub(super) struct Lane {
     sent: usize,
     /// Number of calls of [`Lane::missing_confirmation`] since the last confirmation.
     ticks_without_confirmation: u32,
-    /// Copy of the link's mode in lanes whose messages can be queued. Always `Direct` in other
-    /// lanes.
+    /// Whether this lane's messages are currently sent, queued or held back. Follows the mode of the link to the node
+    /// if the lane carries QoS 1 messages that can be queued, and is always `Direct` otherwise.
     pub mode: LinkMode,
 }
 
@@ -118,13 +122,15 @@ impl Lane {
         self.last - self.unconfirmed.len() as u64
     }
 
-    /// Requests a confirmation for the next batch, even if it is empty. Returns its number.
+    /// Makes the next batch get a sequence number, even if it is empty, so that the receiving node confirms it. Returns
+    /// that number.
     pub fn number_next_batch(&mut self) -> u64 {
         self.is_next_numbered = true;
         self.last + 1
     }
 
-    /// Returns the number of a batch whose confirmation covers all messages that were added so far.
+    /// Returns the sequence number of a batch whose confirmation covers all messages that were added so far. If no such
+    /// batch exists yet, the next batch is given a sequence number for this purpose.
     pub fn number_all_batches(&mut self) -> u64 {
         if self.has_unnumbered || self.has_pending_messages() {
             self.number_next_batch()
@@ -137,12 +143,14 @@ impl Lane {
         self.pending_messages.len() > HEADER_SPACE
     }
 
-    /// Holds back the next batch and all later ones until `number` is released.
+    /// Holds back the next batch and all later ones until the paired lane for small messages has had its batch with the
+    /// sequence number `number` confirmed, which the caller reports with [`Lane::release`].
     pub fn hold_until(&mut self, number: u64) {
         self.held_until = number;
     }
 
-    /// Allows the batches that are held until `number` or a lower number to be sent.
+    /// Reports that the paired lane for small messages is confirmed up to the batch with the sequence number `number`.
+    /// Batches of this lane that were held back for those batches can then be sent.
     pub fn release(&mut self, number: u64) {
         self.released = number;
     }
@@ -173,7 +181,8 @@ impl Lane {
         }
     }
 
-    /// Records that the next batch, which must need a confirmation, has a QoS 2 message of `publisher`.
+    /// Records that the next batch contains a QoS 2 message of `publisher`. The caller must already have requested a
+    /// confirmation for that batch.
     pub fn add_qos_2_publisher(&mut self, publisher: SessionId) {
         let entry = (publisher, self.last + 1);
         if self.qos_2_publishers.back() != Some(&entry) {
@@ -331,9 +340,9 @@ impl Lane {
         );
     }
 
-    /// Counts the calls without a confirmation. Returns the frame that requests a missing
-    /// confirmation, if it is due: the header of the last batch without its messages. A
-    /// confirmation is lost if the other node's connection is full.
+    /// Advances the confirmation timeout by one tick. Call it every 100 ms. If a confirmation is overdue, returns the
+    /// lane number and a frame that requests it again: the header of the last batch without its messages. This is
+    /// needed because the other node drops a confirmation if its send buffer is full.
     pub fn missing_confirmation(&mut self) -> Option<(u16, Bytes)> {
         let last = self.unconfirmed.back()?;
         self.ticks_without_confirmation += 1;
@@ -348,8 +357,8 @@ impl Lane {
         Some((last.header.thread, frame.into()))
     }
 
-    /// Returns whether the node has not confirmed messages for too long. `extra_ticks` extends the timeout by that many
-    /// calls of [`Lane::missing_confirmation`].
+    /// Returns whether the receiving node has not confirmed messages for too long. `extra_ticks` extends the timeout by
+    /// 100 ms each.
     pub fn is_unresponsive(&self, extra_ticks: usize) -> bool {
         self.ticks_without_confirmation as usize >= TICKS_BEFORE_UNRESPONSIVE as usize + extra_ticks
     }
@@ -360,8 +369,9 @@ impl Lane {
         self.ticks_without_confirmation = 1_000_000_000;
     }
 
-    /// Removes all unconfirmed batches and passes them to `keep`. Adds the publishers that wait for
-    /// their confirmation to the two lists.
+    /// Removes all unconfirmed batches and passes them to `keep`. Publishers that wait for these batches are appended
+    /// to `waiters` if queueing the messages satisfies them, and to `node_waiters` if the receiving node must store
+    /// them.
     pub fn take(
         &mut self,
         keep: &mut impl FnMut(&[u8]),

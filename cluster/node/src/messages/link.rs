@@ -35,8 +35,9 @@ use crate::messages::split_lane::{LARGE_LANE_BIT, SplitLane};
 pub(crate) use crate::messages::lane::{AckWaiters, LinkMode};
 pub(crate) use crate::messages::split_lane::LaneKey;
 
-/// Thread number for messages that were already sent to a node and are forwarded again. The next
-/// node confirms them without waiting for further nodes, so that no two nodes wait for each other.
+/// Thread number in the header of batches whose messages came from another node, or were rerouted. The receiver
+/// recognises such batches by this number and confirms them without waiting for further nodes, so that no two nodes
+/// wait for each other.
 pub(crate) const PEER_THREAD: u16 = 0;
 /// Thread number of the first worker. The other workers follow, and then all other threads.
 pub(crate) const FIRST_WORKER_THREAD: u16 = 1;
@@ -44,16 +45,18 @@ pub(crate) const FIRST_WORKER_THREAD: u16 = 1;
 /// Handling of a message if the receiving node does not respond.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DeliveryClass {
-    /// QoS 1: the message is queued, and its publisher is acknowledged.
+    /// For QoS 1 messages. If the receiving node does not respond, the message moves to this node's queue for that
+    /// node, and its publisher is acknowledged.
     Queued,
-    /// QoS 1 and retained: the message is queued, but its publisher waits until the node has the
-    /// retained message.
+    /// For retained QoS 1 messages. If the receiving node does not respond, the message moves to this node's queue for
+    /// that node, but its publisher waits until the receiving node has stored the retained copy.
     Retained,
-    /// QoS 2 for non-shared subscriptions: the message waits until the node responds, and so do
-    /// newer QoS 2 messages of its publisher that must be queued for the node.
+    /// For QoS 2 messages to non-shared subscriptions. The message stays on the link until the receiving node confirms
+    /// it. Newer QoS 2 messages of its publisher that go through the queue for that node wait too, to keep the order.
     ExactlyOnce,
-    /// Other QoS 2 messages, or QoS 1 without a subscriber that needs the message from the queue:
-    /// the message waits until the node responds.
+    /// For messages that are never queued: QoS 2 messages for shared subscriptions, messages that only update the
+    /// retained copy, and QoS 1 messages whose subscribers all have QoS 0. The message stays on the link until the
+    /// receiving node confirms it.
     Awaited,
     /// QoS 0: no publisher waits for the message. It can be lost if the link breaks, and is dropped if
     /// too much is waiting.
@@ -116,7 +119,8 @@ impl Link {
         self.epoch.store(epoch.0, Ordering::Relaxed);
     }
 
-    /// Records that another node continues with the store that the node has served in this epoch.
+    /// Records that a failover has given the linked node's session store to another node. `epoch` is the last epoch in
+    /// which the linked node served the store.
     pub fn set_replaced(&self, epoch: Epoch) {
         self.replaced_epoch.store(epoch.0, Ordering::Relaxed);
     }
@@ -131,14 +135,16 @@ impl Link {
         (epoch != 0).then_some(Epoch(epoch))
     }
 
-    /// Returns the number of the process with which the node was last up.
+    /// Returns the random ID that identified the linked node's process in the metadata log when the node last came up.
     pub fn process(&self) -> u64 {
         self.process.load(Ordering::Relaxed)
     }
 
-    /// Adds a message to the next batch of a thread. `put` encodes the message. Returns `false` if the node is down or
-    /// the message must be queued. Also returns `false` if the lane is full and no publisher waits for this message.
-    /// `key` is `None` if `put` adds no message.
+    /// Adds a message to the next batch that a thread sends to the linked node. `put` encodes the message, and `key`
+    /// names its publisher and size. To request only a confirmation, pass no `key` and a `put` that writes nothing.
+    ///
+    /// Returns `false` if the node is down or the message must be queued. Also returns `false` if too much data is
+    /// unconfirmed and no publisher waits for this message.
     pub fn add(
         &self,
         header: BatchHeader,
@@ -150,8 +156,8 @@ impl Link {
         let is_other = !matches!(class, DeliveryClass::Queued | DeliveryClass::Retained);
         let number = 2 * header.thread + u16::from(is_other);
         let mut lanes = self.lanes[usize::from(number)].lock();
-        // The node recognises messages that are forwarded again by the number of their lane, so these messages never
-        // use the lane for large messages.
+        // Messages that are passed on from another node never use the separate lane for large messages: the receiver
+        // recognises them by their lane number, which would be different there.
         let large = key.filter(|key| header.thread != PEER_THREAD && lanes.is_for_large_lane(key));
         let is_full = match large {
             Some(_) => lanes.is_large_lane_full(),
@@ -186,7 +192,7 @@ impl Link {
     }
 
     /// Makes `acks` wait until the node has confirmed all messages that any thread has published so far, at any QoS.
-    /// Threads have separate connections, so the confirmation of one lane says nothing about the others.
+    /// Each thread sends over its own connection, so a confirmation is needed for every thread.
     pub fn wait_for_all_threads(&self, acks: &Arc<PendingAcks>) {
         let lanes = &self.lanes[2 * usize::from(FIRST_WORKER_THREAD)..];
         self.add_waiters(lanes, |lane, awaited| lane.wait_for_all(acks, awaited));
@@ -225,8 +231,8 @@ impl Link {
         }
     }
 
-    /// Calls `add` for each of `lanes` that sends its messages to the node instead of queueing them, and flushes these
-    /// lanes.
+    /// Calls `add`, which registers a waiter for confirmations, on each of the batch sequences in `lanes`, and then
+    /// sends their pending batches. Skips those whose messages are being queued, and all if the linked node is down.
     fn add_waiters(
         &self,
         lanes: &[Mutex<SplitLane>],
@@ -267,7 +273,8 @@ impl Link {
     fn send_frame(&self, lane: u16, frame: Bytes) -> Result<(), SendError> {
         let path = match (lane / 2).checked_sub(FIRST_WORKER_THREAD) {
             _ if lane & LARGE_LANE_BIT != 0 => MessagePath::Large,
-            // The transport uses stream 0 for threads after the last worker.
+            // Threads that aren't workers have numbers after those of the workers. The transport has no connection for
+            // these numbers, and sends their frames on stream 0 of the main connection.
             Some(worker) => MessagePath::Worker(worker),
             // Messages use stream 0, so that they do not delay the confirmations on stream 1.
             None => return self.transport.send(self.node, Channel::Messages, 0, frame),
@@ -346,15 +353,15 @@ impl Link {
     pub fn is_queueing(&self, thread: u16) -> bool {
         match self.mode() {
             LinkMode::Direct => false,
-            // The lane's own mode is not read for this thread, because the caller may hold the lock
-            // of the lane.
+            // The caller with `PEER_THREAD` may already hold the lock of its lane (its sequence of batches). So use the
+            // mode of the whole link instead of the lane's copy, to avoid a deadlock.
             mode if thread == PEER_THREAD => mode == LinkMode::Queued,
             _ => self.lanes[2 * usize::from(thread)].lock().mode() == LinkMode::Queued,
         }
     }
 
-    /// Waits until earlier messages have been moved to the queue for the node, if another thread is moving them. Call it
-    /// before a QoS 1 message is added to the queue.
+    /// Blocks while another thread changes the link's mode, which can move unconfirmed messages from the link to the
+    /// queue for the node. Call it before a QoS 1 message is added to that queue, so that it comes after them.
     pub fn wait_for_switch(&self) {
         drop(self.switching.lock());
     }
@@ -371,21 +378,21 @@ impl Link {
         lanes.any(|lane| lane.lock().is_unresponsive(large_bytes))
     }
 
-    /// Starts queueing QoS 1 messages for the node. Passes their unconfirmed batches to `keep`.
-    /// Returns two lists of publishers: those that wait until the messages are queued, and those
-    /// that wait until the node itself has them.
-    pub fn start_queueing(&self, keep: impl FnMut(&[u8])) -> (AckWaiters, AckWaiters) {
+    /// Starts queueing QoS 1 messages for the node instead of sending them. Passes each unconfirmed batch of QoS 1
+    /// messages to `requeue_batch`, which must add the messages to the queue. Returns two lists of publishers: those
+    /// that wait until the messages are queued, and those that wait until the receiving node has stored them.
+    pub fn start_queueing(&self, requeue_batch: impl FnMut(&[u8])) -> (AckWaiters, AckWaiters) {
         let _switching = self.switching.lock();
-        self.switch_to_queued(keep)
+        self.switch_to_queued(requeue_batch)
     }
 
-    fn switch_to_queued(&self, mut keep: impl FnMut(&[u8])) -> (AckWaiters, AckWaiters) {
+    fn switch_to_queued(&self, mut requeue_batch: impl FnMut(&[u8])) -> (AckWaiters, AckWaiters) {
         self.set_mode(LinkMode::Queued);
         let (mut waiters, mut node_waiters) = Default::default();
         for lane in self.lanes.iter().step_by(2) {
             let mut lane = lane.lock();
             self.flush_lane(&mut lane);
-            lane.take(&mut keep, &mut waiters, &mut node_waiters);
+            lane.take(&mut requeue_batch, &mut waiters, &mut node_waiters);
             // The lock has blocked the sending thread until now, so its next messages are queued
             // after the earlier ones.
             lane.set_mode(LinkMode::Queued);
@@ -393,24 +400,24 @@ impl Link {
         (waiters, node_waiters)
     }
 
-    /// Handles that the node was marked as down, which ends all its clean sessions. Passes
-    /// unconfirmed batches to `keep`, and returns the publishers that wait for their confirmation.
-    pub fn set_down(&self, mut keep: impl FnMut(&[u8])) -> AckWaiters {
+    /// Records that the linked node is down, which ends all its clean sessions. Passes unconfirmed batches to
+    /// `requeue_batch`, which must queue or reroute their messages, and returns the publishers that wait for them.
+    pub fn set_down(&self, mut requeue_batch: impl FnMut(&[u8])) -> AckWaiters {
         let _switching = self.switching.lock();
         self.epoch.store(0, Ordering::Relaxed);
         self.has_missed_retained.store(false, Ordering::Relaxed);
-        let (mut waiters, mut node_waiters) = self.switch_to_queued(&mut keep);
+        let (mut waiters, mut node_waiters) = self.switch_to_queued(&mut requeue_batch);
         for lane in self.lanes.iter().skip(1).step_by(2) {
             let mut lane = lane.lock();
             self.flush_lane(&mut lane);
-            lane.take(&mut keep, &mut waiters, &mut node_waiters);
+            lane.take(&mut requeue_batch, &mut waiters, &mut node_waiters);
         }
         waiters.append(&mut node_waiters);
         waiters
     }
 
-    /// Sends encoded retained messages to the node, which must be up. If `is_unresponsive` is set,
-    /// the node counts as unresponsive until it confirms them.
+    /// Sends encoded retained messages to the node, which must be up. The caller sets `is_unresponsive` if the node has
+    /// just timed out. The node then keeps counting as unresponsive until it confirms these messages.
     pub fn send_retained_values(
         &self,
         header: BatchHeader,
@@ -433,7 +440,8 @@ impl Link {
         sent
     }
 
-    /// Holds back new QoS 1 messages until the node has received those in its queue.
+    /// Stops adding new QoS 1 messages to this node's queue for the linked node. They wait on the link until that node
+    /// has received the queued ones, and are then sent directly. Other QoS levels don't depend on the link's mode.
     pub fn start_draining(&self) {
         self.switch_to_draining(LinkMode::Queued);
     }
@@ -449,8 +457,8 @@ impl Link {
         self.set_mode(LinkMode::Draining);
     }
 
-    /// Records that a QoS 1 message has got its place in the queue for the node. If the link has returned to direct
-    /// delivery since the message was planned, newer messages are held back again.
+    /// Records that a QoS 1 message was added to the queue for the linked node. If the link has returned to direct
+    /// delivery since the decision to queue it, newer messages are held back again, so that they can't overtake it.
     pub fn message_queued(&self) {
         self.queued_count.fetch_add(1, Ordering::SeqCst);
         if self.mode() == LinkMode::Direct {
@@ -463,8 +471,9 @@ impl Link {
         self.queued_count.load(Ordering::SeqCst)
     }
 
-    /// Sends QoS 1 messages directly again after the node has received those in its queue. `delivered` is the result of
-    /// [`Link::queued_count`] from before the queue was checked. Does nothing if the check is outdated.
+    /// Resumes direct sending of QoS 1 messages, after the caller has found none left in the queue for the linked node.
+    /// `delivered` is the value that [`Link::queued_count`] had before the caller looked at the queue. Does nothing if
+    /// more messages were queued since.
     pub fn finish_draining(&self, delivered: u64) {
         let _switching = self.switching.lock();
         if self.mode() != LinkMode::Draining {

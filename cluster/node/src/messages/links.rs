@@ -14,8 +14,9 @@ use crate::messages::reconnects::Reconnects;
 /// Links to other nodes, read by all threads that forward messages.
 #[derive(Default)]
 pub(crate) struct Links {
-    /// Epoch of this node (the period since it was marked as up), or 0 before the first one. If the metadata log has
-    /// only marked earlier processes of this node as up, the value is higher than their epochs.
+    /// Epoch of this node (the period since it was marked as up), or 0 before the first one. After a restart, and until
+    /// this process is marked as up, the value is above the previous process's epoch, so that batches addressed to that
+    /// process are refused.
     own_epoch: AtomicU64,
     /// Whether this process has no session store, or one that may be incomplete.
     lacks_store: AtomicBool,
@@ -40,7 +41,8 @@ impl Links {
 
     /// Returns whether this process may deliver and confirm a batch that was sent to an epoch of this node.
     pub fn accepts(&self, receiver_epoch: Epoch) -> bool {
-        // With a damaged metadata log, a process that checks its store doesn't know the epochs of earlier processes.
+        // Refuse all batches while the session store is missing or being checked for damage. The epoch alone is not
+        // enough: if the metadata log is damaged too, this process doesn't know the epochs of its predecessors.
         !self.lacks_store.load(Ordering::Acquire) && receiver_epoch >= self.own_epoch()
     }
 
@@ -58,13 +60,13 @@ impl Links {
         self.load().get(&node).cloned()
     }
 
-    /// Returns whether another node continues with the store that a node has served in this epoch.
+    /// Returns whether a failover has given the session store that `node` served in `epoch` to another node.
     pub fn is_replaced(&self, node: NodeId, epoch: Epoch) -> bool {
         let links = self.load();
         links.get(&node).is_some_and(|link| link.is_replaced(epoch))
     }
 
-    /// Returns the node that was last up with a process, and the node's epoch unless it is down.
+    /// Returns the node whose latest process has the random ID `process`, and the node's epoch unless it is down.
     pub fn find_process(&self, process: u64) -> Option<(NodeId, Option<Epoch>)> {
         let links = self.load();
         let link = links.values().find(|link| link.process() == process)?;

@@ -21,7 +21,8 @@ use crate::frames::messages::encode_pause;
 
 /// Time for which a publisher waits after a request to pause.
 pub(crate) const PAUSE_DURATION: Duration = Duration::from_secs(1);
-/// Interval at which pauses are renewed, and stalled subscribers are noticed.
+/// Interval at which requests to pause publishers are sent to their nodes again, before the pauses expire. Stalled
+/// subscribers are detected at the same interval.
 pub(crate) const RENEWAL_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum number of publishers in one frame.
 const MAX_PUBLISHERS_PER_FRAME: usize = 4096;
@@ -45,8 +46,8 @@ struct QueueWithPausedPublishers {
 struct Pauses {
     router: Arc<Router>,
     transport: Arc<dyn Transport>,
-    // The size is limited by the number of messages in the overflow of the queues, because each paused publisher has
-    // put a message there.
+    // Full session queues with paused publishers. The number of entries is bounded, because each paused publisher has
+    // added a message beyond a queue's normal limit, and the number of such messages is limited.
     queues: BTreeMap<SessionId, QueueWithPausedPublishers>,
 }
 
@@ -143,8 +144,8 @@ impl QueueWithPausedPublishers {
 }
 
 fn send(transport: &dyn Transport, to: NodeId, level: Option<WaitLevel>, publishers: &[u64]) {
-    // A lost request to pause is repeated with the next renewal. If the request to end a pause is lost, the pause
-    // expires.
+    // Errors are ignored: requests to pause are repeated every `RENEWAL_INTERVAL`, and if the request to end a pause is
+    // lost, the pause expires.
     let _ = transport.send(
         to,
         Channel::Messages,

@@ -79,7 +79,7 @@ impl Peers {
         }
     }
 
-    /// Handles that another node is up in a new epoch.
+    /// Starts to send messages to another node, after the metadata log has marked it as up in a new epoch.
     pub fn set_up(&self, node: NodeId, epoch: Epoch, state: &ClusterState) {
         self.connect(node, state);
         if let Some(link) = self.routing.links.get(node) {
@@ -118,8 +118,8 @@ impl Peers {
                 Interest::default(),
             ),
             Some(owner) if serves(owner) => (self.routing.links.get(owner), interest),
-            // If no node serves the session store, messages for it are queued. If the store was
-            // removed, the link is only needed to find its routes in the index.
+            // No node serves the session store, so use a placeholder link that only queues messages. For a removed
+            // store, the placeholder is only needed as an argument of the call that deletes the route.
             _ => (Some(self.link_for_unserved_store(store)), interest),
         };
         if let Some(link) = link {
@@ -166,9 +166,9 @@ impl Peers {
         self.unserved_links.entry(store).or_insert_with(new).clone()
     }
 
-    /// Handles that a node was marked as down or removed, or that it is up again in the epoch
-    /// `next`. Messages that the node has not confirmed are queued for its persistent sessions, or
-    /// sent to other members of shared subscriptions.
+    /// Reroutes the messages that a node has not confirmed: they are queued for its persistent sessions, or sent to
+    /// other members of shared subscriptions. `next` is `None` if the node is down or removed, and contains the node's
+    /// new epoch if it has come up again.
     fn reroute_unconfirmed(&self, link: &Arc<Link>, next: Option<Epoch>, state: &ClusterState) {
         let store = state.store(link.store);
         let has_persistent_routes = store.is_some_and(|store| !store.persistent_routes.is_empty());
@@ -205,7 +205,8 @@ impl Peers {
         if 2 * answering <= links.len() + 1 {
             return;
         }
-        // Nodes whose messages are already queued are skipped.
+        // `is_responsive` only checks that a link is up and still sends directly. The filter thus skips silent nodes
+        // for which messages are already being queued.
         for link in silent.into_iter().filter(|link| link.is_responsive()) {
             tracing::info!(node = %link.node, "node is unresponsive, queueing messages for it");
             let store = Some(link.store);

@@ -16,8 +16,8 @@ use crate::messages::link::Link;
 use crate::messages::routes::{Route, StoreRoute};
 use crate::messages::routing_table::RoutingTable;
 
-/// Decides which other nodes get a message from one thread of this node. Looks up the routes to
-/// other nodes once, and has no effect on links.
+/// Decides which other nodes get a message that is published on `thread`. Looks up the routes to other nodes once. Only
+/// returns the decision, and neither sends nor queues the message.
 pub(crate) fn plan(
     routing: &RoutingTable,
     cache: &mut MatchCache<Route>,
@@ -32,8 +32,8 @@ pub(crate) fn plan(
         match route {
             Route::Group(group) => plan.groups.extend(plan_group(routing, group, request)),
             Route::Store(route) if request.group.is_none() => {
-                // Several filters with subscribers in this store may match. Each one can change the
-                // decision.
+                // Several filters with subscribers in this store may match. Each one can raise the QoS, and thereby
+                // change whether the message is sent, queued or dropped.
                 let store = find_or_add(&mut plan.stores, route);
                 let qos = |subscribed| delivery_qos(subscribed, request.message.qos);
                 store.clean = store.clean.max(qos(route.interest.clean));
@@ -86,8 +86,8 @@ fn store_action(
             link.wait_for_switch();
             offline_destination(store, is_up)
         }
-        // The message is queued with QoS 2 even if no subscriber has QoS 2, so that the order is
-        // kept when subscriptions change.
+        // The message is queued with QoS 2 even if no subscriber has QoS 2. All QoS 2 messages of a publisher thus take
+        // the same route, and none overtakes another when a subscriber changes its QoS.
         Qos::ExactlyOnce => {
             let is_persistent = store.persistent > Some(Qos::AtMostOnce);
             // The message must not overtake earlier ones that were queued for a session that has unsubscribed since.
@@ -172,7 +172,8 @@ fn plan_group(
             destination: queue.map_or(GroupDestination::Unavailable, GroupDestination::Queue),
         });
     }
-    // With a queue, a QoS 2 message is delivered exactly once even if nodes fail.
+    // A QoS 2 message goes through this node's stored queue for the member's node, so that it is delivered exactly once
+    // even if nodes fail.
     let is_queued = request.is_recorded || qos == Qos::ExactlyOnce;
     let queue = is_queued.then(|| groups.choose_queue(group, turn, request.is_recorded));
     Some(GroupDelivery {

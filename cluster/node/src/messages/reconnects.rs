@@ -16,21 +16,22 @@ const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
 /// Minimum number of clients at which the map is searched for completed entries.
 const MIN_CLIENTS_BEFORE_CLEANUP: usize = 64;
 
-/// Missing confirmations for the messages of clients whose connections have ended.
+/// Tracks, for each disconnected client, the messages it published that other nodes have not confirmed yet. If the
+/// client reconnects, it waits for these confirmations, so that its messages stay in order.
 #[derive(Default)]
 pub(crate) struct Reconnects(Mutex<WaitingClients>);
 
 #[derive(Default)]
 struct WaitingClients {
-    /// Missing confirmations by client ID. Has at most twice as many entries as were incomplete after the last sweep.
-    /// Entries complete at the latest when the other node is marked as down.
+    /// For each client ID, the outstanding confirmations of other nodes for the client's messages. They complete at the
+    /// latest when those nodes are marked as down. Completed entries are removed whenever the map has doubled in size.
     acks: HashMap<Arc<str>, Arc<PendingAcks>>,
     len_after_sweep: usize,
 }
 
 impl Reconnects {
-    /// Returns a counter that completes when a client's new connection may publish, or `None` if it
-    /// needn't wait. Requires a tokio runtime with time enabled.
+    /// Returns a handle that a client's new connection must wait on before it publishes, or `None` if other nodes have
+    /// confirmed all of the client's earlier messages. Requires a tokio runtime with time enabled.
     pub fn wait_for_earlier_messages(&self, client_id: &str) -> Option<Arc<PendingAcks>> {
         let missing = self.missing_confirmations(client_id)?;
         let done = Arc::<PendingAcks>::default();
@@ -50,7 +51,8 @@ impl Reconnects {
         acks.filter(|acks| !acks.is_complete()).cloned()
     }
 
-    /// Records that a client's connection has ended. `request` adds the missing confirmations.
+    /// Records that a client's connection has ended. `request` must register, on the given `PendingAcks`, each
+    /// confirmation that other nodes still owe for the client's messages.
     pub fn connection_ended(&self, client_id: &Arc<str>, request: impl FnOnce(&Arc<PendingAcks>)) {
         let acks = self.missing_confirmations(client_id).unwrap_or_default();
         request(&acks);

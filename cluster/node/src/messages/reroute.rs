@@ -26,8 +26,8 @@ pub(crate) struct Rerouter {
     dispatch: Dispatch,
     forwarder: Forwarder,
     routing: Arc<RoutingTable>,
-    /// Session store of the node that has not confirmed the messages, if they must be queued for
-    /// its sessions.
+    /// Session store of the node that has not confirmed the messages. The messages are queued for this store. `None` if
+    /// no queueing is needed, because the node is down and has no persistent subscribers.
     store: Option<StoreId>,
     /// Sessions in this session store that need the messages.
     recipients: Recipients,
@@ -83,8 +83,8 @@ impl Rerouter {
                 (None, Some(store)) if envelope.recipients == Recipients::All => {
                     let destination = OfflineDestination {
                         store_id: store.get(),
-                        // QoS 2 messages for persistent sessions need no other destination: they
-                        // are queued from the start instead of being sent.
+                        // QoS 1 is enough here: QoS 2 messages for persistent sessions are never in these batches,
+                        // because they always go through this node's stored queue for the other node.
                         qos: Qos::AtLeastOnce,
                         recipients: self.recipients,
                     };
@@ -96,8 +96,9 @@ impl Rerouter {
         Ok(())
     }
 
-    /// Takes the retained messages of all rerouted batches, in encoded form. If the unresponsive node is up, they must
-    /// be sent to it now, because the other nodes may fail before it has copied the messages from them.
+    /// Takes the retained messages of all rerouted batches, in encoded form. If the metadata log still lists the node
+    /// that failed to confirm them as up, the caller must resend them to it now, because the other nodes may fail
+    /// before it has copied the messages from them.
     pub fn take_retained_values(&mut self) -> Vec<u8> {
         std::mem::take(&mut self.retained_values)
     }
@@ -168,7 +169,8 @@ impl RerouteCompletion {
         Arc::new(NotifyOnCompletion(self, waiters)).wake();
     }
 
-    /// Notifies `waiters` once all rerouted messages are durable, and `node_waiters` once `sent` is confirmed too.
+    /// Notifies the publishers in `waiters` once all rerouted messages are durable. Those in `node_waiters` have
+    /// published retained messages, and also wait for `sent`, the unresponsive node's confirmation of these messages.
     pub fn confirm_both(
         self,
         mut waiters: AckWaiters,

@@ -32,8 +32,8 @@ const PAGE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time without a new page of retained messages after which this node accepts clients although
 /// messages may be missing.
 const NO_SOURCE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time after which this node starts to copy retained messages although some nodes haven't applied the start of its
-/// epoch.
+/// Time after which this node starts to copy retained messages from other nodes, even if some of them haven't applied
+/// the log entry that marks this node as up.
 const PRELIMINARY_COPY_DELAY: Duration = Duration::from_secs(1);
 /// Time for which tombstones (records of deleted retained messages) are kept after all nodes have
 /// them, because an older message may still be in transit.
@@ -45,17 +45,17 @@ pub(crate) struct RetainedSync {
     /// Epoch of this node in which the synchronization started. It restarts in each epoch.
     epoch: Epoch,
     source: Option<CopySource>,
-    /// Time since which some node that is up hasn't applied the start of this epoch.
+    /// Time since which this node waits for some live node to apply the log entry that marks this node as up.
     unknown_since: Option<Instant>,
-    /// Whether the copy has begun before all nodes had applied the start of this node's epoch, and must therefore be
-    /// repeated.
+    /// Whether this node began to copy retained messages before all nodes knew that it is up. It must then copy them
+    /// again, because those nodes did not send it their new retained messages.
     is_preliminary: bool,
     /// The latest unanswered request of each node: the topic after which its page starts.
     requests: BTreeMap<NodeId, String>,
     /// Nodes whose retained messages are completely copied.
     copied_nodes: BTreeSet<NodeId>,
-    /// Nodes that have dropped a retained message for this node, so their messages must be copied
-    /// again.
+    /// Nodes that have reported that they could not send a retained message to this node. Their retained messages must
+    /// be copied again.
     missed: BTreeSet<NodeId>,
     /// Retained messages that other nodes may be missing.
     offers: VecDeque<Message>,
@@ -65,8 +65,8 @@ pub(crate) struct RetainedSync {
     last_progress: Option<Instant>,
     /// Whether clients can be accepted with the retained messages copied so far.
     pub may_serve: bool,
-    /// Time since which all nodes have all retained messages, and the highest stamp of a message at
-    /// that time.
+    /// Time since which all nodes have all retained messages, and the highest stamp (ordering timestamp) among this
+    /// node's retained messages at that time. Tombstones up to that stamp can be purged later.
     ready_since: Option<(Instant, u64)>,
 }
 
@@ -99,9 +99,9 @@ impl RetainedSync {
         }
     }
 
-    /// Continues the synchronization of retained messages. Returns a command to propose if this
-    /// node's state has changed. `applied` is the index of the last log entry that each other node
-    /// has applied. Must only be called while this process is up.
+    /// Continues the synchronization of retained messages. Returns a command to propose if this node's state has
+    /// changed. `applied` is the index of the last log entry that each other node has applied. Must not be called
+    /// before the metadata log has marked this process as up.
     pub fn poll(
         &mut self,
         state: &ClusterState,
@@ -185,8 +185,8 @@ impl RetainedSync {
                 (member.node.id, is_ready)
             })
             .collect();
-        // A copy only counts once the other nodes have applied the start of this node's epoch, because
-        // they then send it new retained messages.
+        // Other nodes only send new retained messages to this node once they have applied the log entry that marks it
+        // as up. Copying the existing messages before then could miss some.
         let know = |(node, _): &(NodeId, bool)| applied.get(node) >= Some(&self.epoch.0);
         if others.iter().all(know) {
             self.unknown_since = None;
@@ -194,13 +194,13 @@ impl RetainedSync {
         } else if now - *self.unknown_since.get_or_insert(now) < PRELIMINARY_COPY_DELAY {
             return false;
         } else {
-            // The copy starts without the nodes that lag behind, because marking a failed node as down can take longer
-            // than this node waits before it accepts clients.
+            // Start copying from the nodes that know this node is up. A node that doesn't may have failed, and marking
+            // it as down can take longer than this node waits before it accepts clients.
             self.is_preliminary = true;
             others.retain(know);
         }
-        // If no node is known to have all retained messages, a majority of nodes together has all
-        // acknowledged ones.
+        // Copying is complete after one node that has all retained messages, or after a majority of the nodes, because
+        // each acknowledged message is on at least one of those. `+ 1` counts this node.
         let is_majority = (self.copied_nodes.len() + 1) * 2 > members().count() + 1;
         let mut ready = others.iter().filter(|(_, is_ready)| *is_ready);
         let has_all = is_majority || ready.any(|(node, _)| self.copied_nodes.contains(node));
@@ -242,7 +242,8 @@ impl RetainedSync {
         false
     }
 
-    /// Restarts the copy if it is preliminary, as soon as no requested page is on its way.
+    /// Discards the progress of a copy that began before all nodes knew that this node is up, so that copying starts
+    /// over. Does nothing while a requested page is on its way.
     fn end_preliminary_copy(&mut self) {
         let is_idle = (self.source.as_ref()).is_none_or(|source| source.requested_at.is_none());
         if self.is_preliminary && is_idle {
@@ -266,7 +267,8 @@ impl RetainedSync {
         source.requested_at = sent.is_ok().then_some(now);
     }
 
-    /// Sends retained messages that other nodes may be missing. Returns whether all are sent.
+    /// Sends the retained messages in `offers`, which other nodes may be missing, to all nodes in `others`. Ignores the
+    /// flag of each node. Returns whether all messages are sent.
     fn send_offered_messages(&mut self, others: &[(NodeId, bool)]) -> bool {
         while !self.offers.is_empty() {
             let mut messages = Vec::new();
@@ -325,8 +327,9 @@ impl RetainedSync {
     ) -> Result<(), DecodeError> {
         match frame {
             BulkFrame::RequestRetained { after } => {
-                // The request is only answered once this process is up. Until then, the other node mistakes this
-                // process for the previous one, whose messages this process may lack.
+                // The request is only answered once the metadata log has marked this process as up. Until then, the
+                // requester relies on the log's record of this node from before its restart, although it may have lost
+                // retained messages since.
                 self.requests.insert(from, after);
             }
             BulkFrame::Retained { after, messages } => {
@@ -358,7 +361,8 @@ impl RetainedSync {
         } = self.router.merge_retained(after, messages);
         self.offers.extend(missing);
         if !self.copied_nodes.is_empty() {
-            // Nodes whose messages were copied earlier may be missing these new messages.
+            // This page contained messages that were new to this node. The nodes that this node has already copied from
+            // lacked them too, so send the messages to them.
             self.offers.extend(news);
         }
         match messages.last() {

@@ -50,7 +50,8 @@ impl RoutingTable {
         self.version.load(Ordering::Relaxed)
     }
 
-    /// Returns whether all nodes know pauses of publishers and the provenance of messages.
+    /// Returns whether the cluster version is at least 4, from which all nodes support requests to pause publishers and
+    /// messages that carry data about their publisher (provenance).
     #[inline]
     pub fn is_version_4(&self) -> bool {
         self.version() >= 4

@@ -8,7 +8,8 @@ use std::collections::HashSet;
 
 use dunlin_session::SessionId;
 
-/// Mean time between the batches of a lane in microseconds, above which too few batches would share a confirmation.
+/// Maximum mean time between message batches from another node, in microseconds, at which their confirmations are
+/// delayed in order to combine them. With longer gaps, a delay would rarely save a confirmation.
 const MAX_MEAN_GAP_US: u64 = 2_000;
 /// Longest time between two batches in microseconds that counts for the mean, so that the mean adapts quickly.
 const MAX_COUNTED_GAP_US: u64 = 8 * MAX_MEAN_GAP_US;
@@ -17,7 +18,8 @@ const PUBLISHER_TRACKING_PERIOD_US: u64 = 100_000;
 /// Maximum number of publishers that are remembered per period. Further publishers don't count as sparse.
 const MAX_PUBLISHERS: usize = 1_024;
 
-/// Rate of the batches in one lane of another node, and the lane's recent publishers.
+/// Measures the rate of one sequence of message batches from another node, and remembers its recent publishers.
+/// Confirmations are only delayed if batches are frequent and each publisher publishes rarely (is sparse).
 pub(super) struct SparsePublishers {
     last_batch_us: u64,
     mean_gap_us: u64,
@@ -39,7 +41,8 @@ impl Default for SparsePublishers {
 }
 
 impl SparsePublishers {
-    /// Counts a batch that needs a confirmation. Returns whether the next batches will probably follow soon.
+    /// Records the arrival of a message batch that this node must confirm to its sender. Returns whether batches have
+    /// recently arrived so often that it pays to delay the confirmation and combine it with the next ones.
     pub fn add_batch(&mut self, now_us: u64) -> bool {
         let gap_us = now_us.saturating_sub(self.last_batch_us);
         self.last_batch_us = now_us;

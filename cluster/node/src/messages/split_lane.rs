@@ -20,15 +20,16 @@ use crate::messages::lane::{AckWaiters, AwaitedConfirmation, Lane, LinkMode, MAX
 /// Bit in the number of a lane for large messages. The other bits are the number of the small lane.
 pub(super) const LARGE_LANE_BIT: u16 = 1 << 15;
 
-/// Size of unconfirmed large messages for which the node gets another 100 ms to confirm small messages, because these
-/// may have to wait for the same disk.
+/// For each this many bytes of unconfirmed large messages, the receiving node gets another 100 ms to confirm small
+/// messages, because the small ones may have to wait for the same disk.
 const BYTES_PER_EXTRA_TIMEOUT_TICK: usize = 1 << 20;
-/// Maximum extra time for small messages, in calls of [`Lane::missing_confirmation`].
+/// Maximum extension of the timeout for confirming small messages while large ones are in transit, in 100 ms ticks.
 const MAX_EXTRA_TIMEOUT_TICKS: usize = 50;
-/// Size of unconfirmed large messages for which a responding node gets another 100 ms to confirm them.
+/// Slowest accepted transfer rate for large messages, in bytes per 100 ms tick. The timeout for confirming them grows
+/// by one tick for each this many unconfirmed bytes.
 const MIN_LARGE_BYTES_PER_TICK: usize = 10_000;
 
-/// Properties of a message that select its lane.
+/// Properties of a message that decide whether it is sent with the small messages, or separately with the large ones.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LaneKey {
     pub publisher: SessionId,
@@ -44,7 +45,8 @@ pub(super) struct SplitLane {
 }
 
 impl SplitLane {
-    /// Returns whether a message must be sent in the large lane.
+    /// Returns whether a message must use the separate connection for large messages, because it is large itself or its
+    /// publisher has unconfirmed messages there.
     #[inline]
     pub fn is_for_large_lane(&self, key: &LaneKey) -> bool {
         key.payload_bytes > MAX_BATCH_BYTES
@@ -52,13 +54,14 @@ impl SplitLane {
                 && self.large_publishers.contains_key(&key.publisher)
     }
 
-    /// Returns whether the large lane is full. It then only accepts messages that a publisher waits for.
+    /// Returns whether too many bytes of large messages are unconfirmed. Further ones are then only accepted if a
+    /// publisher waits for them.
     pub fn is_large_lane_full(&self) -> bool {
         self.large.is_full_without_oldest_batch()
     }
 
-    /// Returns the large lane, prepared for a message of `publisher`, and the header for this lane. `header` belongs to
-    /// the small lane.
+    /// Returns the batch sequence (lane) for large messages, after making sure that it won't overtake earlier small
+    /// messages of `publisher`. Also returns a copy of `header` with the number of that lane.
     pub fn large_lane_for(
         &mut self,
         publisher: SessionId,
@@ -93,7 +96,8 @@ impl SplitLane {
         }
     }
 
-    /// Makes `acks` wait for the confirmation of the QoS 2 messages of `publisher` in both lanes. Flush afterwards.
+    /// Makes `acks` wait for the confirmation of the QoS 2 messages of `publisher`, both small and large. Call
+    /// [`SplitLane::flush`] afterwards, which sends the requests for confirmation.
     pub fn wait_for_qos_2(&mut self, publisher: SessionId, acks: &mut Option<Arc<PendingAcks>>) {
         self.small.wait_for_qos_2(publisher, acks);
         self.large.wait_for_qos_2(publisher, acks);
@@ -131,7 +135,8 @@ impl SplitLane {
         receiver_epoch: Epoch,
         send: impl Fn(u16, Bytes) -> Result<(), SendError>,
     ) {
-        // A large message can take long. Empty batches in the small lane show whether the node still responds.
+        // Transferring a large message can take long. Meanwhile, send empty batches on the connection for small
+        // messages, whose confirmations show that the node still responds.
         if self.large.unconfirmed_bytes() > 0 && self.small.unconfirmed_bytes() == 0 {
             self.small.number_next_batch();
             self.flush(receiver_epoch, &send);
@@ -177,8 +182,8 @@ impl SplitLane {
                 .is_unresponsive(large_bytes / MIN_LARGE_BYTES_PER_TICK)
     }
 
-    /// Removes all unconfirmed batches, see [`Lane::take`]. A publisher's messages in the small lane are older than
-    /// those in the large lane, so `keep` gets them in order.
+    /// Removes all unconfirmed batches and passes them to `keep`, those with small messages first. This preserves each
+    /// publisher's order, because after a large message, its later messages also travel with the large ones.
     pub fn take(
         &mut self,
         keep: &mut impl FnMut(&[u8]),

@@ -213,7 +213,8 @@ impl Consensus {
     /// Sends a round of heartbeats to confirm that this node is still the leader.
     /// [`ConsensusHandler::leadership_confirmed`] is called if a majority responds.
     pub fn confirm_leadership(&mut self, round: u64) {
-        // If there is only one voter, Raft assumes that it is this node, and sends no heartbeats.
+        // A learner can be the leader for a moment during a recovery. It must not confirm its leadership: if there is
+        // only one voter, Raft assumes that this node is that voter, and reports success without any heartbeat.
         if !self.is_learner() {
             self.raw.read_index(round.to_be_bytes().to_vec());
         }
@@ -344,7 +345,7 @@ impl Consensus {
         is_stable.then(|| nodes(conf.get_voters()))
     }
 
-    /// Returns whether a node has almost all of the log, and the entry at `index`, as far as this leader knows.
+    /// Returns whether a node has the entry at `index` and lacks fewer than 1,000 entries, as far as this leader knows.
     pub fn has_caught_up(&self, node: NodeId, index: u64) -> bool {
         const MAX_MISSING_ENTRIES: u64 = 1_000;
         let progress = self.raw.raft.prs().get(node.0.get());

@@ -22,7 +22,8 @@ pub enum MetadataError {
     /// This node has committed entries that the leader's log lacks.
     #[error(
         "the metadata log of this node has entries that the cluster's log lacks, because a majority of the nodes was \
-         restored from older copies of their data directories"
+         restored from older copies of their data directories: this node must discard its metadata log, and \
+         fetches the cluster's log when it restarts"
     )]
     Diverged {
         /// Term of the leader.

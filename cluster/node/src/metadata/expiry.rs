@@ -14,7 +14,7 @@ use dunlin_meta::{ClusterState, Epoch, Member, MemberStatus, NodeId};
 
 use crate::metadata::lease::MIN_CLOCK_MARGIN;
 
-/// Time after which the leader tries again to mark a node as down.
+/// Time after which the leader proposes again to mark a node as down, if its last proposal has not taken effect.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns the time without contact after which a lease has expired, even if the clocks of the node and of the leader
@@ -26,7 +26,7 @@ pub(crate) fn down_timeout(lease: Duration) -> Duration {
 /// Times at which this node has last heard from a leader, or has been the leader itself.
 #[derive(Default)]
 pub(crate) struct LeaderContact {
-    /// Raft term of the leader of `latest`.
+    /// Raft term of the leader that this node heard from most recently.
     term: u64,
     pub latest: Option<Instant>,
     /// Last contact to a leader of an earlier term.
@@ -81,7 +81,8 @@ pub(crate) struct LeaseExpiry {
     pub last_contact: HashMap<NodeId, Instant>,
     /// Last term in which this node was elected.
     term: u64,
-    /// Voters at the election. Empty if they were changing, so that two majorities were needed.
+    /// Voters at the time when this node was elected leader. Empty if a change of voters was in progress, because a
+    /// majority of a single list is then not enough to tell when the previous leader's leases end.
     voters: Vec<NodeId>,
     /// Time at which each of these voters has last heard from a leader of an earlier term.
     earlier_contacts: BTreeMap<NodeId, Instant>,
@@ -105,7 +106,7 @@ impl LeaseExpiry {
         self.term
     }
 
-    /// Records that a node has heard from no leader before `term` after the time `at`.
+    /// Records a voter's report that `at` was its last contact to any leader of a term before `term`.
     pub fn record_earlier_contact(&mut self, node: NodeId, term: u64, at: Instant) {
         if term == self.term && self.voters.contains(&node) {
             self.earlier_contacts.insert(node, at);
@@ -122,8 +123,8 @@ impl LeaseExpiry {
         })
     }
 
-    /// Returns the leases of other nodes that must be marked as down now. `listening_since` is the time since which this
-    /// node has been the leader without a stall.
+    /// Returns the expired leases whose nodes the leader must now mark as down. `listening_since` is the time since
+    /// which this node has been the leader and has processed messages without interruption.
     pub fn take_expired(
         &mut self,
         state: &ClusterState,
@@ -154,8 +155,8 @@ impl LeaseExpiry {
         due
     }
 
-    /// Returns when a lease was last returned as expired. Returns `None` if the node's epoch or the duration of its
-    /// lease has changed since.
+    /// Returns when [`LeaseExpiry::take_expired`] last reported this lease. Returns `None` if it has not, or if the
+    /// node's epoch or the duration of its lease has changed since.
     fn expired_at(&self, lease: ExpiredLease) -> Option<Instant> {
         let (known, at) = self.expired.get(&lease.node)?;
         (*known == lease).then_some(*at)

@@ -12,7 +12,7 @@ use crate::mirrored_file::MirroredFile;
 /// File in a node's directory that exists while another node serves its session store.
 pub(crate) const FAILOVER_FILE: MirroredFile = MirroredFile("displaced");
 
-/// Record that other nodes serve this node's session store.
+/// Marker that another node has taken over this node's session store in a failover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FailoverRecord {
     pub store: StoreId,

@@ -44,8 +44,8 @@ pub(crate) enum MetadataEvent {
     TransferLeadership,
     /// This node has replaced the certificate authority.
     AuthorityReplaced,
-    /// Writes damaged files again from memory. The reply names the rewritten files of the roster, which lists the
-    /// members.
+    /// Rewrites the metadata log from memory if `is_log_damaged` is set, and the files with the list of cluster members
+    /// if they are damaged. The reply names the rewritten files of that list.
     Repair {
         is_log_damaged: bool,
         reply: Sender<std::io::Result<Vec<String>>>,

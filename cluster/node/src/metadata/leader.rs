@@ -54,9 +54,11 @@ impl LeaderTasks {
         }
     }
 
-    /// Appends a proposal to the log. If there are other voters, the removal of a voter is deferred until the node has
-    /// become a learner, because its vote may be needed for that change of voters. Each removal then waits until the
-    /// removed members have stopped serving.
+    /// Appends a proposal to the log. The removal of a node is deferred until two steps are complete:
+    ///
+    /// 1. If the node is a voter and there are other voters, it becomes a learner. This comes first, because Raft may
+    ///    need the node's vote to commit that change.
+    /// 2. The leases of the node and of its failover instances end, so that they serve no clients.
     pub fn propose(
         &mut self,
         mut proposal: Vec<u8>,
@@ -147,7 +149,8 @@ impl LeaderTasks {
         !consensus.is_voter(node) && self.revocations.revoke(&members, state, now)
     }
 
-    /// Appends the deferred removals that have nothing to wait for any more.
+    /// Retries the deferred proposals to remove cluster members. Appends each to the metadata log if the member no
+    /// longer has a vote or a lease, and otherwise defers it again.
     pub fn propose_deferred(
         &mut self,
         consensus: &mut Consensus,

@@ -48,9 +48,10 @@ const MAX_OWN_REQUESTS: usize = 128;
 pub(crate) struct LeaseEnd {
     /// Time at which the node disconnects its clients.
     pub until: Monotonic,
-    /// Time of the system clock from which the node pauses, in milliseconds since 1970.
+    /// System clock time at which the lease runs out, in milliseconds since 1970. If it passes before `until`, the
+    /// machine may have been suspended, so the node pauses its clients until the lease is renewed.
     pub pause_at_ms: u64,
-    /// Time at or after which a majority has confirmed the leader that granted the lease.
+    /// Time at which this node requested the lease. A majority has confirmed the granting leader since then.
     pub confirmed_at: Monotonic,
 }
 
@@ -72,13 +73,13 @@ pub(crate) struct Lease {
     configured: Duration,
     /// Duration of this node's leases at the moment.
     duration: Duration,
-    /// Last epoch in which this process has proposed to announce the configured duration.
+    /// Last epoch in which this process has proposed to write its `cluster.lease` setting to the metadata log.
     announced_in: Option<Epoch>,
     /// Time when this node last requested a lease.
     requested_at: Option<Monotonic>,
     /// Whether the next request must not wait for the usual interval.
     is_urgent: bool,
-    /// Times of this node's requests that were not granted yet, the oldest first.
+    /// Times at which this node sent lease requests that the leader has not granted yet, the oldest first.
     own_requests: VecDeque<ClockSample>,
     /// Time of the latest request that the leader has granted, at which this node's lease starts.
     start: Option<ClockSample>,
@@ -116,9 +117,9 @@ impl Lease {
         };
     }
 
-    /// Returns the command that announces the configured duration, if the metadata log has a different duration.
-    /// Returns the command at most once in each epoch. Before the command is proposed, clients must be limited to the
-    /// lease that [`Lease::end`] returns.
+    /// Returns the command that writes this node's `cluster.lease` to the metadata log, if the log has a different
+    /// duration. Returns it at most once in each epoch. Before proposing it, the caller must make the node stop serving
+    /// at [`Lease::end`], because the leader may then mark the node as down after the new, shorter duration.
     pub fn announcement(
         &mut self,
         state: &ClusterState,
@@ -141,11 +142,12 @@ impl Lease {
         self.is_urgent = true;
     }
 
-    /// Returns the current time for a new lease request, or `None` if no request is due yet.
+    /// Records a new lease request if one is due, and returns its timestamp (monotonic milliseconds), which the caller
+    /// sends to the leader to identify the request. Returns `None` if no request is due yet.
     pub fn due(&mut self, now: ClockSample) -> Option<u64> {
         let end = self.own_end(now);
         let is_paused = now.system_ms >= end.pause_at_ms && now.monotonic < end.until;
-        // The monotonic time identifies a request, so it must differ from that of the last one.
+        // Even urgent requests are at least 1 ms apart, because each is identified by its timestamp in milliseconds.
         let interval = if is_paused || self.is_urgent {
             Duration::from_millis(1)
         } else {
@@ -165,7 +167,8 @@ impl Lease {
         Some(now.monotonic.0)
     }
 
-    /// Extends this node's lease after the leader has granted the request sent at this time.
+    /// Extends this node's lease after the leader has granted the request that this node sent at the monotonic time
+    /// `at`.
     pub fn renew(&mut self, at: u64) {
         let at = Monotonic(at);
         while let Some(request) = self.own_requests.front().copied()

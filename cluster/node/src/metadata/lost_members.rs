@@ -41,7 +41,8 @@ impl LostMemberRemovals {
         Some(request.proposal.encode())
     }
 
-    /// Ends the request for an entry that is about to be applied. Returns the channel for its result.
+    /// If `proposal` is a pending removal that this node has proposed, stops repeating it and returns the channel for
+    /// its result. Call it just before the proposal's log entry is applied.
     pub fn take_reply(&mut self, proposal: &Proposal) -> Option<Reply> {
         let mut requests = self.requests.iter();
         let place = requests.position(|request| request.proposal == *proposal)?;

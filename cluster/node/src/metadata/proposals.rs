@@ -126,7 +126,8 @@ impl Proposals {
         self.is_up && self.in_flight.is_none()
     }
 
-    /// Records that the waiting commands contain all changes of subscriptions up to this barrier.
+    /// Records the sequence number (`barrier`) of the last subscription change among the commands that are waiting to
+    /// be proposed. The number is reported back once these commands are in the metadata log.
     pub fn announce(&mut self, barrier: Barrier) {
         self.announced = Some(barrier);
     }
@@ -255,8 +256,8 @@ impl Proposals {
             "epochs only grow: {epoch:?} follows {:?}",
             self.epoch
         );
-        // Waiting reports about this node's readiness are dropped, because it must be reported
-        // again in the new epoch.
+        // Drop unsent `Ready` and `Retained` commands. They describe this node's state before it was marked as down,
+        // and it must catch up and report that state again in the new epoch.
         let is_over =
             |command: &Command| matches!(command, Command::Ready | Command::Retained { .. });
         let (waiting, replies) = (take(&mut self.waiting), take(&mut self.replies));
@@ -275,9 +276,8 @@ impl Proposals {
         self.in_flight = None;
     }
 
-    /// Handles that a batch of this node's commands was applied, and sends the results to the
-    /// callers. `refused` lists the refused commands. Returns the number of the last subscription
-    /// change (barrier) in the batch.
+    /// Sends the results of this node's batch of commands to their callers, after the batch was applied. `refused`
+    /// lists the refused commands. Returns the sequence number of the batch's last subscription change, if any.
     pub fn applied(&mut self, sequence: u64, refused: &[(usize, Refusal)]) -> Option<Barrier> {
         let in_flight = self.in_flight.take_if(|_| sequence == self.sequence)?;
         for (place, reply) in in_flight.replies.into_iter().enumerate() {
@@ -295,9 +295,9 @@ impl Proposals {
         in_flight.barrier
     }
 
-    /// Handles a batch of this node that is contained in a snapshot, so the results of its commands
-    /// are unknown. Callers need to check the cluster state. Returns the number of the last
-    /// subscription change (barrier) in the batch.
+    /// Completes this node's pending batch of commands if a received snapshot already includes it. The results of the
+    /// commands are then unknown, so their callers must check the cluster state. Returns the sequence number of the
+    /// batch's last subscription change, if any.
     pub fn skipped(&mut self, sequence: u64) -> Option<Barrier> {
         let commands = self.in_flight.as_ref()?.replies.len();
         let unknown: Vec<_> = (0..commands)

@@ -13,10 +13,11 @@ use crate::metadata::proposals::Proposals;
 /// Minimum time without a link to another live node before a node closes its clients, in addition to twice the longest
 /// lease. Must be long enough for a leader to mark unresponsive nodes as down, even after a change of leader.
 const BASE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Additional time before a node closes its clients, for each other node that it is connected to.
+/// Time added to [`BASE_TIMEOUT`] for each working link of a node. When two live nodes can't reach each other, one must
+/// disconnect its clients, and this makes the node with fewer working links time out first.
 const EXTRA_TIMEOUT_PER_LINK: Duration = Duration::from_secs(5);
-/// Additional time before the node with the lower ID closes its clients, so that only one of two
-/// disconnected nodes does so if both have the same number of links.
+/// Time added to the timeout of the node with the lower ID, when two live nodes can't reach each other. It breaks the
+/// tie if their timeouts are otherwise equal, so that only one of them disconnects its clients.
 const EXTRA_TIMEOUT_FOR_LOWER_ID: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
@@ -61,7 +62,7 @@ impl Reachability {
         {
             tracing::warn!(
                 %node,
-                "no link to a node that the cluster considers up, disconnecting all clients until the link works: check the network between the two nodes"
+                "no link to a node that the cluster considers up, disconnecting all clients until the link works, because their messages cannot reach subscribers on that node: check the network between this node and the one in the `node` field"
             );
             let (node, epoch) = (me, proposals.epoch);
             proposals.push(Command::Down { node, epoch }, None);

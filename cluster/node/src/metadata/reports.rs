@@ -8,7 +8,8 @@ use dunlin_meta::{ClusterState, NodeId};
 pub(crate) struct AppliedReports {
     /// Index of the last log entry that each other node has applied.
     pub applied: HashMap<NodeId, u64>,
-    /// Nodes that know other subscriptions than this node after the same log entry.
+    /// Nodes whose table of the cluster's subscriptions differs from this node's, although both have applied the same
+    /// log entries.
     pub diverged: BTreeSet<NodeId>,
 }
 

@@ -19,7 +19,7 @@ pub(crate) struct Revocations {
 struct Revocation {
     /// Distinguishes the member's response from responses to earlier revocations.
     number: u64,
-    /// Time of the revocation. No lease of the member has begun since then.
+    /// Time at which the leader revoked the member's lease. No lease of the member has begun since then.
     since: Instant,
     is_released: bool,
 }
@@ -79,7 +79,8 @@ impl Revocations {
 pub(crate) fn members_to_revoke(command: &Command, state: &ClusterState) -> Vec<NodeId> {
     let (parent, includes_parent) = match command {
         Command::Remove { node } => (*node, true),
-        // The command is refused unless the node is down, but its failover instances have leases of their own.
+        // The replaced node itself needs no revocation (`false`), because it must already be down. Its failover
+        // instances may still be up, so their leases are revoked.
         Command::Replace { replaced, .. } => (*replaced, false),
         _ => return Vec::new(),
     };

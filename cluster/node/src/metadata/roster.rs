@@ -29,14 +29,14 @@ wire_struct! {
 pub(crate) struct RosterFile {
     disk: Arc<dyn Disk>,
     roster: Option<Roster>,
-    /// Index of the last log entry after which the members were compared.
+    /// Index of the last applied log entry at the time when `roster` was last compared with the cluster state.
     compared_at: u64,
 }
 
 impl RosterFile {
     pub fn open(disk: Arc<dyn Disk>) -> Self {
         let bytes = ROSTER_FILE.read_from(&*disk).unwrap_or_else(|error| {
-            tracing::warn!(%error, "cannot read the list of members, writing it again from the metadata log");
+            tracing::warn!(%error, "cannot read the file that lists the cluster's nodes, recreating it from the metadata log once this node has caught up; no action is needed");
             None
         });
         RosterFile {
@@ -82,7 +82,7 @@ impl RosterFile {
         if let Some(bytes) = self.encode()
             && let Err(error) = ROSTER_FILE.write_to(&*self.disk, &bytes)
         {
-            tracing::warn!(%error, "cannot save the list of members, retrying at the next scrub");
+            tracing::warn!(%error, "cannot save the file that lists the cluster's nodes, which this node needs to find them if its metadata log is lost; retrying at the next periodic check of the data directory (scrub)");
         }
     }
 

@@ -35,11 +35,13 @@ impl SavedLog {
     ) -> io::Result<Self> {
         let mark = OutdatedMark(&*disk);
         let end = LogEnd::examine(&*disk)?;
-        // A missing end mark only indicates a loss if there is a roster, because release 0.3.0 writes neither of them.
+        // The end mark is a file that records where the log ends. Its absence only indicates a loss if the file with
+        // the cluster's members (the roster) exists, because release 0.3.0 writes neither file.
         let lacks_end_mark = roster.get().is_some() && end.marked.is_none();
         let is_copied = end.is_copied && end.position > 0;
         let is_lost = end.state == EndState::Lost;
-        // Opening the log removes the signs of the loss, so the log is marked as outdated first.
+        // Opening the log repairs its end, after which nothing shows that entries are missing. So record that first, in
+        // case this process crashes before it has recovered them.
         if is_lost || is_copied || lacks_end_mark {
             mark.set()?;
         }
@@ -49,8 +51,8 @@ impl SavedLog {
             quarantine_damaged_log(&*disk)?;
             open().map_err(io::Error::other)
         };
-        // The only member of a cluster starts a new log from its session store, because continuing with an older state
-        // of the log would undo changes of users.
+        // If the only member of a cluster has lost the end of its log, it starts a new log and registers its stored
+        // sessions again. Continuing with the older state could bring back deleted users or old passwords.
         let opened = if is_lost && roster.is_alone() {
             replace()?
         } else {
@@ -67,7 +69,7 @@ impl SavedLog {
         }
         let recovery_reason = if mark.exists()? {
             tracing::warn!(
-                "the metadata log is damaged, incomplete or a copy of the original files, recovering it; this node keeps its sessions"
+                "the metadata log is damaged, incomplete or a copy of the original files, recovering it from the other nodes (if any), because it may lack recent entries; this node keeps its sessions"
             );
             Some(RecoveryReason::Loss)
         } else {

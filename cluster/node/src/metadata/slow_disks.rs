@@ -32,9 +32,10 @@ impl SlowDisks {
         }
     }
 
-    /// Decides which members are excluded. Returns the members whose lack of contact so far must not count as a
-    /// failure: members that are no longer excluded, and members with a slow disk unless a majority of the voters is
-    /// healthy.
+    /// Decides which members the cluster continues without, because their disks are too slow.
+    ///
+    /// Returns the members whose failure timeout the leader must restart: those that the cluster takes back, and, while
+    /// no majority of the voters is healthy, those with a slow disk.
     pub fn update(&mut self, state: &ClusterState, voters: &[NodeId], now: Instant) -> Vec<NodeId> {
         self.reports
             .retain(|_, (_, at)| now - *at < REPORT_LIFETIME);

@@ -52,9 +52,8 @@ impl StateMachine {
         }
     }
 
-    /// Returns whether this node has a complete replica of its own session store after a failover:
-    /// the store's owner has named this node as a follower, and has not removed it since. Also `true`
-    /// if no other node has served the store.
+    /// Returns whether this node has an up-to-date copy of its own sessions after a failover. That is the case while
+    /// the node that took over the session store lists this node as a follower. Also `true` if there was no failover.
     pub fn has_full_replica(&self) -> bool {
         self.has_full_replica
     }
@@ -75,8 +74,8 @@ impl StateMachine {
             Proposal::Up { node, .. } => self.state.member(node.id).map(|it| it.epoch).ok(),
             _ => None,
         };
-        // Only a refusal to mark this process as up shows that another node serves the store. The
-        // proposal of an earlier process may have been refused before this node got its store back.
+        // A refused `Up` proposal only proves a failover if this process made it. If a process before a restart made
+        // it, this node may have got its session store back since.
         let is_own_up =
             matches!(&proposal, Proposal::Up { process, .. } if *process == self.process);
         let changes = match self.state.apply(index, proposal) {
@@ -154,8 +153,8 @@ fn owns_its_store(state: &ClusterState, node: NodeId) -> bool {
     own_store_owner(state, node) == Some(node)
 }
 
-/// Returns the current owner of a node's own session store. For a failover instance, this is the store that it was
-/// started for.
+/// Returns the node that currently serves the session store of `node`, which is another node after a failover. The
+/// store of a failover instance is the one that it was started to serve.
 fn own_store_owner(state: &ClusterState, node: NodeId) -> Option<NodeId> {
     let store = state.store(state.member(node).ok()?.store)?;
     Some(store.owner)

@@ -51,16 +51,17 @@ pub struct ClusterView {
     pub is_up: bool,
     /// Whether this node has closed its clients because it has no link to a node that is up.
     pub is_partitioned: bool,
-    /// Set if another node serves this node's session store, so that this node cannot come up.
+    /// Set if another node has taken over this node's session store. This node cannot come up while that is the case.
     pub failover: Option<FailoverRecord>,
-    /// Whether this node has a complete replica of its session store while another node serves the
-    /// store, or had one when it got the store back. Also `true` if no other node has served the
-    /// store.
+    /// Whether this node has an up-to-date copy of its own sessions after a failover. Once the session store has
+    /// returned to this node, says whether the copy was up to date at that moment. Also `true` if there was no
+    /// failover.
     pub has_full_replica: bool,
 }
 
 impl ClusterView {
-    /// Returns whether a node should keep no replicas, because its disk is stalled and those of most nodes are not.
+    /// Returns whether a node is too slow to keep replicas: its disk is stalled, and fewer than half of all nodes have
+    /// a stalled disk.
     pub fn is_too_slow(&self, node: NodeId) -> bool {
         let stalled = self
             .state
@@ -90,7 +91,8 @@ impl ClusterView {
         followers + 1 < min_copies
     }
 
-    /// Returns how much of this node's full disk the replica of a store may take.
+    /// Returns the part of `limits.disk_reserve` that the replica of a store may use when this node has no other free
+    /// space. Replicas only use the reserve if too few nodes have room for `min_copies` of the store.
     pub(crate) fn reserve_share(&self, store: StoreId, min_copies: usize) -> ReserveShare {
         let store = self.state.store(store);
         match store.filter(|store| self.lacks_room_for_copies(store.owner, min_copies)) {

@@ -27,8 +27,8 @@ pub(crate) fn choose_voters(
     // and would fail together with it.
     let may_vote = |node: &&NodeId| state.failover_parent(**node).is_none() && !is_leaving(**node);
     let wanted_voters = state.wanted_voters(members.iter().filter(may_vote).count());
-    // A new voter must have the log up to the newest epoch. A node refuses links from members that it doesn't know, so
-    // it could not vote for them.
+    // A new voter must have the log up to the latest entry that marked a node as up (the highest epoch), so that it
+    // knows all members. It would refuse links from unknown members, and so could not vote for them.
     let newest_epoch = state.members().map(|member| member.epoch.0).max();
     let has_caught_up = |node| consensus.has_caught_up(node, newest_epoch.unwrap_or_default());
     let candidate = |node: &NodeId| {

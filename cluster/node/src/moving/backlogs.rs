@@ -40,7 +40,8 @@ pub(super) async fn send_part(
     stream.send(frame).await
 }
 
-/// Fills the copy of the session at a position among the source's sessions, as long as this node `has_room`.
+/// Fetches a moving session's backlog from the source node, part by part, and writes it to `copy`, the session's copy
+/// on this node. `position` is the session's index in the move. Fails as soon as `has_room` returns `false`.
 pub(super) async fn fetch(
     router: &Arc<Router>,
     (position, copy): (u64, &Arc<Session>),

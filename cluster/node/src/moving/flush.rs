@@ -28,7 +28,8 @@ impl Flusher {
         Ok(Flusher(streams))
     }
 
-    /// Flushes all nodes. Each one first applies the log entries that this node has applied.
+    /// Waits until all messages published so far on any node have reached their session stores. Each node first applies
+    /// the log entries that this node has applied.
     pub async fn flush(&mut self, node: &Node, router: &Router) -> Result<(), MoveError> {
         let index = node.moves().applied().reached();
         for stream in &mut self.0 {
@@ -54,7 +55,8 @@ pub(super) async fn flush_node(node: &Node, router: &Router, index: u64) -> Resu
             .iter()
             .for_each(|link| link.wait_for_all_threads(&confirmations));
         confirmations.wait().await;
-        // The queues come last, because unconfirmed messages are moved there if a node doesn't respond.
+        // Only now wait for this node's queues for other nodes to be delivered. During the wait above, unconfirmed
+        // messages may have been moved into these queues.
         let queued = &node.claims().queued;
         let ends = links.iter().map(|link| link.store.get());
         let ends: Vec<_> = ends
@@ -74,7 +76,8 @@ pub(super) async fn flush_node(node: &Node, router: &Router, index: u64) -> Resu
         }
     };
     timeout(STEP_TIMEOUT, flush).await?;
-    // A node with a full disk refuses queued messages, which then arrive after later ones.
+    // The flush fails if this node's disk is full. The node then refuses messages from other nodes' queues, and they
+    // would be resent later, out of order.
     let is_available =
         node.not_ready_reason().is_none() && !node.is_draining() && !router.is_storage_low();
     is_available.then_some(()).ok_or(MoveError::Unavailable)

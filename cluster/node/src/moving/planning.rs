@@ -25,10 +25,12 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// Time for which bridges stay in the store of a removed node, so that the sessions of clients move first.
 pub const BRIDGE_DELAY: Duration = Duration::from_secs(3);
 
-/// Moves persistent sessions to this node: the sessions of clients that this node has relayed for the time that `stay`
-/// returns, and this node's share of the sessions of removed nodes. If `stay` returns `None`, sessions only follow
-/// their clients after [`expedite_moves`] or the removal of a node. `prepare` must apply this node's access rules to a new
-/// session. Never returns. Must run on the thread of [`serve_peers`](crate::serve_peers).
+/// Moves persistent sessions to this node. Never returns. Must run on the thread of
+/// [`serve_peers`](crate::serve_peers).
+///
+/// A client's session moves here once this node has relayed the client for the duration that `stay` returns. If that is
+/// `None`, sessions only follow their clients after [`expedite_moves`] or the removal of a node. This node also takes
+/// its share of the sessions of removed nodes. `prepare` must apply this node's access rules to a new session.
 pub async fn move_sessions_here(
     node: Arc<Node>,
     dispatch: Rc<RefCell<Dispatch>>,
@@ -72,8 +74,8 @@ pub async fn move_sessions_here(
     }
 }
 
-/// Makes all nodes move sessions to their clients at once for a minute, because clients are about to change their nodes.
-/// Returns `false` if sessions cannot move at the moment.
+/// For the next minute, makes every node take over the session of a relayed client without the usual delay. Call it
+/// when clients are about to change their nodes. Returns `false` if sessions cannot move at the moment.
 pub async fn expedite_moves(node: &Node) -> bool {
     let owners = node.moves().stores().owners;
     for owner in owners.iter().filter(|it| **it != node.id()) {
@@ -136,8 +138,8 @@ async fn plan(target: &Target, stay: Option<Duration>) -> BTreeMap<NodeId, Wante
             batches.entry(owner).or_default().spare = spare;
         }
     }
-    // Bridges are requested from all stores at once, because the dead letters in one store can only move after their
-    // queue has left another store.
+    // Ask the stores of all removed nodes for the sessions of bridges and declared queues, not only the first store. A
+    // dead letter queue in one store may be unable to move until the queue that feeds it has left another store.
     let due = stores
         .abandoned
         .iter()
@@ -165,9 +167,9 @@ fn count_sessions(state: &ClusterState) -> HashMap<StoreId, u64> {
     counts
 }
 
-/// Returns the number of sessions that the store `own` should take from the store `from`, so that all permanent stores
-/// end up with about the same number of sessions. If the move `is_overdue`, other stores may be unable to take their
-/// share.
+/// Returns how many sessions the store `own` should take from `from`, the store of a removed node, so that the stores
+/// of the remaining nodes end up with about the same number. If the move `is_overdue`, the result has a minimum,
+/// because other nodes may be unable to take their share.
 fn share(
     counts: &HashMap<StoreId, u64>,
     stores: &Stores,
@@ -192,8 +194,8 @@ fn share(
         .sum::<u64>();
     let even = all.div_ceil(stores.permanent.len() as u64);
     let share = even.saturating_sub(count(&own));
-    // An overdue move takes at least a tenth of a batch. That hardly disturbs the balance if the other stores are
-    // taking their share too.
+    // If the sessions have waited too long, take at least a tenth of a batch, even if this node has its share. So few
+    // sessions hardly disturb the even distribution over the nodes.
     share
         .max(if is_overdue {
             MAX_SESSIONS as u64 / 10

@@ -28,7 +28,8 @@ async fn serve(
 ) -> Result<(), MoveError> {
     let router = dispatch.borrow().router().clone();
     loop {
-        // A stream for flushes is idle while long queues are transferred.
+        // The timeout is long, because a stream that only carries `Flush` requests is idle while the target receives
+        // long queues from another node.
         match stream.receive(60 * TARGET_TIMEOUT).await? {
             MoveFrame::Flush { index } => flush_node(node, &router, index).await?,
             MoveFrame::Hurry {} => node.moves().hurry(),

@@ -10,9 +10,11 @@ use super::stream::STEP_TIMEOUT;
 use crate::metadata::handle::ProposeError;
 use crate::node::Node;
 
-/// Assigns sessions to this node's store, unless the other side of the move has assigned them first. Returns the result
-/// of the proposal, and the clients whose sessions are in the store afterwards. Never returns if this node stops before
-/// it knows these clients. The next process of this node then determines the outcome.
+/// Proposes in the metadata log that the sessions of `clients` belong to this node's store. The source and the target
+/// of a move both make this proposal, and the first one in the log wins.
+///
+/// Returns the result of the proposal, and the clients whose sessions are in the store afterwards. Never returns if
+/// this node stops before it knows these clients. The next process of this node then determines the outcome.
 pub(super) async fn assign(
     node: &Node,
     store: StoreId,
@@ -29,8 +31,8 @@ pub(super) async fn assign(
         let Some(view) = node.view().await else {
             return std::future::pending().await;
         };
-        // A proposal is dropped if its node is marked as down, but the proposal of the other side can still succeed. So
-        // a dropped proposal is repeated.
+        // This node's proposal is dropped if it is marked as down. The outcome of the move is then still open, because
+        // the other node of the move may yet take the sessions. So repeat the proposal until the log has decided.
         if result != Err(ProposeError::Stopping) {
             let is_here = |client: &ClientHash| {
                 view.state
@@ -42,15 +44,16 @@ pub(super) async fn assign(
     }
 }
 
-/// Removes deleted copies from the metadata log once their deletion is durable. No other move of these sessions may begin
-/// on this node before the call returns.
+/// Tells the metadata log that `store` no longer has leftover copies of these clients' sessions from a move, once the
+/// deletion of the copies is on disk. No other move of these sessions may begin on this node before the call returns.
 pub(super) async fn forget_copies(
     node: &Node,
     router: &Router,
     store: StoreId,
     clients: Vec<ClientHash>,
 ) {
-    // After a timeout, the copies stay listed until this node restarts, which is harmless.
+    // After a timeout, the metadata log keeps listing the deleted session copies until this node restarts, which is
+    // harmless.
     if !clients.is_empty()
         && timeout(STEP_TIMEOUT, router.commit_now(router.last_recorded()))
             .await

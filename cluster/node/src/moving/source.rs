@@ -47,9 +47,11 @@ struct Source<'a> {
     began_at: u64,
     held: Vec<Held>,
     size: BatchSize,
-    /// Backlogs that move by pages, by the position of their session in `held`.
+    /// Readers for the backlogs that are sent from disk in parts, without loading them. The key is the session's index
+    /// in `held`.
     backlogs: BTreeMap<u64, BacklogExport>,
-    /// Whether the target may assign the sessions to itself.
+    /// Whether the target has requested the sessions' queues. From then on, it can take ownership of the sessions in
+    /// the metadata log at any time.
     has_exported: bool,
 }
 
@@ -60,7 +62,8 @@ struct Held {
     guard: MoveGuard,
 }
 
-/// Serves a move from [`MoveFrame::Hold`] to its end. The target accepts `free_bytes` of sessions' backlogs by pages.
+/// Serves a move from [`MoveFrame::Hold`] to its end. `free_bytes` is the disk space that the target has for backlogs
+/// that are streamed from disk to disk in parts.
 pub(super) async fn give_sessions(
     node: &Node,
     dispatch: &RefCell<Dispatch>,
@@ -90,7 +93,8 @@ pub(super) async fn give_sessions(
                 time > FORCED_MOVE_DELAY,
             )
             .await;
-        // No client must wait for the long transfer of a declared queue or stream.
+        // A declared queue or stream only moves if no other session is in this batch, so that no client has to wait for
+        // its long transfer.
         if source.held.is_empty() {
             source
                 .hold_internal_sessions(&request.bridges, is_feed_client_id)
@@ -106,7 +110,8 @@ pub(super) async fn give_sessions(
 }
 
 impl Source<'_> {
-    /// Begins the move of a session, if the metadata log has had it in this store since the start of the batch.
+    /// Locks a client's session for a move. Returns `None` if the session is in use, is not in this node's store, or
+    /// was created or moved here after the log index at which the target began this move.
     fn begin(&self, client_id: &Arc<str>) -> Option<(ClientHash, MoveGuard)> {
         let directory = self.node.directory();
         let client = directory.client_hash(client_id)?;
@@ -180,8 +185,8 @@ impl Source<'_> {
                 continue;
             };
             let session = connection.session.clone();
-            // Parking the connection withdraws its presence record. Until the backup nodes confirm the withdrawal, this
-            // node keeps the client ID, and the session cannot move.
+            // Suspending the connection for the move deletes the backups of its disconnect event on other nodes. Until
+            // they confirm this, this node must remain the owner of the client ID, so the session cannot move.
             if let Some(removed) = self.node.wills().wait_until_removed(&session.client_id)
                 && timeout_at(deadline, removed.wait()).await.is_err()
             {
@@ -205,12 +210,12 @@ impl Source<'_> {
         }
     }
 
-    /// Holds up to `count` sessions of offline clients. If the move `is_overdue`, also disconnects clients with short
-    /// queues and holds their sessions.
+    /// Freezes up to `count` sessions of offline clients for the move, in addition to those that the target has named.
+    /// If the move `is_overdue`, also disconnects clients with short queues and freezes their sessions.
     async fn hold_spare(&mut self, count: usize, is_overdue: bool) {
         let moves = self.node.moves();
         // A move can fail repeatedly, so each client is disconnected only once. A client with a long queue stays
-        // connected, because such a move fails more often, and the client shortens the queue.
+        // connected: it keeps consuming the queue, and the move of a shorter queue is more likely to succeed.
         let may_disconnect = |session: &Session| {
             is_overdue && has_short_queue(session) && !moves.was_disconnected(&session.client_id)
         };
@@ -268,8 +273,8 @@ impl Source<'_> {
         }
     }
 
-    /// Holds the sessions of bridges, queues or streams that have stopped, and asks the running ones to stop. The
-    /// target requests their sessions again later.
+    /// Freezes the sessions of stopped bridges, queues or streams for the move. Those that still run are only asked to
+    /// stop, and move when the target node requests them again.
     async fn hold_internal_sessions(
         &mut self,
         client_ids: &[String],
@@ -296,13 +301,15 @@ impl Source<'_> {
         }
     }
 
-    /// Serves the requests of the target up to [`MoveFrame::Finish`].
+    /// Sends the state of the frozen sessions to the node that they move to, and then answers that node's requests
+    /// until it sends [`MoveFrame::Finish`].
     async fn send(&mut self, stream: &mut MoveStream) -> Result<(), MoveError> {
         for held in &self.held {
             let departing = &held.departing;
             let is_feed = is_feed_client_id(&departing.session().client_id);
             if departing.transfer() == BacklogTransfer::ByPages && !is_feed {
-                // No message that the copy gets may be loaded here, because duplicates are only searched in backlogs.
+                // Stop loading the backlog into memory before the target creates its copy of the session. New messages
+                // then reach both sessions, and such duplicates are only detected while they are in the backlog.
                 timeout(STEP_TIMEOUT, departing.prepare_export()).await?;
                 stream.send(MoveFrame::HasBacklog {}).await?;
             }
@@ -335,8 +342,8 @@ impl Source<'_> {
         let mut queues = Vec::new();
         for (Held { departing, .. }, position) in self.held.iter_mut().zip(0..) {
             let is_feed = is_feed_client_id(&departing.session().client_id);
-            // A revoked session is not exported, because the target may have checked its sessions for revocations before
-            // it had the copy.
+            // A session whose access was revoked does not move. The target may have applied the revocation before its
+            // copy of the session existed, so the client would regain access there.
             if !is_feed && departing.session().revocation().is_some() {
                 continue;
             }
@@ -353,7 +360,8 @@ impl Source<'_> {
                 queues.push((position, departing.export().await));
             }
         }
-        // The target must not deliver a QoS 2 message whose publisher's packet ID this node could still lose.
+        // Commit the received QoS 2 packet IDs before sending the queues. If this node forgot one in a crash, it would
+        // accept the publisher's resend as new, and the moved session would get the message twice.
         timeout(
             STEP_TIMEOUT,
             self.router.commit_now(self.router.last_recorded()),
@@ -381,10 +389,11 @@ impl Source<'_> {
         Ok(())
     }
 
-    /// Deletes the sessions that have moved and returns them. Continues the others.
+    /// Determines which sessions have moved to the target, deletes them here and returns them. Resumes the sessions
+    /// that stay on this node.
     async fn settle(mut self, dispatch: &RefCell<Dispatch>) -> Vec<(ClientHash, MoveGuard)> {
-        // The sessions rejoin their shared subscriptions first, because the decision of the metadata log can take long,
-        // and the target may delete its copies meanwhile.
+        // Rejoin shared subscriptions before waiting for the metadata log, which can take long. If the move fails, the
+        // target may delete its copies of the sessions meanwhile, leaving the subscriptions without these members.
         for held in &mut self.held {
             if self.node.is_session_local(&held.guard.client_id) == Some(true) {
                 held.departing.rejoin_groups();
@@ -418,7 +427,7 @@ impl Source<'_> {
                 tracing::error!(
                     client_id,
                     damaged,
-                    "a session, queue or stream has moved without its damaged messages: check the disk"
+                    "a session, queue or stream has moved without its damaged messages: they could not be read for the move to another node and are lost, check the disk of this node"
                 );
                 (dispatch.borrow().counters()).add(Counter::DroppedDamaged, damaged);
             }
@@ -448,7 +457,8 @@ fn describe(held: &Held, router: &Router) -> Option<HeldSession> {
         .connection
         .is_none()
         .then(|| record.disconnected_at.unwrap_or(now));
-    // Moves need cluster version 4, even if the store has not learned that version yet.
+    // Encode the session in at least the format of cluster version 4, which every move target can read. The store may
+    // still use an older format, if it has not learned the current cluster version yet.
     let format = router
         .record_format()
         .max(FormatVersion::for_cluster_version(4));

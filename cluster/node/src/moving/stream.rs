@@ -32,7 +32,9 @@ const FRAMING: Framing = Framing {
 pub(super) enum MoveError {
     #[error(transparent)]
     Io(#[from] io::Error),
-    #[error("timed out waiting for another node or for the disk")]
+    #[error(
+        "a step of the session move timed out: another node did not respond in time, or this node's disk is slow"
+    )]
     Timeout(#[from] Elapsed),
     #[error(transparent)]
     Decode(#[from] DecodeError),
@@ -40,9 +42,13 @@ pub(super) enum MoveError {
     UnexpectedFrame,
     #[error(transparent)]
     Proposal(#[from] ProposeError),
-    #[error("a node is down, stopping, or short of memory or disk space")]
+    #[error(
+        "one of the nodes that the session move needs is down, stopping, or short of memory or disk space: see `dunlin cluster status`"
+    )]
     Unavailable,
-    #[error("this node has no current replica")]
+    #[error(
+        "no other node has an up-to-date replica of this node's session store, so sessions moved here would have only one copy"
+    )]
     NoReplica,
 }
 

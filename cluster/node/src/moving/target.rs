@@ -28,7 +28,8 @@ use crate::node::Node;
 
 /// Maximum time for a relay to reach the end of its client's current packet.
 const PAUSE_TIMEOUT: Duration = Duration::from_millis(200);
-/// Maximum time for the source to delete moved sessions with their queues. Their clients are disconnected afterwards.
+/// Maximum time for the source to confirm that it has deleted the moved sessions with their queues. If this time passes
+/// without the confirmation, the target disconnects the sessions' clients.
 const DELETION_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// First cluster version with [`MoveFrame::HoldWithBacklogs`].
@@ -37,7 +38,7 @@ const PAGED_SESSIONS_VERSION: u16 = 5;
 /// Function that applies the access rules of this node to the copy of a session.
 type Prepare = dyn Fn(&Arc<Session>);
 
-/// This node as the target of moves.
+/// This node in its role as the receiver of persistent sessions that move here from other nodes.
 pub(super) struct Target {
     pub node: Arc<Node>,
     pub router: Arc<Router>,
@@ -49,7 +50,7 @@ pub(super) struct Target {
 #[derive(Default)]
 pub(super) struct Wanted {
     pub relays: Vec<OpenRelay>,
-    /// See [`HoldRequest::spare`].
+    /// Number of sessions to take from the store of a removed node, besides those named by `relays` and `bridges`.
     pub spare: u64,
     /// See [`HoldRequest::bridges`].
     pub bridges: Vec<String>,
@@ -62,13 +63,13 @@ struct Batch<'a> {
     from: NodeId,
     source: MoveStream,
     flusher: Flusher,
-    /// Copies by the position of their session in the source's response.
+    /// This node's copies of the moving sessions. The key is the session's position in the source's response.
     copies: BTreeMap<u64, Copy>,
-    /// Clients whose copies may be listed in the metadata log.
+    /// Clients for which this node has proposed to record in the metadata log that it has a copy of their session.
     listed: Vec<ClientHash>,
 }
 
-/// Session that the source holds.
+/// Session that the node it is leaving has frozen and offered to this node.
 struct Offer {
     position: u64,
     client: ClientHash,
@@ -100,7 +101,8 @@ impl Target {
         wanted: Wanted,
     ) -> Result<usize, MoveError> {
         let (node, moves) = (&self.node, self.node.moves());
-        // The index is read first: if the stores change after it, the metadata log refuses the move.
+        // Read the applied log index before the owners of the stores. If an owner changes after that index, the
+        // metadata log refuses the move, so an outdated list of owners does no harm.
         let (began_at, owners) = (moves.applied().reached(), moves.stores().owners);
         let store = node.store_id().filter(|_| owners.contains(&from));
         let mut batch = Batch {
@@ -112,7 +114,8 @@ impl Target {
             copies: BTreeMap::new(),
             listed: Vec::new(),
         };
-        // No client is paused unless all nodes keep up.
+        // The move pauses its clients. So first check that it is likely to succeed quickly: this node's store has a
+        // replica, and all nodes deliver their pending messages in time.
         batch.check_replica().await?;
         batch.flush().await?;
         let offers = batch.request(began_at, wanted).await?;
@@ -140,8 +143,8 @@ impl Target {
         Ok(assigned.len())
     }
 
-    /// Opens a session that has moved here, and continues its connection if the source has ended its side of the
-    /// connection.
+    /// Activates a session that has moved here. This node takes over the client's relayed connection if the source has
+    /// confirmed that it no longer serves it (`has_source_finished`), and closes the connection otherwise.
     async fn open(
         self: Rc<Self>,
         Copy {
@@ -158,8 +161,8 @@ impl Target {
             }
             connection => connection,
         };
-        // The claim tells the coordinator who owns the client ID. The connection doesn't depend on it, because all
-        // nodes send newer connections to the node with the session.
+        // Claim the client ID, so that its coordinator knows the new owner. The client stays connected even if the
+        // claim fails, because all nodes route newer connections with this ID to the node with the session anyway.
         let claim = self
             .node
             .claims()
@@ -186,9 +189,9 @@ impl Batch<'_> {
             .await
     }
 
-    /// Fails if the move would leave sessions without any replica. An outdated replica of this node's store lacks the
-    /// sessions entirely, whereas an outdated replica of the source's store has the messages that were acknowledged
-    /// before it became outdated.
+    /// Fails if the cluster replicates stores, but this node's store has no up-to-date replica. Moved sessions would
+    /// then exist only on this node. They are safer on the source, where even an outdated replica has the sessions and
+    /// their older messages.
     async fn check_replica(&self) -> Result<(), MoveError> {
         let view = self.target.node.view().await;
         let state = view.ok_or(MoveError::Unavailable)?.state;
@@ -212,7 +215,8 @@ impl Batch<'_> {
         Ok(())
     }
 
-    /// Pauses the wanted relays, and returns the sessions that the source holds.
+    /// Pauses the relayed connections in `wanted`, and asks the node that has their sessions to freeze them for the
+    /// move. Returns the sessions that it has frozen.
     async fn request(
         &mut self,
         began_at: u64,
@@ -315,8 +319,8 @@ impl Batch<'_> {
             clients: self.listed.clone(),
             are_present: true,
         };
-        // The flush keeps a copy from getting a message that the client has already got from the original session on
-        // the source.
+        // Before creating the session copies, wait until all earlier messages have been delivered (flush). Otherwise a
+        // copy could get a message that the client has already received from the original session on the source.
         let (listed, flushed) =
             tokio::join!(timeout(STEP_TIMEOUT, node.propose(list)), self.flush());
         listed??;
@@ -335,8 +339,8 @@ impl Batch<'_> {
                 );
             }
         }
-        // The metadata thread returns the view only after it has performed the effects of the copies' subscriptions. So
-        // the next flush includes the log entry with these subscriptions.
+        // Wait until the subscriptions of the session copies are in the metadata log. Requesting the view also waits
+        // until this node has applied that entry, so the flush below makes all other nodes apply it too.
         let announced = async {
             node.metadata()
                 .wait_until_logged()
@@ -375,7 +379,8 @@ impl Batch<'_> {
             clients.push(copy.offer.client);
         }
         timeout(STEP_TIMEOUT, router.commit_now(router.last_recorded())).await?;
-        // The commit may have completed by dropping the last follower.
+        // Check again: a commit also completes if an unresponsive follower is dropped, which can leave the session
+        // copies without a replica.
         self.check_replica().await?;
         Ok(clients)
     }
@@ -414,9 +419,11 @@ impl Batch<'_> {
         }
     }
 
-    /// Opens the copies that the metadata log has `assigned` to this node, and deletes the others.
+    /// Ends the move. Activates this node's copies of the sessions that the metadata log has `assigned` to it, and
+    /// deletes the copies of all other sessions.
     async fn finish(mut self, target: &Rc<Target>, assigned: &HashSet<ClientHash>) {
-        // Sessions that stay on the source must rejoin their shared subscriptions before their copies here leave them.
+        // This node also has copies of the sessions whose move has failed. The originals must rejoin their shared
+        // subscriptions before these copies are deleted, so that the subscriptions always have a member.
         let has_source_finished = self.finish_source(assigned).await.is_ok();
         let mut guards = Vec::new();
         for (_, copy) in self
@@ -442,7 +449,8 @@ impl Batch<'_> {
         forget_copies(&target.node, &target.router, self.store, self.listed).await;
     }
 
-    /// Waits until the source has deleted the `assigned` sessions, and continues the others.
+    /// Tells the source node that the move is over, and waits until it has deleted the sessions `assigned` to this node
+    /// and resumed the sessions that stay with it.
     async fn finish_source(&mut self, assigned: &HashSet<ClientHash>) -> Result<(), MoveError> {
         let time = if assigned.is_empty() {
             STEP_TIMEOUT
@@ -453,11 +461,12 @@ impl Batch<'_> {
         self.source.expect(MoveFrame::Done {}, time).await
     }
 
-    /// Waits for messages of shared subscriptions that the source is still passing on to this node, so that they can be
-    /// put in order.
+    /// Waits for messages of shared subscriptions that reached the source node after the moved sessions had left, and
+    /// that it forwards to this node. They can then be sorted into the sessions' queues ahead of newer messages.
     async fn collect_passed_on(&mut self) {
-        // One flush for each hop: to the source, and from there to this node. If a flush fails, the messages still
-        // arrive, but possibly after newer ones.
+        // A flush waits until all messages in transit have made one hop. These messages need two: from the publisher's
+        // node to the sessions' old node, and from there to this node. If a flush fails, they still arrive, but
+        // possibly after newer ones.
         if self.flush().await.is_ok() {
             let _ = self.flush().await;
         }

@@ -136,7 +136,8 @@ impl NodeBuilder {
             router.clone(),
             routing.clone(),
             transport.clone(),
-            // One additional thread number, for messages from peers that are forwarded again.
+            // Each sending thread has its own sequence of batches to each node. One more sequence carries the messages
+            // that this node passes on for other nodes, because the receiver confirms those differently.
             usize::from(self.threads) + 1,
         );
         let sessions = StoredSessions::new(router.clone(), claims.clone(), directory.clone());
@@ -254,7 +255,7 @@ pub(crate) mod tests {
     use crate::frames::messages::{BatchHeader, encode_confirmed};
     use crate::testing::{MockTransport, id as node};
 
-    /// Returns the dependencies of a node that creates a cluster.
+    /// Returns a builder with test dependencies for a node that creates a new cluster.
     pub fn node_builder(
         router: &Arc<Router>,
         clock: Clock,

@@ -46,8 +46,8 @@ impl Node {
         self.close_if_expired();
     }
 
-    /// Disconnects the clients if the metadata thread hasn't noticed the end of the lease. Idle clients would otherwise
-    /// stay connected.
+    /// Disconnects the clients if this node's lease (its permission to serve clients) has expired while the metadata
+    /// thread, which normally does this, is blocked on the disk. Idle clients would otherwise stay connected.
     fn close_if_expired(&self) {
         let Some(router) = self.router.upgrade() else {
             return;

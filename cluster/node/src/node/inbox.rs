@@ -81,8 +81,8 @@ pub(super) struct MessageHandler {
 }
 
 impl MessageHandler {
-    /// Handles a frame. `path` is the thread's own [`Incoming`] and the connection for replies, if the frame arrived
-    /// on a message path.
+    /// Handles a frame. `path` is set if the frame arrived on one of the per-thread connections between nodes, and
+    /// contains that thread's message receiver and the connection on which to send confirmations.
     fn receive(&self, from: NodeId, frame: &[u8], path: Option<OnPath<'_>>) {
         if let Err(error) = self.try_receive(from, frame, path) {
             tracing::warn!(node = %from, %error, "cannot decode client messages from another node, dropping them: update the older of the two nodes");
@@ -148,7 +148,8 @@ type OnPath<'a> = (&'a Incoming, &'a Arc<dyn ReturnPath>);
 /// Receiving end of the message paths of one thread.
 struct PathReceiver {
     receiver: Arc<TransportReceiver>,
-    /// Created with the first frame, so that its confirmations are sent by the same thread.
+    /// Receiver of this thread's message batches. Created when the first frame arrives, so that its task that sends
+    /// batch confirmations is spawned on the thread that receives the frames.
     incoming: OnceLock<Incoming>,
 }
 

@@ -52,7 +52,8 @@ impl ports::Cluster for Node {
     }
 
     fn publisher_ended(&self, client_id: &Arc<str>, publisher: SessionId, is_persistent: bool) {
-        // This node may not own the client ID of an offline persistent session, unless a new connection ends the session.
+        // Only keep the client ID if this node is sure to own it. For a persistent session, that requires a new
+        // connection that has claimed the ID and is ending the session, because an offline client's ID has no owner.
         if !is_persistent || self.claims.attaching.has(client_id) {
             self.claims
                 .keep_client_id_while_queued(client_id, publisher);
@@ -62,8 +63,9 @@ impl ports::Cluster for Node {
     fn message_queued(&self, destination: ports::OfflineDestination, publisher: SessionId) {
         let store = destination.store_id;
         self.claims.queued.message_queued(store, publisher);
-        // The link need not hold back newer messages behind one for a shared subscription: such messages have no order,
-        // and are sometimes queued although their node responds.
+        // After a QoS 1 message is queued, the link to the store's node holds back newer messages to keep the order.
+        // Messages for shared subscriptions are exempt: they have no guaranteed order, and are sometimes queued
+        // although the node responds.
         let is_shared = matches!(destination.recipients, Recipients::GroupMember(_));
         if destination.qos == Qos::AtLeastOnce && !is_shared {
             self.routing.links.message_queued(store);

@@ -11,7 +11,8 @@ use tokio::time::{Instant, sleep};
 
 use super::Node;
 
-/// Maximum time for which a stream waits until this node knows its own store.
+/// Maximum time for which an incoming replication stream waits until this node has read the ID of its own session store
+/// from the metadata log.
 const STORE_ID_TIMEOUT: Duration = Duration::from_secs(2);
 const STORE_ID_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -28,8 +29,8 @@ impl Node {
         min_copies: usize,
         open: impl AsyncFnOnce(StoreId, bool) -> io::Result<D>,
     ) -> io::Result<()> {
-        // If this node kept its own store like the replica of another node's store, it would later take the store back
-        // with its outdated log.
+        // The stream may carry this node's own store, sent back after a failover, so its ID must be known first. If it
+        // were saved as another node's replica, this node would later resume its store from its outdated log.
         let own = self.wait_for_store_id().await?;
         let open = async move |store: StoreId| open(store, store == own).await;
         let share = async |store| match self.view().await {

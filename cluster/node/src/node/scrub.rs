@@ -25,7 +25,7 @@ pub struct MetadataScrub {
     pub repaired: Vec<String>,
 }
 
-/// Answer of the metadata thread after its repairs, with the further files that it has written again.
+/// Receives the metadata thread's answer to a repair request: the names of the member list files that it has rewritten.
 type RepairReply = mpsc::Receiver<io::Result<Vec<String>>>;
 
 /// Verifies the cluster directory of a running node once.
@@ -65,7 +65,8 @@ impl MetadataScrubber<'_> {
     /// # Errors
     /// The disk failed.
     pub fn scrub_log(&self, disk: Arc<dyn Disk>) -> io::Result<(MetadataScrub, RepairReply)> {
-        // A new log, or one of release 0.3.0, gets its end mark with the first commit, which a ready node has made.
+        // The end mark, a file that records where the log ends, is written with each commit. A ready node has
+        // committed, so a missing mark is damage. Before that, a new log or one of release 0.3.0 has none.
         let needs_end_mark = self.is_ready;
         let mut scrub = MetadataScrub::default();
         for segment in Scrub::new(disk.clone())? {
@@ -98,11 +99,14 @@ pub(super) fn repair_at_start(credentials: &NodeCredentials) {
             // Release 0.3.0 writes no `.copy` files, so creating one is not reported as a repair.
             files.retain(|name| !name.ends_with(".copy"));
             if !files.is_empty() {
-                tracing::warn!(?files, "repaired damaged files in the cluster directory");
+                tracing::warn!(
+                    ?files,
+                    "repaired damaged files in the cluster directory (`cluster` in data_dir), which holds this node's identity and membership"
+                );
             }
         }
         Err(error) => {
-            tracing::warn!(%error, "cannot repair the cluster directory, retrying at the next scrub");
+            tracing::warn!(%error, "cannot repair the `cluster` subdirectory of data_dir, so this node's identity and membership files may lack an intact copy; retrying at the next periodic check of the data directory (scrub)");
         }
     }
 }

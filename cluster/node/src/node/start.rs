@@ -138,7 +138,7 @@ fn run_metadata(mut metadata: Metadata, directory: &Path, restart: fn()) {
         return;
     };
     if let MetadataError::Diverged { term, others } = &error {
-        tracing::warn!(%error, "the metadata log of this node contradicts the leader's, discarding it and restarting with the cluster's metadata log; this node keeps its sessions");
+        tracing::warn!(%error, "the metadata log of this node contradicts the leader's, discarding this node's copy and restarting with the cluster's metadata log: the broker restarts, and changes that only this node's log has, such as to users, are lost, but this node keeps its sessions");
         match discard_log(directory, *term, others) {
             Ok(()) => restart(),
             Err(failure) => error = failure.into(),

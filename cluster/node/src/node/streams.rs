@@ -12,7 +12,8 @@ pub(crate) struct DescribedStream {
     pub needs_confirmation: bool,
 }
 
-/// Streams before and after their description is read. Each queue is taken once, by the task that serves it.
+/// Two queues of streams that other nodes have opened: new streams, and streams whose header (the client's listener,
+/// address and login) has been read. Each queue is taken once, by the task that serves it.
 pub(crate) struct IncomingStreams {
     opened: Mutex<Option<UnboundedReceiver<LinkStream>>>,
     described: Mutex<Option<UnboundedReceiver<DescribedStream>>>,
@@ -26,7 +27,8 @@ impl IncomingStreams {
         }
     }
 
-    /// Returns the new streams, and the sender for [`IncomingStreams::take_described`].
+    /// Returns the queue of streams whose header is still unread, and a sender into which the caller puts each stream
+    /// after reading its header. Returns `None` after the first call.
     pub fn take_opened(
         &self,
     ) -> Option<(

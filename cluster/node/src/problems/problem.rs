@@ -105,7 +105,8 @@ pub enum ClusterProblemKind {
     Path,
     /// A store has no current replica, although it should have one.
     Replica,
-    /// A node knows other subscriptions than this node after the same log entry.
+    /// A node's routing table (the cluster's subscriptions) differs from this node's, although both have applied the
+    /// same log entries.
     Routes,
     /// Neither the owner of persistent sessions nor a replica is reachable.
     Sessions,

@@ -19,12 +19,12 @@ use crate::node::Node;
 /// Timeout for other nodes to confirm the will of a session that is being ended, and for the disk
 /// to record the end of the session.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(1);
-/// Interval between attempts to end a session whose client has moved to another node, if no other
-/// node repeats the request.
+/// Interval between attempts to end a session, if this node itself has decided to end it. If another node asked for
+/// that, this node doesn't retry, because the other node repeats its request.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Time for which a client that moves to another node waits for the delivery of its queued messages. Afterwards, it is
-/// relayed to this node.
+/// Time for which a client that has reconnected to another node waits until its earlier messages have left this node's
+/// queues. If they haven't by then, the other node relays the client's connection to this node.
 const QUEUED_MESSAGES_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Interval between checks whether the queued messages of a client are delivered.
@@ -89,12 +89,13 @@ async fn redistribute_shared_messages(
     let Some(queue) = router.node_queue(store.get()) else {
         return;
     };
-    // The queues of an earlier cluster are deleted at once, because new stores get their IDs.
+    // If the store was not removed from this cluster, the queue is left over from an earlier cluster. Delete it at
+    // once, because a new store may get the same store ID.
     let view = node.view().await;
     if !view.is_some_and(|view| view.state.is_store_removed(store)) {
         return;
     }
-    // A node without a lease may not know the current members.
+    // Wait for a lease. Without one, this node may not know the current members of the shared subscriptions.
     while !router.may_serve(router.now().monotonic) {
         sleep(RETRY_INTERVAL).await;
     }
@@ -104,9 +105,8 @@ async fn redistribute_shared_messages(
     }
 }
 
-/// Ends a session permanently. Unless the eviction is forced, a persistent session remains if it
-/// does not belong to another node according to the metadata log: the connection that claimed the
-/// client ID will find the session and take it over as usual.
+/// Ends a session permanently. A persistent session is only ended if the eviction is forced, or if the metadata log
+/// assigns the session to another node. Otherwise it is kept, and the client's new connection resumes it as usual.
 async fn end_session(
     eviction: &Eviction,
     node: &Node,

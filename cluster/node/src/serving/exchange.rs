@@ -26,9 +26,10 @@ const TICK: Duration = Duration::from_millis(100);
 /// Pause before connecting to a node again after the connection for queued messages has closed.
 const RECONNECT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Keeps a connection for queued messages with every node that is up, and returns to direct
-/// delivery once the queue for a node is processed. Never returns. `connect` opens a connection to
-/// the local server.
+/// Delivers the messages that this node has queued for other nodes, and receives theirs. Never returns.
+///
+/// Each queue is an MQTT session, so this joins the local MQTT server, which `connect` connects to, with the server of
+/// every node that is up. Once a node has received its queue, new messages are sent to it without queueing.
 pub async fn exchange_queues<S>(
     node: Arc<Node>,
     router: Arc<Router>,
@@ -68,11 +69,11 @@ pub async fn exchange_queues<S>(
     }
 }
 
-/// Switches a link back from queued to direct delivery in two steps: once the queue for its node is
-/// short, and once no QoS 1 message is left in the queue.
+/// Switches a link back from queued to direct delivery in two steps. Once the queue for its node is short, new messages
+/// are held in memory instead of queued. Once no QoS 1 message is left in the queue, they are sent directly.
 async fn resume_direct_delivery(link: &Link, router: &Router) {
-    /// Queue length below which new messages are held back instead of queued, because the node
-    /// receives the rest of its queue within a moment.
+    /// Length of the queue for another node below which new messages wait in memory until the queue is empty. This lets
+    /// the queue run empty under load, and so short a queue only delays them for a moment.
     const MAX_QUEUE_LENGTH_FOR_DRAINING: usize = 1_000;
     let queue = || router.node_queue(link.store.get());
     match link.mode() {

@@ -13,7 +13,8 @@ use tokio::time::timeout;
 
 use crate::serving::relay::ClusterSessionLocator;
 
-/// Pause before a held CONNECT is tried again although no node has changed its status.
+/// Maximum pause between attempts to find the session of a client that is waiting for its CONNACK. A change of any
+/// node's status triggers the next attempt earlier.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Finds sessions like [`ClusterSessionLocator`], but waits for a session that is expected back instead of failing. The
@@ -32,7 +33,8 @@ impl SessionLocator for HoldingSessionLocator {
         Box::pin(async move {
             let (node, client_id) = (&self.0.0, request.client_id);
             let directory = node.directory();
-            // A clean start needs no existing session.
+            // A clean start needs no existing session, unless the session may belong to a client of another mount point
+            // (`may_be_foreign`). Its node must then check whether this client may replace it.
             let needs_session = !request.clean_start || request.may_be_foreign;
             loop {
                 let change = directory.members_changed();
@@ -43,7 +45,8 @@ impl SessionLocator for HoldingSessionLocator {
                     Ok(_) => false,
                     // An unreachable node is worth waiting for: it soon either responds again or is marked as down.
                     Err(LocateError::Unreachable(..)) => true,
-                    // The session can move in either direction while the client waits for it.
+                    // Wait only for a session that another node serves. Check both before and after the attempt,
+                    // because the session may have moved to or from this node meanwhile.
                     Err(_) => {
                         needs_session
                             && (was_remote || is_remote())

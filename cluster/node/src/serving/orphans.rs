@@ -29,8 +29,8 @@ pub(super) async fn end_orphans(
             clients.retain(|it| is_responsible(&node, it));
             sleep(PAGE_INTERVAL).await;
             for client_id in clients.iter().filter(|it| is_responsible(&node, it)) {
-                // The claim fails if the client is connected, or if another node has adopted the client's disconnect
-                // event.
+                // Try to become the owner of the client ID. This fails if the client is connected, or if another node
+                // is already publishing the client's disconnect event.
                 let claim = timeout(
                     CLAIM_TIMEOUT,
                     node.claims().claim(client_id, ConflictPolicy::GiveUp),
@@ -48,8 +48,8 @@ pub(super) async fn end_orphans(
     }
 }
 
-/// Returns whether this node is responsible for checking a client. That is the node with the client's persistent
-/// session, or, without such a session, the coordinator of the client ID if it knows no owner.
+/// Returns whether this node must check if a client is wrongly reported as online. This is the task of the node with
+/// the client's persistent session or, without such a session, of the client ID's coordinator if it knows no owner.
 fn is_responsible(node: &Node, client_id: &str) -> bool {
     node.not_ready_reason().is_none()
         && !node.moves().is_moving(client_id)

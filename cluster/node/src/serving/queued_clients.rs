@@ -11,14 +11,16 @@ use crate::node::Node;
 /// Interval between checks how many queued messages other nodes have acknowledged.
 const TICK: Duration = Duration::from_millis(50);
 
-/// Releases the client IDs of clients whose queued messages other nodes have acknowledged. Never returns.
+/// Gives up this node's ownership of a client ID once other nodes have acknowledged all queued messages that the client
+/// has published. The client can then be served by any node. Never returns.
 pub(super) async fn release_delivered_clients(node: Arc<Node>, router: Arc<Router>) {
     let queued = &node.claims().queued;
     loop {
         queued.wait_for_undelivered().await;
         sleep(TICK).await;
         for (store, added) in queued.undelivered() {
-            // Messages that are queued during the count only make the delivered position below too low, which is safe.
+            // Messages queued during the count increase `waiting` but not `added`. The number of delivered messages is
+            // then underestimated, which is safe: client IDs are only released later.
             let Ok(Some(waiting)) = timeout(TICK, count_waiting(&router, store)).await else {
                 continue;
             };
@@ -29,8 +31,8 @@ pub(super) async fn release_delivered_clients(node: Arc<Node>, router: Arc<Route
     }
 }
 
-/// Returns the number of messages in the queue for a session store that its node has not acknowledged, or `None` while
-/// the node is not connected to the queue.
+/// Returns the number of unacknowledged messages in this node's queue for the node that serves `store`. Returns `None`
+/// while the MQTT connection over which that node receives the queue is down.
 pub async fn count_waiting(router: &Router, store: u16) -> Option<usize> {
     let Some(queue) = router.node_queue(store) else {
         return Some(0);

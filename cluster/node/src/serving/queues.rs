@@ -46,8 +46,9 @@ pub async fn connect_servers(
     copy_bidirectional(&mut local, &mut remote).await.map(drop)
 }
 
-/// Sends a CONNECT packet to the MQTT server of a node, in the name of the node that has the session store `client`.
-/// Returns the bytes that follow the CONNACK, and whether the server sends and expects the provenance of messages.
+/// Sends a CONNECT packet to a node's MQTT server on behalf of another node, whose client ID is derived from its store
+/// ID `client`. Returns the bytes that follow the CONNACK, and whether the server has agreed to exchange data about
+/// each message's publisher (provenance).
 async fn connect(
     server: &mut (impl AsyncRead + AsyncWrite + Unpin),
     client: StoreId,

@@ -38,7 +38,8 @@ const FRAMING: Framing = Framing {
 };
 /// Timeout for receiving the description of a relayed client from another node, or its confirmation.
 const DESCRIPTION_TIMEOUT: Duration = Duration::from_secs(5);
-/// Byte with which a node confirms the description of a relayed client.
+/// Byte with which a node confirms that it has read the [`ClientDescription`] at the start of a relayed client's
+/// stream.
 const CONFIRMATION: u8 = 1;
 
 /// Finds the node that has a client's session. If it is another node, opens a stream to it.
@@ -239,8 +240,8 @@ impl ClientDescription {
     }
 }
 
-/// Reads the description of a relayed client from the start of another node's stream. Also returns whether that node waits
-/// for [`confirm_description`].
+/// Reads the header of a stream from another node, which has the relayed client's listener, address, login and access
+/// rules. Also returns whether that node waits for [`confirm_description`].
 pub(crate) async fn read_description(
     stream: &mut (impl AsyncRead + Unpin),
 ) -> Result<(PreAuthenticated, bool), String> {

@@ -14,8 +14,8 @@ use crate::node::Node;
 use crate::node::streams::DescribedStream;
 use crate::serving::relay::{confirm_description, read_description};
 
-/// Passes the streams for one listener to `serve` from now on, while the others wait for [`accept_relayed_clients`]. Call it
-/// once, before that function.
+/// From now on, passes each stream from another node to `serve` if its header names `listener`. All other streams are
+/// queued until [`accept_relayed_clients`] runs. Call it once, before that function.
 pub fn divert_streams(node: &Node, listener: &'static str, serve: impl Fn(LinkStream) + 'static) {
     read_descriptions(node, move |described| {
         if *described.client.listener != *listener {
@@ -50,7 +50,8 @@ pub async fn accept_relayed_clients<E: Display + 'static>(
     }
 }
 
-/// Starts to read the descriptions of new streams, unless a task does so already. Queues those that `filter` returns.
+/// Starts a task that reads the header (listener and client) of each stream that another node opens, unless the task
+/// already runs. `filter` either consumes a stream, or returns it to be queued for [`accept_relayed_clients`].
 fn read_descriptions(
     node: &Node,
     filter: impl Fn(DescribedStream) -> Option<DescribedStream> + 'static,

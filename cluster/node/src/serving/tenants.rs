@@ -15,7 +15,8 @@ use crate::node::Node;
 const REPORT_INTERVAL: Duration = Duration::from_millis(100);
 /// Number of intervals after which all reports are repeated, because they expire and may be lost.
 const INTERVALS_PER_FULL_REPORT: u32 = 10;
-/// Number of intervals after which the reports of stores without a running owner are extended.
+/// Number of [`REPORT_INTERVAL`]s after which this node postpones the expiry of the last tenant usage reports from
+/// nodes that are down.
 const INTERVALS_PER_REPORT_EXTENSION: u32 = 5;
 const MAX_TENANTS_PER_FRAME: usize = 256;
 

@@ -25,8 +25,9 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Time for other nodes to confirm a published will. Afterwards, it is enough that the will is in the queues for them.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Time for a published will to reach subscribers with QoS 0, which the client's next messages could otherwise overtake.
-/// Short, because the will is published again if this node fails in the meantime.
+/// Maximum time for which a client's next connection waits until its published will has reached the nodes with QoS 0
+/// subscribers, so that new messages don't overtake the will. It is short, because the will's backups remain during the
+/// wait, and would publish it a second time if this node failed.
 const QOS_0_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[derive(Clone)]
@@ -99,8 +100,8 @@ impl WillPublisher {
         }
     }
 
-    /// Requests a response of all other nodes for adopted wills. For all other wills, the responses were requested when
-    /// the connection ended.
+    /// For wills taken over from a failed node, asks all other nodes for an acknowledgement, which proves that this
+    /// node is in contact with them. For its own clients' wills, this node asked when the connection ended.
     fn request_responses(&self, wills: &mut [DueWill]) {
         let mut responses = None;
         for will in wills.iter_mut().filter(|it| it.earlier_messages.is_none()) {
@@ -123,7 +124,8 @@ impl WillPublisher {
         spawn_local(self.clone().finish(wills, commit, acks));
     }
 
-    /// Removes published wills from their backup nodes, once they would survive a failure of this node.
+    /// Completes the publication of wills: waits until other nodes have received them or they are durably queued, so
+    /// that a failure of this node cannot lose them, and then deletes them on their backup nodes.
     async fn finish(
         self,
         mut wills: Vec<DueWill>,
@@ -154,8 +156,9 @@ impl WillPublisher {
                 .client_hash(&will.client_id)
                 .and_then(|it| sessions.session(it))
             {
-                // A client with a persistent session can't be relayed to this node. So its ID is only kept until the
-                // live stores and its own store have the event, not for other stores that are down.
+                // While this node keeps the client ID, a client with a persistent session on another node cannot
+                // connect. So keep the ID only until the disconnect event has reached the live nodes and the session's
+                // store, without waiting for other nodes that are down.
                 Some(session) if will.will.kind() == Kind::Presence => {
                     let live = self.node.live_peers().into_iter().map(|(_, store)| store);
                     for store in live.chain([session.store]) {

@@ -43,8 +43,8 @@ impl FailoverDirectories {
             .join(instance.to_string())
     }
 
-    /// Returns the failover instances that have a directory. First turns each replica that has got a node identity into
-    /// the directory of an instance.
+    /// Returns the failover instances that have a directory. First completes any pending preparation of an instance: a
+    /// replica directory that already contains a node certificate is moved to the directory for instances.
     pub fn instances(&self) -> io::Result<Vec<NodeId>> {
         for store in self.replicas()? {
             let replica = replica_directory(&self.0, store);
@@ -69,11 +69,12 @@ impl FailoverDirectories {
         Ok(self.instance_of(store)?.is_some())
     }
 
-    /// Returns the directory with the log of another node's store: that of its failover instance, or its replica.
+    /// Returns the directory in which this node has the log of another node's store: the directory of the failover
+    /// instance that serves the store, if there is one, and otherwise the store's replica directory.
     pub fn copy_of(&self, store: StoreId) -> io::Result<Option<PathBuf>> {
         let replica = replica_directory(&self.0, store);
-        // The directory can be renamed from replica to instance or back at any time, so the instances are checked
-        // twice.
+        // A failover renames the replica's directory to that of the failover instance, and back when it ends. If
+        // neither is found, the rename may have happened between the two checks, so look for the instance again.
         match self.instance_of(store)? {
             None if replica.try_exists()? => Ok(Some(replica)),
             None => self.instance_of(store),
@@ -107,7 +108,8 @@ impl FailoverDirectories {
                 fs::remove_file(path)?
             }
         }
-        // The deletion of the identity must be durable before the rename, or the replica would become an instance
+        // The deletion of the instance's certificate must be on disk before the directory is moved back to the
+        // replicas. After a crash, a replica directory with a certificate would be started as a failover instance
         // again.
         File::open(&directory)?.sync_all()?;
         rename(&directory, &replica)

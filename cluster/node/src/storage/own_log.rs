@@ -16,7 +16,8 @@ use super::directories::{list_entry_names, replica_directory};
 use crate::metadata::failover_record::{FAILOVER_FILE, FailoverRecord};
 use crate::mirrored_file::MirroredFile;
 
-/// File in a node's directory that exists while a separate replica of its session store replaces the outdated log.
+/// Marker file that exists during the last step of a failback, while the up-to-date segments of the node's session
+/// store are moved from the replica directory into the data directory.
 const FAILBACK_FILE: MirroredFile = MirroredFile("returning");
 
 impl FailoverRecord {
@@ -33,8 +34,9 @@ impl FailoverRecord {
         })
     }
 
-    /// Makes the node's log usable if the node gets its store back without having caught up. `data` is the data
-    /// directory, which the caller has locked.
+    /// Prepares the node to continue with its old log, when its session store returns to it after a failover before it
+    /// has received the newer data. Deletes any partial replica, and trims the log so that it can be opened. `data` is
+    /// the data directory, which the caller has locked.
     ///
     /// # Errors
     /// Returns an error if the disk fails or the log is damaged. The call can be repeated.
@@ -56,10 +58,11 @@ pub fn has_log(directory: &Path) -> io::Result<bool> {
     Ok(!segments(directory)?.is_empty())
 }
 
-/// Ends a failover of this node. If it has received a separate replica, replaces the outdated log with it.
-/// Does nothing for a node without a failover. If `is_over`
-/// is `false`, only completes a replacement that was interrupted. `data` is the data directory,
-/// which must not be in use.
+/// Cleans up after this node's session store has returned to it from a failover: deletes the failover marker and, if
+/// the up-to-date log was received in the replica directory, replaces the node's old log with it.
+///
+/// If `has_store_returned` is `false`, only completes a replacement that a crash interrupted. Does nothing for a node
+/// without a failover. `data` is the data directory, which must not be in use.
 ///
 /// # Errors
 /// Returns an error if the disk fails. The call can be repeated.
@@ -71,7 +74,8 @@ pub fn complete_failback(data: &Path, is_over: bool) -> io::Result<()> {
         }
         segments(data)?.iter().try_for_each(fs::remove_file)?;
         File::open(data)?.sync_all()?;
-        // Once this file exists, log segments in the data directory belong to the replica, not to the outdated log.
+        // `FAILBACK_FILE` records that the segments from before the failover are deleted. After a crash, any segments
+        // in the data directory are then known to come from the replica, and are kept.
         let record = FAILOVER_FILE.read(&directory)?.unwrap_or_default();
         FAILBACK_FILE.write(&directory, &record)?;
     }

@@ -25,7 +25,8 @@ impl Claims {
                 members_id,
                 client_id,
             } => {
-                // Nodes of cluster version 1 cannot confirm their claims.
+                // In cluster version 1, a node can't be asked whether its client still waits for the client ID.
+                // `u64::MAX` makes the claim count as confirmed after every other claim, so it always wins.
                 let confirmed_as_of = (!self.is_version_2()).then_some(u64::MAX);
                 claim(members_id, request, client_id, confirmed_as_of)
             }
@@ -110,9 +111,9 @@ impl Claims {
         self.send_replies(replies);
     }
 
-    /// Returns whether this process accepts a request of `node` to give up a client ID. The request may stem from a
-    /// time when other members were up. Until this process is up, requests are meant for an earlier process of this
-    /// node, whose wills are not published yet.
+    /// Returns whether this process accepts a request of `node` to give up a client ID. It does only if `node` is the
+    /// current coordinator of the ID and knows the same live nodes, which rules out delayed requests. Until this
+    /// process is up, it accepts none: they are meant for an earlier process, whose wills are not published yet.
     fn accepts_yield_request(&self, node: NodeId, client_id: &str) -> bool {
         let members = self.members.load();
         members.id != LiveMembers::NO_ID
@@ -160,8 +161,8 @@ impl Claims {
         let claim = asked.and_then(|asked| Some((asked.client_id.clone()?, asked.members_id)));
         let mut guard = None;
         if let Some((client_id, members_id)) = claim {
-            // The connection must be registered as attaching before the members are compared, so that a concurrent
-            // change of members reports its client ID to the new coordinator.
+            // The guard marks the client ID as owned by this node. It must exist before the check below that the live
+            // nodes are unchanged since the claim, so that a concurrent change reports the ID to its new coordinator.
             guard = Some(self.attaching.begin(client_id.clone(), is_takeover));
             // If the members have changed, the grant is ignored, and the claim is sent to the new coordinator.
             if self.members.load().id != members_id {
@@ -183,8 +184,8 @@ impl Claims {
         });
     }
 
-    /// Reports the end of a session to the node that requested it, if any. With `may_keep`, this node keeps the client
-    /// ID if messages of the client wait in its queues.
+    /// Responds to the node that asked this one to end a session, if any. If `may_keep_client_id` is set and messages
+    /// of the client wait in the queues for other nodes, the response says that this node still owns the client ID.
     pub fn confirm_eviction(&self, eviction: &Eviction, may_keep: bool) {
         if !self.attaching.is_requested(eviction) {
             return;
@@ -218,8 +219,9 @@ impl Claims {
                 let first_claim = self.requests.lock().first_claim(&client_id);
                 let frame = match first_claim {
                     _ if keeps => ClaimFrame::Kept { client_id },
-                    // The grant of this node's pending claim may be on its way, followed by a second request to give up
-                    // the ID. The coordinator would mistake `Yielded` for the response to the second request.
+                    // This node has meanwhile claimed the client ID again. The coordinator may already have granted
+                    // that claim and asked for the ID once more, and would take `Yielded` as the answer to that newer
+                    // request. `Released` only covers the claims up to `last`, which excludes the pending one.
                     Some(claim) => ClaimFrame::Released {
                         client_id,
                         last: claim - 1,

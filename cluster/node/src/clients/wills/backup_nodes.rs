@@ -21,10 +21,11 @@ pub(super) struct BackupNodes {
     /// Epoch of this process, or `None` while it is not up.
     own_epoch: Option<Epoch>,
     peers: BTreeMap<NodeId, Candidate>,
-    /// Whether all nodes can read [`WillFrame::StoreForAdoption`].
+    /// Whether the cluster version is at least 4, so that all nodes can read [`WillFrame::StoreForAdoption`], the frame
+    /// with everything that a backup node needs to take over a will.
     pub are_version_4: bool,
-    /// Whether a will may get a backup node without its earlier backup nodes learning of it. A node that has adopted a
-    /// will then removes it from all other nodes.
+    /// Whether a will may get an extra backup node that its existing backup nodes don't know of. If so, a node that
+    /// publishes the will of a failed node afterwards asks all nodes to delete it, not only the known backup nodes.
     pub allow_extra_backups: bool,
 }
 
@@ -76,14 +77,14 @@ impl BackupNodes {
         }
     }
 
-    /// Returns whether another node is up in this epoch.
+    /// Returns whether the given node is up, and `epoch` is its current epoch.
     pub fn is_up(&self, NodeEpoch { node, epoch }: NodeEpoch) -> bool {
         self.peers.get(&node).is_some_and(|it| it.epoch == epoch)
     }
 
-    /// Returns whether a will with these backup nodes needs another one, because this node has no link to any of them.
-    /// Backup nodes without a link may mark themselves as down and discard their backups at a time when this node can
-    /// no longer replace them.
+    /// Returns whether a will needs an extra backup node, because this node has no link to any node in `backups`. Those
+    /// nodes may be cut off from the cluster and discard their backups. If this node then failed before choosing new
+    /// backup nodes, the will would be lost.
     pub fn needs_extra_backup(&self, backups: &[NodeEpoch]) -> bool {
         let is_connected = |backup: &NodeEpoch| {
             self.peers

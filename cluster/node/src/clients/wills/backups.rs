@@ -56,8 +56,9 @@ impl Backups {
         Some(WillFrame::Stored { id, epoch })
     }
 
-    /// Removes a will and returns the confirmation. A request of the node that has adopted the will is ignored until
-    /// this node knows that the client's node is down, because a delayed frame could still store the will again.
+    /// Deletes the backup of a will and returns the confirmation. If `from` is not the client's node, it has taken over
+    /// the will because that node failed. Its request is then ignored until this node also sees the client's node as
+    /// down, because until then a delayed frame of that node could store the will again.
     pub fn remove(&mut self, from: NodeId, id: WillId, nodes: &BackupNodes) -> Option<WillFrame> {
         if from != id.owner.node && nodes.is_up(id.owner) {
             return None;
@@ -66,7 +67,8 @@ impl Backups {
         Some(WillFrame::Forgotten { id })
     }
 
-    /// Handles that a node is down. Removes and returns the wills that no other node would publish any more.
+    /// Records that a node is down. Removes and returns the wills that this node must now publish, because the client's
+    /// node and all backup nodes ahead of this one are down.
     pub fn node_down(&mut self, node: NodeId) -> Vec<(WillId, Backup)> {
         let orphaned = self.0.extract_if(.., |_, backup| {
             backup.predecessors.retain(|other| *other != node);

@@ -29,7 +29,7 @@ const MAX_RETRIES_PER_TICK: usize = 4_096;
 /// Work for the task that publishes wills.
 pub(crate) enum WillEvent {
     Due(DueWill),
-    /// No node has a will of this client's ended connections any more, so its client ID can be released.
+    /// All wills from this client's past connections are deleted on all nodes, so its client ID can be released.
     Finished(Arc<str>),
 }
 
@@ -41,7 +41,8 @@ pub(crate) struct DueWill {
     pub will: Content,
     /// Encoded identity of the client. `None` if its node couldn't send it.
     pub identity: Option<Arc<str>>,
-    /// Confirmations of all other nodes, requested when the connection ended. `None` for an adopted will.
+    /// Completes when all other nodes have confirmed the messages that the client published before its connection
+    /// ended. `None` for a will that this node took over from a failed node.
     pub earlier_messages: Option<Arc<PendingAcks>>,
     /// Message with the state "offline", set once the disconnect event is published. The message is published in a
     /// second round, once the event is durable.
@@ -150,8 +151,9 @@ impl OwnWills {
     ) {
         let kind = will.kind() as usize;
         if !self.connected[kind].contains_key(client_id) {
-            // The access rules denied the will at CONNECT but allow it now, or this is the disconnect event of a client
-            // whose node has failed together with its backup nodes.
+            // No will is registered for the connection, so register it now. This happens if the access rules denied the
+            // will at CONNECT but allow it now, and for the disconnect event of a client whose node has failed together
+            // with its backup nodes.
             self.add(client_id, will.clone(), None);
         }
         let Some(Some(id)) = self.connected[kind].remove(client_id) else {
@@ -205,7 +207,7 @@ impl OwnWills {
         }));
     }
 
-    /// Keeps the client ID of a will on this node until the will is finished.
+    /// Prevents other nodes from taking over the client ID of a will until the will is removed from its backup nodes.
     fn hold_client_id(&mut self, id: WillId) {
         if let Some(will) = self.wills.get_mut(&id) {
             let client_id = will.client_id.clone();
@@ -219,15 +221,16 @@ impl OwnWills {
         let _ = self.events.send(event);
     }
 
-    /// Returns confirmations that are complete once all wills of a client have reached a milestone, or `None` if they
-    /// have reached it.
+    /// Returns a handle for waiting until all wills of a client are stored on or removed from their backup nodes, as
+    /// `milestone` specifies. Returns `None` if there is nothing to wait for.
     pub fn wait_for(&mut self, client_id: &str, milestone: Milestone) -> Option<Arc<PendingAcks>> {
         let connected = self
             .connected
             .each_ref()
             .map(|it| it.get(client_id).copied());
         if connected.contains(&Some(None)) && milestone == Milestone::Accepted {
-            // This node is down, so no node would publish the will. The connection is closed without CONNACK.
+            // The cluster has marked this node as down, so no node would publish the will. Return a handle that never
+            // completes, so that the client gets no CONNACK before its connection is closed.
             let never = Arc::<PendingAcks>::default();
             never.add();
             return Some(never);
@@ -304,8 +307,8 @@ impl OwnWills {
             will.stage = Stage::Removing;
             let is_adopted = self.nodes.me() != Some(id.owner);
             if is_adopted && self.nodes.allow_extra_backups {
-                // The failed node may have added a backup node while it had no link to this node, so the will is
-                // removed from all nodes.
+                // This node took over the will from the client's node, which has failed. Before failing, that node may
+                // have added a backup node that this node doesn't know of, so ask all nodes to delete the will.
                 let mut others = self.nodes.all();
                 others.retain(|node| !will.backups.contains(node));
                 will.backups.extend(others);

@@ -109,7 +109,7 @@ impl Metadata {
         };
         if let Err(error) = frame.and_then(|frame| self.apply_bulk(from, frame, now)) {
             self.member.snapshots.cancel();
-            tracing::warn!(node = %from, %error, "cannot read {content} from another node, ignoring it");
+            tracing::warn!(node = %from, %error, "cannot read {content} from another node, because the data is incomplete or malformed: ignoring it, so this node lacks the data until the transfer is repeated");
         }
     }
 

@@ -18,7 +18,8 @@ impl Metadata {
         for node in self.slow_disks.update(state, &voters, now) {
             self.leader_tasks.record_contact(node, now);
         }
-        // Before cluster version 5, this node cannot know whether the other disks are faster.
+        // Before cluster version 5, nodes don't report slow disks. This node then can't tell whether another node has a
+        // faster disk, so it neither steps down as leader nor declares itself too slow.
         if state.version() < REPORTED_SINCE_VERSION {
             return;
         }
@@ -52,8 +53,8 @@ impl Metadata {
         }
     }
 
-    /// Grants the leases that a majority has confirmed, and limits this node's clients to its own lease. Call it after all
-    /// committed entries are applied.
+    /// Grants the leases that a majority has confirmed, and lets this node serve clients only until its own lease ends.
+    /// Call it after all committed entries are applied.
     pub(super) fn renew_leases(&mut self) {
         let me = self.member.node_id();
         let state = self.member.state_machine.state();

@@ -7,13 +7,14 @@ use dunlin_meta::{Command, MemberStatus, Proposal};
 use super::Metadata;
 use crate::metadata::lease::CONFIGURABLE_SINCE_VERSION;
 
-/// Time after which a node that is still checking its store ends the epoch of its previous process. A check that
-/// completes earlier therefore causes no failover.
+/// Time after which a restarted node that is still checking its session store has its previous process marked as down,
+/// which lets another node take over its sessions. A check that completes earlier causes no failover.
 const EPOCH_END_DELAY: Duration = Duration::from_secs(1);
 
 impl Metadata {
-    /// Detects a failover of this node's store, and ends the epoch of the previous process. On a node that doesn't
-    /// check its store, the proposal to come up has both effects.
+    /// While this node checks its session store at startup, detects whether another node has taken over the store, and
+    /// after [`EPOCH_END_DELAY`] proposes to mark this node's previous process as down. Without a store check, the
+    /// node's `Up` proposal does both.
     pub(super) fn poll_during_store_check(&mut self, now: Instant) {
         if !self.member.proposals.checks_store || !self.consensus.is_current() {
             return;
@@ -25,7 +26,8 @@ impl Metadata {
             return;
         }
         self.epoch_end_due = None;
-        // The leader hears from this process, so the lease of the previous one would never expire.
+        // The leader takes frames of this process as signs of life of the node, so it would never mark the node's
+        // previous process as down by itself. This process must propose that.
         if let Some(proposal) = self.end_of_previous_epoch() {
             self.propose(proposal.encode(), now);
         }

@@ -33,7 +33,7 @@ impl CatchUp {
         self.is_request_due = true;
     }
 
-    /// Sends a request if one is due.
+    /// Asks the leader for its commit index, if it is still unknown and no request was sent since the last tick.
     pub fn request(&mut self, raw: &mut RawNode<Entries>) {
         if self.target.is_some() || !self.is_request_due {
             return;

@@ -172,7 +172,7 @@ fn remove_log(disk: &dyn Disk) -> io::Result<()> {
 
 pub(super) struct LogFiles {
     log: Log,
-    /// Random number for the next log.
+    /// Random number that seeds the tags of new segments ([`Options::seed`]) when the log's files are rewritten.
     seed: u64,
     /// Whether the log has an [`OutdatedMark`].
     is_outdated: bool,
@@ -205,7 +205,8 @@ impl LogFiles {
         Ok(())
     }
 
-    /// Replaces all files with a new log, which is marked as outdated.
+    /// Deletes all files and writes the log again from memory. First marks the log as possibly incomplete, so that the
+    /// next process recovers it from other nodes if this one crashes in between. The caller clears the mark.
     pub fn rewrite(&mut self, entries: &Entries, state: &ClusterState) -> io::Result<()> {
         self.set_outdated(true)?;
         let disk = self.log.disk().clone();

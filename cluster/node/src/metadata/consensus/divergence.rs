@@ -41,9 +41,9 @@ pub(super) fn conflicts_with_committed_entries(raft: &Raft<Entries>, message: &M
     }
 }
 
-/// Limits the index that this node confirms to `last_index`, the index of the last entry in the leader's message. The
-/// leader then also sends the following entries, so that [`conflicts_with_committed_entries`] sees them. `responses`
-/// are the messages that Raft has created in response to the entries.
+/// Makes this node acknowledge no entry after `last_index`, the last one in the leader's message. Raft would
+/// acknowledge up to this node's commit index, and the leader would then skip those entries. With the limit, it sends
+/// them, and [`conflicts_with_committed_entries`] can compare them. `responses` are Raft's responses to the message.
 pub(super) fn limit_confirmed_index(responses: &mut [Message], last_index: u64) {
     for response in responses {
         if response.get_msg_type() == MessageType::MsgAppendResponse && !response.reject {

@@ -9,8 +9,8 @@ use super::entries::Entries;
 
 /// Ticks after a message of the leader for which a voter ignores candidates.
 pub(super) const ELECTION_TICKS: usize = 12;
-/// Election timeout of the first candidate. It is longer than [`ELECTION_TICKS`], because the ticks of the voters aren't
-/// in step.
+/// Election timeout of the voter that campaigns first. Other voters ignore candidates for [`ELECTION_TICKS`] after the
+/// leader's last message. The two extra ticks ensure that this time has passed for voters whose ticks lag.
 const FIRST_TIMEOUT_TICKS: usize = ELECTION_TICKS + 2;
 /// Maximum difference between the election timeouts of the first and the last candidate.
 const TIMEOUT_SPREAD_TICKS: usize = 8;
@@ -34,7 +34,7 @@ pub(super) struct SuccessorElection {
 }
 
 impl SuccessorElection {
-    /// Starts to replace the current leader.
+    /// Creates the state of an election that replaces the current leader, whose process has exited.
     pub fn new(raw: &RawNode<Entries>) -> Self {
         SuccessorElection {
             term: raw.raft.term,
@@ -43,14 +43,17 @@ impl SuccessorElection {
         }
     }
 
-    /// Campaigns if it is this node's turn. Returns `false` once an election has begun, or the usual timeouts are due.
+    /// Campaigns if it is this node's turn in the order in which voters campaign. Returns `false` once an election has
+    /// begun, or the usual timeouts are due.
     ///
-    /// Turns repeat, because a candidate fails if its log is behind, or if the others don't know of the exit yet.
+    /// Turns repeat, because a candidate fails if its log is behind, or if the other voters don't know yet that the
+    /// leader's process has exited.
     pub fn tick(&mut self, raw: &mut RawNode<Entries>) -> bool {
         if raw.raft.term != self.term || self.ticks >= ELECTION_TICKS {
             return false;
         }
-        // A voter that knows a leader ignores candidates. Delayed messages of the leader can make it known again.
+        // Forget the exited leader, because a voter that knows a leader ignores candidates. Do so at every tick,
+        // because a delayed message of that leader sets `leader_id` again.
         if raw.raft.state == StateRole::Follower {
             raw.raft.leader_id = INVALID_ID;
         }

@@ -15,7 +15,8 @@ pub(super) fn heartbeat_reveals_lost_entries(raft: &Raft<Entries>, message: &Mes
     is_current_heartbeat(raft, message) && message.commit > raft.raft_log.last_index()
 }
 
-/// Tells a leader not to count on any entry after the last one that this node has committed.
+/// Withdraws this node's acknowledgements of uncommitted log entries, which it may have lost. Sends the leader a
+/// rejection that makes it resend everything after this node's commit index.
 pub(super) fn retract_confirmations(raft: &mut Raft<Entries>, leader: u64) {
     let mut rejection = Message {
         to: leader,
@@ -29,8 +30,8 @@ pub(super) fn retract_confirmations(raft: &mut Raft<Entries>, leader: u64) {
     raft.msgs.push(rejection);
 }
 
-/// Makes a leader forget the confirmations of a follower that rejects entries which it had confirmed. Call it before
-/// Raft handles the response.
+/// On the leader, resets the replication progress of a follower that rejects entries which it had acknowledged, because
+/// it has lost them and needs them again. Call it before Raft handles the response.
 pub(super) fn accept_retraction(raft: &mut Raft<Entries>, response: &Message) {
     if !response.reject || raft.state != StateRole::Leader || response.term != raft.term {
         return;
@@ -48,7 +49,8 @@ pub(super) fn accept_retraction(raft: &mut Raft<Entries>, response: &Message) {
 /// Keeps heartbeats from committing entries that this node lacks, or that may differ from the leader's.
 #[derive(Default)]
 pub(super) struct HeartbeatCheck {
-    /// Number of ticks for which all heartbeats have tried to commit entries that this node lacks or that may differ.
+    /// Number of ticks since the commit index in the leader's heartbeats began to cover entries that this node lacks or
+    /// that may differ from the leader's. `None` if the last heartbeat matched this node's log.
     mismatch_ticks: Option<usize>,
 }
 
@@ -57,7 +59,8 @@ impl HeartbeatCheck {
         self.mismatch_ticks = self.mismatch_ticks.map(|ticks| ticks + 1);
     }
 
-    /// Corrects a heartbeat before Raft handles it.
+    /// Lowers a heartbeat's commit index before Raft handles it, if it covers entries that this node lacks or that may
+    /// differ from the leader's. Also asks the leader to resend these entries.
     pub fn correct(&mut self, raft: &mut Raft<Entries>, heartbeat: &mut Message) {
         if !is_current_heartbeat(raft, heartbeat) {
             return;
@@ -73,7 +76,8 @@ impl HeartbeatCheck {
         if *self.mismatch_ticks.get_or_insert(0) < RETRACTION_TICKS {
             retract_confirmations(raft, heartbeat.from);
         } else {
-            // A leader of release 0.3.0 only forgets confirmations in an election, which the higher term causes.
+            // The leader has ignored the requests to resend entries for too long. A leader of release 0.3.0 only resets
+            // its record of a follower's log after an election, so force one by raising the term.
             self.mismatch_ticks = None;
             raft.become_follower(heartbeat.term + 1, INVALID_ID);
         }

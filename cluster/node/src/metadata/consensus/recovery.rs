@@ -29,7 +29,7 @@ const TORN_WRITE_TIMEOUT_TICKS: u64 = 50;
 pub(crate) enum RecoveryReason {
     /// The last write before a power failure is invalid. It was never confirmed, unless it was damaged afterwards.
     TornWrite,
-    /// The log was damaged, shortened or copied.
+    /// The log was damaged or shortened, or its files are a copy, such as a backup, that may lack the latest entries.
     Loss,
 }
 
@@ -42,7 +42,8 @@ pub(super) struct Recovery {
     members: Vec<NodeId>,
     /// Last report of each other node.
     logs: BTreeMap<NodeId, LogStatus>,
-    /// Term and index at which the best log ends. `None` while a report is missing.
+    /// Term and index of the last entry of the most up-to-date log (by Raft's rule) among this node and the voters.
+    /// `None` until all voters have reported where their logs end.
     best_end: Option<(u64, u64)>,
     /// Whether this node's term is at least as high as the term of every leader that this node has helped to elect.
     knows_term: bool,
@@ -155,8 +156,9 @@ impl Recovery {
         self.best_end.is_some_and(|best| end >= best)
     }
 
-    /// Asks a leader to confirm its leadership with a round of heartbeats. This node doesn't respond to these
-    /// heartbeats.
+    /// Asks a leader to prove to this node that a majority still follows it, with a Raft read index request. This node
+    /// ignores the resulting heartbeats, because it may have forgotten a newer term and must not count for that
+    /// majority.
     fn request_confirmation(&mut self, raft: &mut Raft<Entries>, leader: u64) {
         if self.asked_at.replace(self.ticks) == Some(self.ticks) {
             return;
@@ -174,7 +176,8 @@ impl Recovery {
         raft.msgs.push(request);
     }
 
-    /// Continues in a term of which `leader` may be the leader.
+    /// Makes this node a follower in `term`, unless its own term is higher, and withdraws its acknowledgements of
+    /// uncommitted entries from `leader`. That node reported the term, but is not necessarily its leader.
     fn adopt_term(&mut self, raft: &mut Raft<Entries>, term: u64, leader: NodeId) {
         self.knows_term = true;
         if term < raft.term {

@@ -87,7 +87,7 @@ impl Consensus {
                 recovery.reason = RecoveryReason::Loss;
             } else {
                 tracing::warn!(
-                    "the metadata log is older than what this node has confirmed to the cluster, fetching it from the other nodes"
+                    "the metadata log is older than what this node has confirmed to the cluster: entries that it had stored are missing, for example because its data directory was restored from a backup; fetching them again from the other nodes"
                 );
                 self.begin_recovery(RecoveryReason::Loss);
             }
@@ -104,7 +104,8 @@ impl Consensus {
         if let Some(recovery) = &mut self.recovery {
             self.recovery_frames = recovery.tick(&mut self.raw.raft);
         }
-        // A learner leads only until a voter has its log.
+        // Unlike in standard Raft, a learner can be elected here, if it has entries that the only voter has lost. It
+        // hands the leadership back as soon as a voter has these entries.
         if self.is_leader()
             && self.is_learner()
             && let Some(voter) = self.active_voters().first()
@@ -116,7 +117,9 @@ impl Consensus {
     /// Ends the recovery if this node has caught up, and records on disk whether the next process has to continue it.
     pub(super) fn save_recovery(&mut self) -> io::Result<()> {
         if self.is_current() && self.recovery.take().is_some() {
-            tracing::info!("the metadata log of this node is complete again");
+            tracing::info!(
+                "the metadata log of this node is complete again: it has fetched any lost entries from the other nodes, and takes part in elections as usual"
+            );
         }
         let reason = self.recovery.as_ref().map(|recovery| recovery.reason);
         self.disk.set_outdated(reason == Some(RecoveryReason::Loss))

@@ -12,12 +12,12 @@ use crate::frames::clients::{NodeEpoch, StoreWill, WillFrame, WillId};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// The client is connected, or its will delay has not passed.
+    /// The will is not due yet: the client is connected, or it has disconnected and the will delay is still running.
     Connected,
     /// The will is being published. Its client was connected to this node or to a failed one.
     Due,
-    /// The will of a failed node's client is being published, and any other node may have a backup. Only before cluster
-    /// version 4.
+    /// The will was taken over from a failed node and is being published. The list and order of its backup nodes are
+    /// unknown, so it must be deleted on all nodes afterwards. Only occurs before cluster version 4.
     AdoptedUnordered,
     /// The will was published or discarded, and is being removed from its backup nodes.
     Removing,
@@ -26,9 +26,10 @@ pub(super) enum Stage {
 /// Condition of a client's wills that a task can wait for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::clients::wills) enum Milestone {
-    /// No node has a will of an ended connection.
+    /// The wills from the client's past connections are deleted on all nodes.
     Removed,
-    /// No node has a will of an ended connection, and the backup nodes have stored the will of the current connection.
+    /// The client's new connection can get its CONNACK: its will is stored on the backup nodes, and the wills from the
+    /// client's past connections are deleted on all nodes.
     Accepted,
 }
 
@@ -38,7 +39,8 @@ pub(super) struct OwnWill {
     /// Encoded identity of the client.
     pub identity: Option<Arc<str>>,
     pub stage: Stage,
-    /// Nodes that may have a backup, in the order in which they would adopt the will.
+    /// Nodes chosen to keep a copy of the will, whether or not they have confirmed it. If this node fails, the first of
+    /// them that is up publishes the will.
     pub backups: Vec<NodeEpoch>,
     /// Number of nodes at the start of `backups` that have confirmed the backup.
     pub confirmed: usize,
@@ -46,7 +48,8 @@ pub(super) struct OwnWill {
     holders: usize,
     /// Keeps the client from connecting to another node until this will is finished.
     pub claim: Option<ClaimGuard>,
-    /// Waiting tasks, at most a few for each connection of the client.
+    /// Confirmations that tasks wait for, each given when the will reaches the paired milestone. There are at most a
+    /// few for each connection of the client.
     waiters: Vec<(Milestone, Arc<PendingAcks>)>,
 }
 
@@ -100,8 +103,8 @@ impl OwnWill {
             self.backups.reserve_exact(1);
             self.backups.push(node);
             has_changed = true;
-            // Resetting `confirmed` sends the will to the reachable existing backup nodes again, so that they learn of
-            // the new backup node before it gets the will.
+            // Send the will to the existing backup nodes again, with the longer list of backup nodes. A node that takes
+            // over the will must know every node that has a copy, so the new node gets its copy last.
             if nodes.are_version_4 {
                 self.confirmed = 0;
             }
@@ -202,8 +205,8 @@ impl OwnWill {
         }
     }
 
-    /// Releases the client ID and wakes the waiting tasks. If the client is still connected, no task is woken, because
-    /// a task can then only be waiting for a will that never reached its backup nodes.
+    /// Releases the client ID and wakes the tasks that wait for this will. If the client is still connected, they are
+    /// not woken: they wait for the backup of the will, which has not happened, so CONNACK must not be sent.
     pub fn finish(self) {
         // A task that wakes up must find the client ID released.
         drop(self.claim);
