@@ -105,7 +105,11 @@ impl Merge<'_> {
         let scans = scans.collect::<Result<Vec<_>, _>>()?;
         let mut sessions = Sessions::select(&scans, self.locations);
         let mut summary = MergeSummary {
-            tenants_in_queues: tenants::in_queues(self.sources, &scans, &sessions)?,
+            tenants_in_queues: tenants::find_tenants_with_queued_messages(
+                self.sources,
+                &scans,
+                &sessions,
+            )?,
             has_tenant_feeds: tenants::have_tenant_feeds(&sessions),
             ..MergeSummary::default()
         };
@@ -117,7 +121,7 @@ impl Merge<'_> {
         for (index, (source, scan)) in self.sources.iter().zip(&scans).enumerate() {
             let convert = |message: &Message| {
                 let parts = MessageParts {
-                    publisher: sessions.publisher(index, message.publisher()),
+                    publisher: sessions.publisher_id_in_new_store(index, message.publisher()),
                     expires: message.expires().map(|at| at.shifted(scan.shift_ms(clock))),
                     ..message.parts()
                 };
@@ -126,7 +130,7 @@ impl Merge<'_> {
                 copy
             };
             let mut copy_needed = |change: Change<'_>| {
-                arrivals.note(index, &change, &sessions);
+                arrivals.record_arrivals_from_log(index, &change, &sessions);
                 if let Change::Published { message, .. } | Change::MessageSnapshot { message, .. } =
                     &change
                     && let Some(needed) = message.id().and_then(|id| needed[index].get_mut(&id))
@@ -141,7 +145,7 @@ impl Merge<'_> {
             files.replay(&scan.loaded_pages, &mut copy_needed)?;
             let pages = self.needed_pages(&sessions, index);
             new_pages.push(files.copy(pages, &output, |position, it| {
-                arrivals.note_in_page(position, it);
+                arrivals.record_arrival_from_backlog_page(position, it);
                 convert(&it.message)
             })?);
             summary.damaged += scan.damaged + files.damaged;
@@ -151,7 +155,7 @@ impl Merge<'_> {
             }
         }
         let new_id = |source: usize, id: MessageId| needed[source].get(&id)?.id;
-        transit::add_shared_elsewhere(&mut sessions, &mut arrivals, new_id);
+        transit::add_shared_messages_from_duplicate_sessions(&mut sessions, &mut arrivals, new_id);
         summary.undeliverable = transit::deliver(&scans, &mut sessions, arrivals, new_id);
         for session in sessions.list {
             if !self.part.contains(session.id, &session.record.client_id) {
@@ -245,7 +249,7 @@ impl Merge<'_> {
                 needed[session.source].extend(queued.map(|id| (id, NeededMessage::default())));
             }
         }
-        for (source, id) in sessions.shared_elsewhere() {
+        for (source, id) in sessions.shared_messages_in_duplicates() {
             needed[source].entry(id).or_default();
         }
         let mut newest = HashMap::<&str, (usize, MessageId, &Message)>::new();

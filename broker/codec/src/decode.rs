@@ -45,7 +45,7 @@ pub fn decode(
     };
     if remaining.is_overlong
         && packet_type != PacketType::Connect
-        && version.requires_shortest_lengths()
+        && version.requires_minimal_var_int_encoding()
     {
         return Err(DecodeError::OVERLONG);
     }
@@ -57,7 +57,9 @@ pub fn decode(
             "the packet is larger than the accepted maximum [MQTT-3.2.2-15]",
         );
         let refused = match packet_type {
-            PacketType::Connect => Connect::refusal(&bytes[header..], length - header, refused),
+            PacketType::Connect => {
+                Connect::add_protocol_version_to_error(&bytes[header..], length - header, refused)
+            }
             _ => Some(refused),
         };
         return refused.map_or(Ok(Decoded::Incomplete { needed: None }), Err);
@@ -127,7 +129,7 @@ pub fn decode_publish<'a>(
     let length = header + remaining.value as usize;
     // If the length is invalid, returns `None`, so that the caller uses `decode` and gets its error.
     let refused = length > maximum_packet_size as usize
-        || remaining.is_overlong && version.requires_shortest_lengths();
+        || remaining.is_overlong && version.requires_minimal_var_int_encoding();
     let Some(body) = bytes.get(header..length).filter(|_| !refused) else {
         return Ok(None);
     };

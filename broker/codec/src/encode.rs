@@ -1,6 +1,6 @@
 //! Packet encoder.
 
-use crate::wire::{Measure, Sink, var_int_len};
+use crate::wire::{EncodedLengthCounter, Sink, var_int_len};
 use crate::{EncodeError, MAX_REMAINING_LENGTH, Packet, Version};
 
 /// Appends a packet to `out`, encoded for the protocol version of the connection. A CONNECT uses its own version.
@@ -32,8 +32,8 @@ pub fn encoded_len(packet: &Packet<'_>, version: Version) -> usize {
     1 + var_int_len(remaining) + remaining
 }
 
-fn measure(packet: &Packet<'_>, version: Version) -> Measure {
-    let mut measure = Measure::default();
+fn measure(packet: &Packet<'_>, version: Version) -> EncodedLengthCounter {
+    let mut measure = EncodedLengthCounter::default();
     write_body(packet, version, &mut measure);
     measure
 }

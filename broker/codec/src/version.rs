@@ -57,7 +57,7 @@ impl Version {
 
     /// Returns whether variable byte integers must use the shortest encoding [MQTT-1.5.5-1]. MQTT 3.x doesn't require
     /// it.
-    pub(crate) const fn requires_shortest_lengths(self) -> bool {
+    pub(crate) const fn requires_minimal_var_int_encoding(self) -> bool {
         matches!(self, Self::Mqtt5)
     }
 

@@ -5,5 +5,5 @@ mod sink;
 mod var_int;
 
 pub(crate) use reader::{Reader, check_text};
-pub(crate) use sink::{Measure, Sink};
+pub(crate) use sink::{EncodedLengthCounter, Sink};
 pub(crate) use var_int::{VarInt, var_int_len};

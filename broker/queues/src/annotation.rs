@@ -17,7 +17,7 @@ pub const TIME_PROPERTY: &str = "ts";
 const MAX_BUFFER_BYTES: usize = 4 << 10;
 
 /// Payload size from which an annotated copy shares the payload with the source message instead of copying it.
-const MIN_SHARED_BYTES: usize = 2 << 10;
+const MIN_ZERO_COPY_PAYLOAD_BYTES: usize = 2 << 10;
 
 struct Payload(Message);
 
@@ -85,7 +85,7 @@ impl Annotator {
             forwarded: &self.properties,
             ..message.parts()
         };
-        let copy = if parts.payload.len() < MIN_SHARED_BYTES {
+        let copy = if parts.payload.len() < MIN_ZERO_COPY_PAYLOAD_BYTES {
             Message::new(parts, &mut self.scratch)
         } else {
             let payload = Bytes::from_owner(Payload(message.clone()));

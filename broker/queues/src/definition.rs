@@ -193,7 +193,7 @@ pub struct InvalidKey;
 
 impl Key {
     /// Returns the key of a message, or `None` if the message lacks this part.
-    pub fn of<'m>(&self, message: &'m Message) -> Option<&'m str> {
+    pub fn extract_from_message<'m>(&self, message: &'m Message) -> Option<&'m str> {
         match self {
             Key::Topic => Some(message.topic()),
             Key::Level(level) => message.topic().split('/').nth(usize::from(level.get()) - 1),
@@ -207,7 +207,10 @@ impl Key {
 
     /// Returns the hash of a message's key. Equal keys of different tenants have different hashes.
     pub(crate) fn hash_of(&self, message: &Message) -> Option<u64> {
-        let key = (tenant::of(message.topic()), self.of(message)?);
+        let key = (
+            tenant::of(message.topic()),
+            self.extract_from_message(message)?,
+        );
         Some(FixedState::default().hash_one(key))
     }
 }

@@ -26,7 +26,7 @@ pub(crate) struct Reader {
 }
 
 /// Consecutive messages, which other readers may share. This value keeps them in memory, so drop it before waiting.
-pub(crate) struct Part {
+pub(crate) struct MessageRun {
     excerpt: Excerpt,
     /// Offsets that this part covers, including those of deleted messages.
     pub range: Range<u64>,
@@ -37,7 +37,11 @@ impl Reader {
     ///
     /// # Errors
     /// The disk has failed, or the session has ended. Its messages may then continue on another node.
-    pub async fn part(&self, range: Range<u64>, max_bytes: usize) -> io::Result<Part> {
+    pub async fn read_consecutive_messages(
+        &self,
+        range: Range<u64>,
+        max_bytes: usize,
+    ) -> io::Result<MessageRun> {
         self.read_part_with_permit(range, max_bytes, &self.memory.reads)
             .await
     }
@@ -45,7 +49,10 @@ impl Reader {
     /// Reads consecutive messages from the start of a range of offsets, up to the end of one stored page, to build the
     /// index of each topic's last message. Has its own permit for disk reads, so it doesn't wait for the reads of
     /// clients.
-    pub async fn part_for_index(&self, range: Range<u64>) -> io::Result<Part> {
+    pub async fn read_messages_for_last_value_index(
+        &self,
+        range: Range<u64>,
+    ) -> io::Result<MessageRun> {
         self.read_part_with_permit(range, usize::MAX, &self.memory.index_reads)
             .await
     }
@@ -55,7 +62,7 @@ impl Reader {
         range: Range<u64>,
         max_bytes: usize,
         turns: &Semaphore,
-    ) -> io::Result<Part> {
+    ) -> io::Result<MessageRun> {
         // A long scan in memory must not delay other feeds.
         yield_now().await;
         let mut pause = MIN_PAUSE;
@@ -79,12 +86,15 @@ impl Reader {
             "an excerpt ends before the wanted offset"
         );
         let range = range.start..end;
-        Ok(Part { excerpt, range })
+        Ok(MessageRun { excerpt, range })
     }
 
-    /// Returns the next messages in a range with their offsets, and advances the range. Fails like [`Reader::part`].
+    /// Returns the next messages in a range with their offsets, and advances the range. Fails like
+    /// [`Reader::read_consecutive_messages`].
     pub async fn next(&self, range: &mut Range<u64>) -> io::Result<Vec<(u64, Message)>> {
-        let part = self.part(range.clone(), usize::MAX).await?;
+        let part = self
+            .read_consecutive_messages(range.clone(), usize::MAX)
+            .await?;
         range.start = part.range.end;
         Ok(Vec::from_iter(
             part.messages()
@@ -114,7 +124,7 @@ impl Reader {
     }
 }
 
-impl Part {
+impl MessageRun {
     /// Returns the messages with their offsets. Those that are gone or beyond repair are left out.
     pub fn messages(&self) -> impl Iterator<Item = (u64, &Message)> {
         let first = self.range.start.max(self.excerpt.first);

@@ -31,9 +31,9 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(300);
 /// Handle with which the threads of a node declare, consume and manage queues and streams. Clones share the state.
 /// Requests get no response until [`supervise`](crate::supervise) runs.
 #[derive(Clone)]
-pub struct Feeds(pub(crate) Arc<Shared>);
+pub struct Feeds(pub(crate) Arc<FeedsState>);
 
-pub(crate) struct Shared {
+pub(crate) struct FeedsState {
     catalog: ArcSwap<Catalog>,
     pub declared: watch::Sender<Arc<Catalog>>,
     /// Topics that the host of each declared feed has last confirmed.
@@ -52,7 +52,7 @@ pub(crate) struct Shared {
 impl Default for Feeds {
     fn default() -> Self {
         let (links, new_links) = unbounded_channel();
-        Feeds(Arc::new(Shared {
+        Feeds(Arc::new(FeedsState {
             catalog: ArcSwap::default(),
             declared: watch::Sender::default(),
             confirmed: watch::Sender::default(),
@@ -64,7 +64,7 @@ impl Default for Feeds {
     }
 }
 
-impl Shared {
+impl FeedsState {
     /// Passes a new link to the host of a feed on this node. Returns `false`, and ends the link, if there is no host.
     fn send_to_host(&self, id: &FeedId, peer: Peer) -> bool {
         let hosts = self.hosts.lock();
@@ -240,7 +240,7 @@ impl Feeds {
     ) -> Result<HistoryReader, ManageError> {
         self.status(id).await?;
         let mut link = self.link(id, Request::Read(consumer, cursor));
-        match timeout(COMMAND_TIMEOUT, link.offer()).await {
+        match timeout(COMMAND_TIMEOUT, link.receive_frame()).await {
             Ok(Some(Offer::Opened(opened))) => Ok(HistoryReader {
                 link,
                 opened,
@@ -269,7 +269,7 @@ impl Feeds {
         let mut link = self.link(id, Request::Manage(command));
         let mut listed = Vec::new();
         loop {
-            match timeout(time, link.offer()).await {
+            match timeout(time, link.receive_frame()).await {
                 Ok(Some(Offer::Messages { items, .. })) => listed.extend(items),
                 Ok(Some(Offer::Reply(Reply::Failed(error)))) => return Err(error),
                 Ok(Some(Offer::Reply(reply))) => return Ok((reply, listed)),
@@ -300,7 +300,7 @@ impl HistoryReader {
         if self.next >= self.opened.end {
             return Ok(None);
         }
-        let (mut items, next) = match timeout(COMMAND_TIMEOUT, self.link.offer()).await {
+        let (mut items, next) = match timeout(COMMAND_TIMEOUT, self.link.receive_frame()).await {
             Ok(Some(Offer::Messages { items, next })) => (items, next),
             Ok(Some(Offer::Recall)) => {
                 self.link.answer(Answer::Rewind(self.next));

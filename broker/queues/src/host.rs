@@ -35,7 +35,7 @@ pub const TOPIC_REMOVAL_DELAY: Duration = Duration::from_millis(250);
 
 /// Backoff factor for moving a queue or stream to another node. If a failed attempt has interrupted the service for a
 /// time T, the next attempt starts no earlier than T times this factor later.
-const MOVE_BACKOFF: u32 = 4;
+const FAILED_MOVE_BACKOFF_FACTOR: u32 = 4;
 
 /// State shared by all tasks on this node that serve a queue or stream.
 pub(crate) struct HostContext<P> {
@@ -51,14 +51,14 @@ struct Host<P> {
     context: Rc<HostContext<P>>,
     id: FeedId,
     session: FeedSession,
-    engine: Engine,
+    engine: QueueOrStream,
     /// Topic filters for which the queue or stream receives messages from all nodes. `None` until they are known.
     topics: RefCell<Option<Vec<SubscriptionBuf>>>,
     /// Signals a change of `topics`. A `watch` channel would wake tasks in a random order, which a simulation can't repeat.
     topics_changed: Notify,
 }
 
-enum Engine {
+enum QueueOrStream {
     Queue(Box<Queue>),
     Stream(Box<Stream>),
 }
@@ -115,7 +115,9 @@ pub(crate) async fn run<P: Placement>(context: Rc<HostContext<P>>, id: FeedId) {
         }
         let mut is_claimed = false;
         if router.supports_feeds() {
-            is_claimed = claim(placement, &client_id, dead_letters.as_deref()).await;
+            is_claimed =
+                try_claim_sessions_for_this_node(placement, &client_id, dead_letters.as_deref())
+                    .await;
         }
         if !is_claimed {
             inbox = None;
@@ -128,7 +130,7 @@ pub(crate) async fn run<P: Placement>(context: Rc<HostContext<P>>, id: FeedId) {
         let links = &mut inbox.get_or_insert_with(|| Inbox::open(feeds, &id)).links;
         let lost = stopped_at.take().map(|at| at.elapsed()).unwrap_or_default();
         let host = Host::open(&context, &id).await;
-        let ending = host.serve(links, MOVE_BACKOFF * lost).await;
+        let ending = host.serve(links, FAILED_MOVE_BACKOFF_FACTOR * lost).await;
         // The next host takes over the inbox, so that the feed doesn't vanish for operators while its definition changes.
         if !matches!(ending, StopReason::Outdated) {
             inbox = None;
@@ -158,7 +160,11 @@ pub(crate) async fn run<P: Placement>(context: Rc<HostContext<P>>, id: FeedId) {
 
 /// Claims the sessions of a queue or stream for this node, and returns whether it got all of them. The session with a
 /// queue's dead letters always moves with the queue.
-async fn claim(placement: &impl Placement, client_id: &str, dead_letters: Option<&str>) -> bool {
+async fn try_claim_sessions_for_this_node(
+    placement: &impl Placement,
+    client_id: &str,
+    dead_letters: Option<&str>,
+) -> bool {
     let mut is_here = placement.claim(client_id).await;
     if is_here && let Some(dead_letters) = dead_letters {
         is_here = placement.claim(dead_letters).await;
@@ -207,11 +213,11 @@ impl<P: Placement> Host<P> {
             Some(dead) => {
                 let dead_letters = DeadLetters::new(open(&dead));
                 let observer = context.feeds.0.failures.clone();
-                Engine::Queue(Queue::new(reader, dead_letters, observer).into())
+                QueueOrStream::Queue(Queue::new(reader, dead_letters, observer).into())
             }
             None => {
                 session.begin_stream(is_known);
-                Engine::Stream(Stream::new(reader).into())
+                QueueOrStream::Stream(Stream::new(reader).into())
             }
         };
         let context = context.clone();
@@ -238,7 +244,7 @@ impl<P: Placement> Host<P> {
         let host = self.clone();
         tasks.spawn_local(async move { match host.run_engine().await {} });
         if self.id.kind() == FeedKind::Stream {
-            tasks.spawn_local(self.clone().remember_name());
+            tasks.spawn_local(self.clone().record_stream_name_in_cluster());
         }
         let accept = async {
             while let Some(peer) = links.recv().await {
@@ -277,7 +283,7 @@ impl<P: Placement> Host<P> {
     }
 
     /// Records the name of this stream in the cluster, so that the name is still known if the store is lost.
-    async fn remember_name(self: Rc<Self>) {
+    async fn record_stream_name_in_cluster(self: Rc<Self>) {
         // Commit the creation of the stream before recording its name. Otherwise, a crash could leave only the name,
         // and the recreated stream would be mistaken for the successor of a lost one, whose offsets don't start at 0.
         let router = &self.context.router;
@@ -293,8 +299,8 @@ impl<P: Placement> Host<P> {
 
     async fn run_engine(&self) -> Infallible {
         match &self.engine {
-            Engine::Queue(queue) => queue.run().await,
-            Engine::Stream(stream) => stream.run().await,
+            QueueOrStream::Queue(queue) => queue.run().await,
+            QueueOrStream::Stream(stream) => stream.run().await,
         }
     }
 
@@ -307,7 +313,7 @@ impl<P: Placement> Host<P> {
         let mut declared = self.context.feeds.0.declared.subscribe();
         let mut applied = None;
         let Some(key) = self.definition().map(|definition| key_of(&definition)) else {
-            return self.keep_undeclared().await;
+            return self.keep_messages_while_undeclared().await;
         };
         while let Some(definition) = self
             .definition()
@@ -315,8 +321,10 @@ impl<P: Placement> Host<P> {
         {
             if applied.as_ref() != Some(&definition) {
                 match (&self.engine, &definition.settings) {
-                    (Engine::Queue(queue), Settings::Queue(settings)) => queue.configure(settings),
-                    (Engine::Stream(stream), Settings::Stream(retention)) => {
+                    (QueueOrStream::Queue(queue), Settings::Queue(settings)) => {
+                        queue.configure(settings)
+                    }
+                    (QueueOrStream::Stream(stream), Settings::Stream(retention)) => {
                         stream.configure(Some(*retention))
                     }
                     _ => debug_assert!(false, "the settings of {} are of another kind", self.id),
@@ -330,7 +338,7 @@ impl<P: Placement> Host<P> {
     }
 
     /// Keeps the messages of a feed without a definition, because the definition may have been removed by mistake.
-    async fn keep_undeclared(&self) -> StopReason {
+    async fn keep_messages_while_undeclared(&self) -> StopReason {
         let mut declared = self.context.feeds.0.declared.subscribe();
         let mut is_logged = false;
         while self.definition().is_none() && !self.session.has_ended() {
@@ -372,7 +380,7 @@ impl<P: Placement> Host<P> {
                 .into_iter()
                 .flatten()
                 .filter(|topic| topics.contains(topic));
-            self.announce(kept.collect());
+            self.report_subscribed_topics(kept.collect());
             sleep(TOPIC_REMOVAL_DELAY).await;
         }
         if !self.session.set_filters(topics).await {
@@ -383,10 +391,10 @@ impl<P: Placement> Host<P> {
         }
         let subscribed = self.context.router.subscriptions_of(self.session.session());
         let taken = topics.iter().filter(|topic| subscribed.contains(topic));
-        self.announce(taken.cloned().collect());
+        self.report_subscribed_topics(taken.cloned().collect());
     }
 
-    fn announce(&self, topics: Vec<SubscriptionBuf>) {
+    fn report_subscribed_topics(&self, topics: Vec<SubscriptionBuf>) {
         self.topics.replace(Some(topics));
         self.topics_changed.notify_waiters();
     }
@@ -394,10 +402,10 @@ impl<P: Placement> Host<P> {
     async fn serve_link(self: Rc<Self>, peer: Peer) {
         // Without the boxes, the task of each link would be as large as that of the largest kind.
         match (&self.engine, peer.request.clone()) {
-            (Engine::Queue(queue), Request::Consume(consumer, window)) => {
+            (QueueOrStream::Queue(queue), Request::Consume(consumer, window)) => {
                 Box::pin(queue.serve(peer, consumer, window)).await
             }
-            (Engine::Stream(stream), Request::Read(consumer, cursor)) => {
+            (QueueOrStream::Stream(stream), Request::Read(consumer, cursor)) => {
                 Box::pin(stream.serve(peer, consumer, cursor)).await
             }
             (_, Request::Watch) => self.report_topics(&peer).await,
@@ -433,32 +441,32 @@ impl<P: Placement> Host<P> {
             (Command::DeleteTenant(name), engine) => {
                 let erased = self.session.erase(&name).await;
                 let mut count = erased.ok_or(ManageError::Unavailable)?;
-                if let Engine::Queue(queue) = engine {
+                if let QueueOrStream::Queue(queue) = engine {
                     count += queue.delete_tenant(&name).await?;
                 }
                 let router = &self.context.router;
                 router.commit_now(router.last_recorded()).await;
                 count
             }
-            (_, Engine::Stream(_)) => return Err(ManageError::NoQueue),
-            (Command::Purge, Engine::Queue(queue)) => {
-                let scheduled = queue.purge_schedule();
+            (_, QueueOrStream::Stream(_)) => return Err(ManageError::NoQueue),
+            (Command::Purge, QueueOrStream::Queue(queue)) => {
+                let scheduled = queue.purge_loaded_messages();
                 let stored = purge(self.session.session(), &self.context.dispatch).await;
                 scheduled + stored.ok_or(ManageError::Unavailable)? as u64
             }
-            (Command::ListDeadLetters { from, limit }, Engine::Queue(queue)) => {
+            (Command::ListDeadLetters { from, limit }, QueueOrStream::Queue(queue)) => {
                 let items = queue.dead_letters.list(from, limit).await?;
                 let count = items.len() as u64;
                 peer.offer(Offer::Messages { items, next: 0 });
                 count
             }
-            (Command::RetryDeadLetters(selection), Engine::Queue(queue)) => {
+            (Command::RetryDeadLetters(selection), QueueOrStream::Queue(queue)) => {
                 queue
                     .dead_letters
                     .remove(selection, Some(&queue.session))
                     .await?
             }
-            (Command::DeleteDeadLetters(selection), Engine::Queue(queue)) => {
+            (Command::DeleteDeadLetters(selection), QueueOrStream::Queue(queue)) => {
                 queue.dead_letters.remove(selection, None).await?
             }
         };
@@ -477,8 +485,8 @@ impl<P: Placement> Host<P> {
             ..FeedStatus::empty(self.id.clone())
         };
         match &self.engine {
-            Engine::Queue(queue) => queue.describe(&mut status),
-            Engine::Stream(stream) => stream.describe(&mut status),
+            QueueOrStream::Queue(queue) => queue.describe(&mut status),
+            QueueOrStream::Stream(stream) => stream.describe(&mut status),
         }
         status.totals.dropped += router.dropped_message_count(&session.client_id);
         status

@@ -228,7 +228,7 @@ impl Link {
     }
 
     /// Receives the next frame from the task that serves the queue or stream. Returns `None` if the link is closed.
-    pub async fn offer(&mut self) -> Option<Offer> {
+    pub async fn receive_frame(&mut self) -> Option<Offer> {
         self.offers.recv().await.map(|offer| *offer)
     }
 
@@ -249,7 +249,7 @@ impl Peer {
     }
 
     /// Waits for the next frame from the consumer. Returns `None` if the link has ended.
-    pub async fn answer(&mut self) -> Option<Answer> {
+    pub async fn receive_answer(&mut self) -> Option<Answer> {
         self.answers.recv().await.map(|answer| *answer)
     }
 }

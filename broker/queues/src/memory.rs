@@ -43,12 +43,12 @@ pub(crate) struct FeedMemory {
     pub index_reads: Semaphore,
 }
 
-/// Sum of the [`Charge`]s that exist.
+/// Sum of the [`TallyGuard`]s that exist.
 #[derive(Default)]
 pub(crate) struct Tally(Rc<Cell<usize>>);
 
 /// Amount that counts in a [`Tally`] until it is dropped.
-pub(crate) struct Charge {
+pub(crate) struct TallyGuard {
     total: Rc<Cell<usize>>,
     amount: usize,
 }
@@ -89,7 +89,7 @@ impl FeedMemory {
 
     /// Returns the part of `large_jobs` that one queue may have for several messages. Half of the pool is left for starved
     /// consumers, and for queues that get consumers later.
-    pub fn large_share(&self) -> usize {
+    pub fn large_message_bytes_per_queue(&self) -> usize {
         self.bytes / self.queues.get().div_ceil(2).max(1)
     }
 
@@ -104,7 +104,7 @@ impl FeedMemory {
 
     /// Returns whether a stream reader whose client has stalled must drop its prefetched messages, because other
     /// readers need the memory. `has_large` is set if the reader holds memory from the pool for large messages.
-    pub fn must_recall(&self, held_bytes: usize, has_large: bool) -> bool {
+    pub fn must_drop_prefetched_batches(&self, held_bytes: usize, has_large: bool) -> bool {
         let is_scarce = self.batch_bytes.get() > self.bytes / 2;
         has_large && self.large_batches.waiting.get() > 0
             || is_scarce && held_bytes > self.reader_share()
@@ -124,15 +124,15 @@ impl Tally {
         self.0.get()
     }
 
-    pub fn charge(&self, amount: usize) -> Charge {
+    pub fn charge(&self, amount: usize) -> TallyGuard {
         self.0.set(self.0.get() + amount);
         let total = self.0.clone();
-        Charge { total, amount }
+        TallyGuard { total, amount }
     }
 }
 
-impl Charge {
-    pub fn amount(&self) -> usize {
+impl TallyGuard {
+    pub fn contribution_to_tally(&self) -> usize {
         self.amount
     }
 
@@ -142,7 +142,7 @@ impl Charge {
     }
 }
 
-impl Drop for Charge {
+impl Drop for TallyGuard {
     fn drop(&mut self) {
         self.set(0);
     }

@@ -77,7 +77,7 @@ struct State {
     /// Bytes that were last subtracted from `max_bytes` to get the size limit of the queue's session. They belong to
     /// messages outside the session that also count towards `max_bytes`: those loaded for delivery, and possibly dead
     /// letters.
-    limited_for: Option<usize>,
+    bytes_outside_session: Option<usize>,
     window: Window,
     /// Whether messages were taken from the session in the current step.
     has_received: bool,
@@ -99,7 +99,7 @@ impl Queue {
             links: BTreeMap::new(),
             failures: session.router().progress(session.session()).failures,
             releases: VecDeque::new(),
-            limited_for: None,
+            bytes_outside_session: None,
             window: Window::new(session.clone(), memory),
             has_received: false,
             next_tick: Monotonic::default(),
@@ -129,8 +129,8 @@ impl Queue {
         self.update_state(|state| {
             state.schedule.settings = settings.clone();
             state.is_declared = true;
-            state.limited_for = None;
-            state.window.set_key(settings.key.as_ref());
+            state.bytes_outside_session = None;
+            state.window.set_ordering_key(settings.key.as_ref());
             self.apply_limits(state);
         });
     }
@@ -165,7 +165,7 @@ impl Queue {
         let is_node_closing =
             || router.is_shutting_down() || !router.may_serve(router.now().monotonic);
         let departure = loop {
-            match peer.answer().await {
+            match peer.receive_answer().await {
                 Some(Answer::Settled(outcomes)) => {
                     self.update_state(|State { schedule, .. }| {
                         let now = router.now().monotonic;
@@ -177,13 +177,15 @@ impl Queue {
                     })
                 }
                 Some(Answer::Permitted) => {
-                    self.update_state(|state| state.schedule.forget_unreadable(id))
+                    self.update_state(|state| state.schedule.offer_denied_messages_again(id))
                 }
                 Some(Answer::Stop) => self.update_state(|state| state.schedule.stop(id)),
                 Some(Answer::Next | Answer::Rewind(_)) => {}
                 Some(Answer::Renew(from)) => {
                     self.update_state(|state| {
-                        state.schedule.renew(id, from, router.now().monotonic)
+                        state
+                            .schedule
+                            .restart_ack_timeouts(id, from, router.now().monotonic)
                     });
                 }
                 Some(Answer::Leave) | None if is_node_closing() => break Departure::EndedByNode,
@@ -198,7 +200,7 @@ impl Queue {
 
     /// Drops the messages that were loaded into memory for delivery, except those in flight to a consumer. Returns the
     /// number of dropped messages.
-    pub fn purge_schedule(&self) -> u64 {
+    pub fn purge_loaded_messages(&self) -> u64 {
         let purged = self.update_state(|state| state.schedule.drop_waiting(|_| true));
         self.update_state(|state| self.record_effects(state));
         self.session.counters().add(Counter::DroppedPurged, purged);
@@ -210,7 +212,7 @@ impl Queue {
         let is_own = |message: &Message| tenant::of(message.topic()) == Some(name);
         let dropped = self.update_state(|state| {
             self.schedule_all(state, self.session.router().now(), Waker::noop());
-            let dropped = state.schedule.drop_all(is_own);
+            let dropped = state.schedule.drop_matching_even_if_in_flight(is_own);
             self.record_effects(state);
             dropped
         });
@@ -267,13 +269,13 @@ impl Queue {
             state.schedule.tick(now.monotonic);
             self.drop_oldest(state);
         }
-        let mut may_take = false;
+        let mut may_take_from_session = false;
         if !state.window.is_unloading() {
             let has_freed = self.free_memory(state, now, waker);
-            may_take = !has_freed;
+            may_take_from_session = !has_freed;
         }
         let mut has_expired = false;
-        if may_take && now.monotonic >= state.next_expiry {
+        if may_take_from_session && now.monotonic >= state.next_expiry {
             has_expired = self.expire(state, now, waker);
         }
         self.record_effects(state);
@@ -283,7 +285,7 @@ impl Queue {
                 state.schedule.jobs.release(key);
             }
         }
-        if self.assign(state, may_take, now, waker) {
+        if self.assign_messages_to_consumers(state, may_take_from_session, now, waker) {
             waker.wake_by_ref();
         }
         for (id, items) in std::mem::take(&mut state.schedule.effects.leased) {
@@ -300,12 +302,12 @@ impl Queue {
         };
         // While new messages arrive in the backlog on disk, run this function again at every tick, so that the search
         // for deliverable messages in the backlog keeps up.
-        let was_behind = state.window.is_behind();
+        let was_behind = state.window.has_backlog_grown();
         state
             .window
             .update(&mut state.schedule, progress, now.monotonic, waker);
         let is_busy = state.schedule.jobs.len() > 0 || !state.schedule.effects.dead.is_empty();
-        if is_busy || has_expired || was_behind || state.window.is_behind() {
+        if is_busy || has_expired || was_behind || state.window.has_backlog_grown() {
             TICK
         } else {
             EXPIRY_INTERVAL
@@ -313,13 +315,21 @@ impl Queue {
     }
 
     /// Gives messages to all consumers that have room. Returns whether there is more to do.
-    fn assign(&self, state: &mut State, may_take: bool, now: Now, waker: &Waker) -> bool {
+    fn assign_messages_to_consumers(
+        &self,
+        state: &mut State,
+        may_take_from_session: bool,
+        now: Now,
+        waker: &Waker,
+    ) -> bool {
         for _ in 0..MAX_BATCHES {
             let requested = state.schedule.assign(now.monotonic);
-            if requested == 0 || !may_take {
+            if requested == 0 || !may_take_from_session {
                 return false;
             }
-            let Some(messages) = self.take(state, requested.min(MAX_BATCH), now, waker) else {
+            let Some(messages) =
+                self.take_unexpired_messages(state, requested.min(MAX_BATCH), now, waker)
+            else {
                 return false;
             };
             self.schedule(state, messages);
@@ -340,14 +350,17 @@ impl Queue {
 
     /// Moves all messages that the session has in memory into the schedule.
     fn schedule_all(&self, state: &mut State, now: Now, waker: &Waker) {
-        let messages = self.take(state, usize::MAX, now, waker);
+        let messages = self.take_unexpired_messages(state, usize::MAX, now, waker);
         self.schedule(state, messages.unwrap_or_default());
     }
 
     /// Returns messages to the backlog if the queue has far more in memory than its share. Returns whether any messages were
     /// moved.
     fn free_memory(&self, state: &mut State, now: Now, waker: &Waker) -> bool {
-        let Some(surplus) = state.window.surplus_bytes(&state.schedule, now.monotonic) else {
+        let Some(surplus) = state
+            .window
+            .bytes_to_move_back_to_disk(&state.schedule, now.monotonic)
+        else {
             return false;
         };
         self.schedule_all(state, now, waker);

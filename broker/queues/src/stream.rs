@@ -42,7 +42,7 @@ const INDEX_LIFETIME: Duration = Duration::from_secs(10);
 
 /// Multiple of the batch size that is read from the newest messages to fill one batch, because a filter may match only a few
 /// of them.
-const SEARCH_FACTOR: usize = 8;
+const BYTES_SCANNED_PER_BATCH_BYTE: usize = 8;
 
 pub(crate) struct Stream {
     reader: Reader,
@@ -80,7 +80,7 @@ struct Batch {
 
 /// Lookup table of each topic's last message, for a reader that asked for only these messages. `end` is the message
 /// number at which the stream ended when the reader subscribed.
-struct Selection {
+struct LastValuesSnapshot {
     index: Rc<RefCell<LastValues>>,
     end: u64,
 }
@@ -122,12 +122,12 @@ impl Stream {
     pub async fn run(&self) -> Infallible {
         tokio::select! {
             biased;
-            never = self.follow() => never,
+            never = self.commit_new_messages_for_readers() => never,
             never = self.release_index() => never,
         }
     }
 
-    async fn follow(&self) -> Infallible {
+    async fn commit_new_messages_for_readers(&self) -> Infallible {
         loop {
             if self.readers.borrow().is_empty() {
                 self.reader_added.notified().await;
@@ -141,7 +141,7 @@ impl Stream {
                 }
             };
             poll_fn(has_grown).await;
-            self.commit().await;
+            self.commit_stored_messages().await;
         }
     }
 
@@ -160,7 +160,7 @@ impl Stream {
     }
 
     /// Commits the current messages, and returns their offsets.
-    async fn commit(&self) -> Offsets {
+    async fn commit_stored_messages(&self) -> Offsets {
         let offsets = self.session().offsets();
         let router = self.session().router();
         router.commit_now(router.last_recorded()).await;
@@ -247,11 +247,13 @@ impl Stream {
             if let Some((_, position)) = self.readers.borrow_mut().get_mut(&number) {
                 *position = next;
             }
-            selection.take_if(|selection| next >= selection.end && batches.are_sent());
+            selection
+                .take_if(|selection| next >= selection.end && batches.are_all_sent_to_client());
             // If the next message needs memory from the pool for large messages, wait until the reader has passed all
             // earlier batches to its client. These batches may hold pool memory, so the reader could otherwise
             // deadlock.
-            let is_ready = batches.has_credit() && (needed.is_none() || batches.are_sent());
+            let is_ready =
+                batches.has_credit() && (needed.is_none() || batches.are_all_sent_to_client());
             let has_grown = self.has_grown.notified();
             if !is_ready || self.committed.get() <= next || !peer.answers.is_empty() {
                 let event = tokio::select! {
@@ -320,7 +322,7 @@ impl Stream {
     }
 
     async fn open(&self, cursor: Cursor) -> io::Result<Opened> {
-        let stored = self.commit().await;
+        let stored = self.commit_stored_messages().await;
         let Offsets { epoch, first, end } = stored;
         let from = match cursor {
             Cursor::LATEST => end,
@@ -376,7 +378,7 @@ impl Stream {
     }
 
     /// Extends the index of each topic's last message, so that it covers all messages with a number below `end`.
-    async fn index_last_values(&self, end: u64) -> io::Result<Selection> {
+    async fn index_last_values(&self, end: u64) -> io::Result<LastValuesSnapshot> {
         // The index can only grow. Readers arrive here in ascending order of `end`, because the stream only grows, and
         // the first-come, first-served lock keeps that order.
         let _turn = self.indexing.lock().await;
@@ -387,11 +389,14 @@ impl Stream {
         // The index of each topic's last message also keeps superseded messages for readers that subscribed earlier. If
         // only the stream and this reader refer to the index, there are no such readers.
         if Rc::strong_count(&index) == 2 {
-            index.borrow_mut().forget_replaced();
+            index.borrow_mut().forget_superseded_messages();
         }
         let mut next = index.borrow().end;
         while next < end {
-            let part = self.reader.part_for_index(next..end).await?;
+            let part = self
+                .reader
+                .read_messages_for_last_value_index(next..end)
+                .await?;
             let is_current = self.freshness_check();
             let mut index = index.borrow_mut();
             for (number, message) in part.messages().filter(|(_, message)| is_current(message)) {
@@ -400,8 +405,8 @@ impl Stream {
             next = part.range.end;
             index.end = next;
         }
-        index.borrow_mut().seal();
-        Ok(Selection { index, end })
+        index.borrow_mut().make_indexed_messages_readable();
+        Ok(LastValuesSnapshot { index, end })
     }
 
     /// Returns the next messages that a reader wants, as far as they fit into a batch or into `reserved` bytes.
@@ -409,12 +414,15 @@ impl Stream {
         &self,
         next: u64,
         matcher: &TopicMatcher,
-        selection: Option<&Selection>,
+        selection: Option<&LastValuesSnapshot>,
         reserved: Option<usize>,
     ) -> io::Result<Batch> {
         let memory = &self.reader.memory;
         let range = match selection {
-            Some(selection) => selection.index.borrow().skip(next..selection.end),
+            Some(selection) => selection
+                .index
+                .borrow()
+                .skip_to_first_last_value(next..selection.end),
             None => next..self.committed.get(),
         };
         let mut batch = Batch {
@@ -428,7 +436,10 @@ impl Stream {
         }
         let part = self
             .reader
-            .part(range, SEARCH_FACTOR * memory.next_batch_bytes())
+            .read_consecutive_messages(
+                range,
+                BYTES_SCANNED_PER_BATCH_BYTE * memory.next_batch_bytes(),
+            )
             .await?;
         // Other readers may have taken memory during the read.
         let max_bytes = reserved.unwrap_or_else(|| memory.next_batch_bytes());
@@ -437,7 +448,7 @@ impl Stream {
         let is_selected = |number, message: &Message| {
             index
                 .as_ref()
-                .is_none_or(|(index, end)| index.contains(number, message.topic(), *end))
+                .is_none_or(|(index, end)| index.is_last_of_topic(number, message.topic(), *end))
         };
         batch.next = part.range.end;
         let mut found = 0;

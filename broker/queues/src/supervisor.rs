@@ -84,7 +84,7 @@ async fn follow_catalog<P: Placement>(context: Rc<HostContext<P>>) {
         }
         for (id, watcher) in watchers.extract_if(.., |id, _| !catalog.contains_key(id)) {
             watcher.abort();
-            set_confirmed(&context, &id, None);
+            set_active_topic_filters(&context, &id, None);
         }
         for id in catalog.keys() {
             watchers
@@ -111,17 +111,17 @@ async fn follow_catalog<P: Placement>(context: Rc<HostContext<P>>) {
 /// Tracks the topic filters to which a queue or stream is subscribed. The filters stay valid while the node that stores
 /// the queue or stream is down, because the other nodes keep matching messages until it returns.
 async fn watch_topics(context: Rc<HostContext<impl Placement>>, id: FeedId) {
-    tokio::join!(biased; follow_host(&context, &id), confirm_by_routes(&context, &id));
+    tokio::join!(biased; receive_topic_filter_reports(&context, &id), confirm_subscriptions_from_routing_table(&context, &id));
 }
 
-async fn follow_host<P>(context: &HostContext<P>, id: &FeedId) {
+async fn receive_topic_filter_reports<P>(context: &HostContext<P>, id: &FeedId) {
     loop {
         let mut link = context.feeds.link(id, Request::Watch);
-        while let Some(Offer::Filters(filters)) = link.offer().await {
+        while let Some(Offer::Filters(filters)) = link.receive_frame().await {
             let topics = filters
                 .into_iter()
                 .filter_map(|filter| SubscriptionBuf::new(filter).ok());
-            set_confirmed(context, id, Some(topics.collect()));
+            set_active_topic_filters(context, id, Some(topics.collect()));
         }
     }
 }
@@ -129,7 +129,10 @@ async fn follow_host<P>(context: &HostContext<P>, id: &FeedId) {
 /// Marks the declared topic filters of a queue or stream as subscribed, once its local session or the cluster's routing
 /// table has them all. This is the fallback for a queue or stream that can't report its filters, because its node is
 /// down or still starting.
-async fn confirm_by_routes(context: &HostContext<impl Placement>, id: &FeedId) {
+async fn confirm_subscriptions_from_routing_table(
+    context: &HostContext<impl Placement>,
+    id: &FeedId,
+) {
     let is_unconfirmed = || !context.feeds.0.confirmed.borrow().contains_key(id);
     // First give the queue or stream time to report its own topic filters. The routing table is less reliable, because
     // a route to its node can also belong to another session there.
@@ -147,13 +150,17 @@ async fn confirm_by_routes(context: &HostContext<impl Placement>, id: &FeedId) {
         let is_kept = topics.iter().all(|topic| subscribed.contains(topic))
             || context.placement.is_routed(&id.client_id(), topics).await;
         if is_kept && is_unconfirmed() {
-            return set_confirmed(context, id, Some(topics.clone()));
+            return set_active_topic_filters(context, id, Some(topics.clone()));
         }
         sleep(5 * RETRY_INTERVAL).await;
     }
 }
 
-fn set_confirmed<P>(context: &HostContext<P>, id: &FeedId, topics: Option<Vec<SubscriptionBuf>>) {
+fn set_active_topic_filters<P>(
+    context: &HostContext<P>,
+    id: &FeedId,
+    topics: Option<Vec<SubscriptionBuf>>,
+) {
     context.feeds.0.confirmed.send_modify(|all| {
         match topics {
             Some(topics) => all.insert(id.clone(), topics),

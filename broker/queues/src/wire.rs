@@ -44,7 +44,7 @@ pub(crate) trait Frame: Sized {
     fn get(now: WallTime, input: &mut &[u8]) -> Result<Self, InvalidFrame>;
 
     /// Returns the frame to send instead while the cluster has version 4, or `None` if this one needs no change.
-    fn for_version_4(&self) -> Option<Self> {
+    fn downgrade_for_cluster_version_4(&self) -> Option<Self> {
         None
     }
 }
@@ -126,7 +126,7 @@ impl Frame for (FeedId, Request) {
         Ok((id, request))
     }
 
-    fn for_version_4(&self) -> Option<Self> {
+    fn downgrade_for_cluster_version_4(&self) -> Option<Self> {
         let mut frame = self.clone();
         if let Request::Consume(consumer, _) | Request::Read(consumer, _) = &mut frame.1 {
             consumer.tenant = None;
@@ -254,7 +254,7 @@ impl Frame for Answer {
         })
     }
 
-    fn for_version_4(&self) -> Option<Self> {
+    fn downgrade_for_cluster_version_4(&self) -> Option<Self> {
         let convert = |&(number, outcome): &(u64, Outcome)| match outcome {
             Outcome::TooLarge => (number, Outcome::Unreadable),
             _ => (number, outcome),

@@ -22,7 +22,7 @@ use crate::state::{AUTOMATIC_VOTERS_VERSION, ClusterState, DEFAULT_VOTERS};
 use transition::Transition;
 
 /// First cluster version with [`Proposal::RemoveLost`].
-const LOST_REMOVALS_VERSION: u16 = 5;
+const MIN_CLUSTER_VERSION_FOR_REMOVING_LOST_NODES: u16 = 5;
 
 impl ClusterState {
     /// Applies the log entry at `index`. An error means that the whole entry was refused.
@@ -61,13 +61,13 @@ impl ClusterState {
                 lease_ms,
             } => transition.expire(node, epoch, lease_ms).map(|()| vec![]),
             Proposal::RemoveLost { node, command, .. } => {
-                let refusal = transition.remove_lost(node, command).err();
+                let refusal = transition.remove_lost_node(node, command).err();
                 Ok(Vec::from_iter(refusal.map(|refusal| (0, refusal))))
             }
         };
         let has_left = |change: &_| matches!(change, Change::Down { .. } | Change::Removed { .. });
         if transition.made.iter().any(has_left) {
-            let returned = transition.return_stranded_stores();
+            let returned = transition.reassign_unserved_stores_to_original_nodes();
             debug_assert_eq!(returned, Ok(()), "stranded stores and their nodes exist");
         }
         let made = transition.made;
@@ -85,7 +85,7 @@ impl ClusterState {
     /// The command doesn't remove or replace a member that is down, or the cluster version is too old for
     /// `RemoveLost` entries.
     pub fn check_lost_removal(&self, command: &Command) -> Result<(), Refusal> {
-        if self.version < LOST_REMOVALS_VERSION {
+        if self.version < MIN_CLUSTER_VERSION_FOR_REMOVING_LOST_NODES {
             let version = self.version;
             return Err(Refusal::RequiresNewerVersion { version });
         }
@@ -140,7 +140,7 @@ impl Transition<'_> {
         Ok(refused)
     }
 
-    fn remove_lost(&mut self, from: NodeId, command: Command) -> Result<(), Refusal> {
+    fn remove_lost_node(&mut self, from: NodeId, command: Command) -> Result<(), Refusal> {
         self.state.member(from)?;
         self.state.check_lost_removal(&command)?;
         self.command(from, command)
@@ -254,7 +254,7 @@ impl Transition<'_> {
                 entries,
             } => state
                 .access
-                .edit_part(from, version, offset..total, entries),
+                .add_part_of_split_change(from, version, offset..total, entries),
             Command::ImportAccess {
                 version,
                 offset,

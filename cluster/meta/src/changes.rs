@@ -120,8 +120,14 @@ pub enum Change {
 impl Change {
     /// Records that the owner has stopped serving a session store, which ends the store's clean sessions. If these
     /// sessions had subscriptions, returns the [`Change::CleanRoutesRemoved`] with their topic filters.
-    pub(crate) fn end_of_service(id: StoreId, store: &mut SessionStore) -> Option<Self> {
-        let (incarnation, routes) = (store.incarnation, store.end_service());
+    pub(crate) fn record_owner_stopped_serving(
+        id: StoreId,
+        store: &mut SessionStore,
+    ) -> Option<Self> {
+        let (incarnation, routes) = (
+            store.incarnation,
+            store.end_clean_sessions_and_take_routes(),
+        );
         (!routes.is_empty()).then_some(Change::CleanRoutesRemoved {
             store: id,
             incarnation,

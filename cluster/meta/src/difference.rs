@@ -83,14 +83,18 @@ impl Member {
 
 impl SessionStore {
     fn report_removed(&self, store: StoreId, report: &mut impl FnMut(Change)) {
-        self.report_clean_routes(store, report);
+        self.report_removal_of_clean_session_routes(store, report);
         report(Change::StoreRemoved {
             store,
             routes: self.persistent_routes.clone(),
         });
     }
 
-    fn report_clean_routes(&self, store: StoreId, report: &mut impl FnMut(Change)) {
+    fn report_removal_of_clean_session_routes(
+        &self,
+        store: StoreId,
+        report: &mut impl FnMut(Change),
+    ) {
         if !self.clean_routes.is_empty() {
             report(Change::CleanRoutesRemoved {
                 store,
@@ -119,7 +123,7 @@ impl SessionStore {
         let has_incarnation_ended =
             self.clean_routes.is_empty() || self.incarnation != older.incarnation;
         if has_incarnation_ended {
-            older.report_clean_routes(store, report);
+            older.report_removal_of_clean_session_routes(store, report);
         }
         let before = |filter: &str| Interest {
             clean: older

@@ -152,15 +152,15 @@ impl Disk for StoreFiles {
     }
 
     fn create(&self, _: &str) -> io::Result<Box<dyn DiskFile>> {
-        read_only()
+        read_only_error()
     }
 
     fn remove(&self, _: &str) -> io::Result<()> {
-        read_only()
+        read_only_error()
     }
 
     fn sync_names(&self, _: SyncPoint) -> io::Result<()> {
-        read_only()
+        read_only_error()
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
@@ -185,22 +185,22 @@ impl DiskFile for EntryFile {
     }
 
     fn write_at(&self, _: u64, _: &[u8]) -> io::Result<()> {
-        read_only()
+        read_only_error()
     }
 
     fn set_len(&self, _: u64) -> io::Result<()> {
-        read_only()
+        read_only_error()
     }
 
     fn reserve(&self, _: u64) -> io::Result<()> {
-        read_only()
+        read_only_error()
     }
 
     fn sync(&self, _: SyncPoint) -> io::Result<()> {
-        read_only()
+        read_only_error()
     }
 }
 
-fn read_only<T>() -> io::Result<T> {
+fn read_only_error<T>() -> io::Result<T> {
     Err(ErrorKind::ReadOnlyFilesystem.into())
 }

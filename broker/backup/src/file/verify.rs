@@ -30,7 +30,7 @@ pub fn verify(
         buffer: Vec::new(),
     };
     reader.start()?;
-    reader.frame(MANIFEST, None)?;
+    reader.read_expected_frame(MANIFEST, None)?;
     let manifest = serde_json::from_slice(&reader.buffer).ok();
     let manifest = manifest.filter(Manifest::is_valid);
     let manifest = manifest.ok_or_else(|| reader.damaged("the table of contents is invalid"))?;
@@ -38,12 +38,12 @@ pub fn verify(
     for entry in &manifest.entries {
         positions.push(reader.offset);
         for (_, length) in chunks(entry.bytes) {
-            reader.frame(DATA, Some(length))?;
+            reader.read_expected_frame(DATA, Some(length))?;
             done += length as u64;
             progress(done, total);
         }
     }
-    reader.frame(END, Some(0))?;
+    reader.read_expected_frame(END, Some(0))?;
     if reader.read_up_to(1)? > 0 {
         return Err(reader.damaged("unexpected data follows the end of the backup"));
     }
@@ -79,7 +79,7 @@ impl<R: Read, W: Write> Reader<R, W> {
     }
 
     /// Reads a frame that must have this kind and length. Leaves its body in `buffer`.
-    fn frame(&mut self, kind: u8, length: Option<usize>) -> Result<(), FileError> {
+    fn read_expected_frame(&mut self, kind: u8, length: Option<usize>) -> Result<(), FileError> {
         self.frame_offset = self.offset;
         let header: [u8; HEADER_BYTES] = self.array()?;
         let [found, l0, l1, l2, l3, crc @ ..] = header;

@@ -84,7 +84,7 @@ impl Scan {
             });
             read.map_err(|error| MergeError::Read(source.name.clone(), error))?;
             if scan.node_queues.is_none() {
-                scan.note_backup_start(&mut files)?;
+                scan.record_queued_messages_at_backup_start(&mut files)?;
             }
         }
         let filled = files.fill(&mut scan.state, strip_content)?;
@@ -114,13 +114,17 @@ impl Scan {
         }
     }
 
-    fn note_backup_start(&mut self, files: &mut PageFiles<'_>) -> Result<(), MergeError> {
+    fn record_queued_messages_at_backup_start(
+        &mut self,
+        files: &mut PageFiles<'_>,
+    ) -> Result<(), MergeError> {
         // Read the queued messages whose content is only in page files now, without payloads. At the end of the log,
         // they may have left their queues, and their pages could no longer be found.
         self.loaded_pages = files.fill(&mut self.state, strip_content)?;
         let sessions = self.state.sessions.iter();
-        let queues =
-            sessions.filter_map(|(id, it)| Some((*id, queue_target(&it.client_id)?, it.clone())));
+        let queues = sessions.filter_map(|(id, it)| {
+            Some((*id, target_store_of_node_queue(&it.client_id)?, it.clone()))
+        });
         let (mut node_queues, mut next_id) = (HashMap::new(), FIRST_PAGED_ID);
         for (id, target, queue) in Vec::from_iter(queues) {
             node_queues.insert(id, target);
@@ -188,7 +192,8 @@ impl Scan {
             match &change {
                 Change::SessionCreated {
                     session, client_id, ..
-                } => node_queues.extend(queue_target(client_id).map(|target| (*session, target))),
+                } => node_queues
+                    .extend(target_store_of_node_queue(client_id).map(|target| (*session, target))),
                 Change::PageLoaded {
                     session, loaded, ..
                 } => self.late_pages.push((*session, loaded.clone())),
@@ -252,7 +257,7 @@ pub(super) fn queued<'c>(change: &'c Change<'_>) -> Option<(MessageId, &'c [Queu
 }
 
 /// Returns the ID of the store for which a session queues messages, or `None` if it is the session of a client.
-pub(super) fn queue_target(client_id: &str) -> Option<u16> {
+pub(super) fn target_store_of_node_queue(client_id: &str) -> Option<u16> {
     client_id.strip_prefix(NODE_CLIENT_ID_PREFIX)?.parse().ok()
 }
 

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, HashMap};
 use dunlin_journal::{DeliveryState, QueueEntry, SessionRecord};
 use dunlin_session::{MessageId, SessionId};
 
-use super::scan::{Scan, queue_target};
+use super::scan::{Scan, target_store_of_node_queue};
 use crate::locations::Locations;
 
 /// Publisher ID for messages whose publisher's session is not in the new store. Like the ID of a publisher on another
@@ -29,13 +29,13 @@ pub(super) struct SelectedSession<'a> {
     pub source: usize,
     /// Whether the session still existed at the end of the log of the store from which it is restored. `false` if the
     /// session ended or moved away during the backup.
-    pub is_at_end: bool,
+    pub exists_at_end_of_log: bool,
     /// IDs of all stores with a copy of the session. Messages that are queued for these stores can be meant for it.
     pub stores: Vec<u16>,
     /// Unsent messages of shared subscriptions that are queued in duplicates of this session in other stores, each with
     /// the index of that store among the merged ones. While a session moves between two stores, each such message is
     /// queued in only one of them.
-    pub shared_elsewhere: Vec<(usize, &'a QueueEntry)>,
+    pub shared_messages_in_duplicates: Vec<(usize, &'a QueueEntry)>,
     /// Messages that the merge appends to the session's queue after those in `record`, because they were in transit
     /// between nodes or queued in a duplicate of the session. They have the message IDs of the new store.
     pub delivered: Vec<QueueEntry>,
@@ -46,33 +46,40 @@ struct Candidate<'a> {
     source: usize,
     id: SessionId,
     record: &'a SessionRecord,
-    is_at_end: bool,
+    exists_at_end_of_log: bool,
 }
 
 impl<'a> Sessions<'a> {
     pub fn select(scans: &'a [Scan], locations: &Locations) -> Self {
         let mut by_client = BTreeMap::<&str, Vec<Candidate<'a>>>::new();
         for (source, scan) in scans.iter().enumerate() {
-            for (records, is_at_end) in [(&scan.state.sessions, true), (&scan.ended, false)] {
+            for (records, exists_at_end_of_log) in
+                [(&scan.state.sessions, true), (&scan.ended, false)]
+            {
                 for (&id, record) in records {
                     let copies = by_client.entry(&record.client_id).or_default();
                     copies.push(Candidate {
                         source,
                         id,
                         record,
-                        is_at_end,
+                        exists_at_end_of_log,
                     });
                 }
             }
         }
-        by_client.retain(|client_id, _| queue_target(client_id).is_none());
+        by_client.retain(|client_id, _| target_store_of_node_queue(client_id).is_none());
         let (mut list, mut positions) = (Vec::new(), HashMap::new());
         for (client_id, copies) in by_client {
             let store = |copy: &Candidate<'_>| scans[copy.source].store;
             let located = (copies.len() > 1).then(|| locations.store_of(client_id));
             let best = copies.iter().max_by_key(|copy| {
                 let is_located = located == Some(Some(store(copy)));
-                (is_located, copy.is_at_end, Reverse(copy.source), copy.id)
+                (
+                    is_located,
+                    copy.exists_at_end_of_log,
+                    Reverse(copy.source),
+                    copy.id,
+                )
             });
             let Some(best) = best else { continue };
             let others = copies.iter().filter(|copy| copy.source != best.source);
@@ -84,18 +91,21 @@ impl<'a> Sessions<'a> {
                 id: SessionId::new(0, list.len() as u64 + 1),
                 record: best.record,
                 source: best.source,
-                is_at_end: best.is_at_end,
+                exists_at_end_of_log: best.exists_at_end_of_log,
                 stores: copies.iter().map(store).collect(),
-                shared_elsewhere: shared.collect(),
+                shared_messages_in_duplicates: shared.collect(),
                 delivered: Vec::new(),
             });
         }
         Sessions { list, positions }
     }
 
-    /// Returns source and ID of all messages in [`SelectedSession::shared_elsewhere`].
-    pub fn shared_elsewhere(&self) -> impl Iterator<Item = (usize, MessageId)> {
-        let entries = self.list.iter().flat_map(|it| &it.shared_elsewhere);
+    /// Returns source and ID of all messages in [`SelectedSession::shared_messages_in_duplicates`].
+    pub fn shared_messages_in_duplicates(&self) -> impl Iterator<Item = (usize, MessageId)> {
+        let entries = self
+            .list
+            .iter()
+            .flat_map(|it| &it.shared_messages_in_duplicates);
         entries.filter_map(|(source, entry)| Some((*source, entry.message?)))
     }
 
@@ -105,7 +115,7 @@ impl<'a> Sessions<'a> {
     }
 
     /// Returns the ID that the publisher of a source's message has in the new store, so that No Local still works.
-    pub fn publisher(&self, source: usize, id: SessionId) -> SessionId {
+    pub fn publisher_id_in_new_store(&self, source: usize, id: SessionId) -> SessionId {
         match self.position(source, id) {
             Some(position) => self.list[position].id,
             None if id == SessionId::SERVER => id,

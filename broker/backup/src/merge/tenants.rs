@@ -15,11 +15,13 @@ use crate::source::Source;
 /// Returns whether a declared queue or stream takes messages of tenants.
 pub(super) fn have_tenant_feeds(sessions: &Sessions<'_>) -> bool {
     let mut all = sessions.list.iter();
-    all.any(|session| is_feed_client_id(&session.record.client_id) && reads_tenants(session))
+    all.any(|session| {
+        is_feed_client_id(&session.record.client_id) && subscribes_to_tenant_topics(session)
+    })
 }
 
 /// Returns the tenants of queued messages. Reads the sessions of all parts, so that each part gets the same result.
-pub(super) fn in_queues(
+pub(super) fn find_tenants_with_queued_messages(
     sources: &[Source],
     scans: &[Scan],
     sessions: &Sessions<'_>,
@@ -33,7 +35,7 @@ pub(super) fn in_queues(
         // messages of tenants. If any queue or stream subscribes to tenant topics, search the sessions of all queues
         // and streams.
         let may_have_dead_letters = have_feeds && is_feed_client_id(&record.client_id);
-        if !reads_tenants(session) && !may_have_dead_letters {
+        if !subscribes_to_tenant_topics(session) && !may_have_dead_letters {
             continue;
         }
         let state = &scans[session.source].state;
@@ -58,7 +60,7 @@ pub(super) fn in_queues(
 }
 
 /// Returns whether a session that belongs to no tenant has a normal or shared subscription to the topics of tenants.
-fn reads_tenants(session: &SelectedSession<'_>) -> bool {
+fn subscribes_to_tenant_topics(session: &SelectedSession<'_>) -> bool {
     let mut subscriptions = session.record.subscriptions.iter();
     tenant::of(&session.record.client_id).is_none()
         && subscriptions.any(|(filter, _)| filter.contains(tenant::PREFIX))

@@ -11,7 +11,7 @@ use dunlin_topic::{
     CacheLimits, LEVELS_CEILING, MatchCache, Subscription, SubscriptionIndex, Target, TopicName,
 };
 
-use super::scan::{InTransit, Scan, queue_target, queued};
+use super::scan::{InTransit, Scan, queued, target_store_of_node_queue};
 use super::sessions::Sessions;
 
 /// Time and serial number of a message, which it keeps on all nodes.
@@ -33,7 +33,7 @@ impl<'a> Arrivals<'a> {
             let messages = scan.in_transit.iter();
             messages.filter_map(|it| global_id(scan.state.message(it.message)?))
         });
-        let shared = sessions.shared_elsewhere();
+        let shared = sessions.shared_messages_in_duplicates();
         let shared = shared.filter_map(|(source, id)| global_id(scans[source].state.message(id)?));
         Arrivals {
             scans,
@@ -43,7 +43,12 @@ impl<'a> Arrivals<'a> {
     }
 
     /// Notes the messages that a change in the log of a source adds to queues, even if they are delivered later.
-    pub fn note(&mut self, source: usize, change: &Change<'_>, sessions: &Sessions<'_>) {
+    pub fn record_arrivals_from_log(
+        &mut self,
+        source: usize,
+        change: &Change<'_>,
+        sessions: &Sessions<'_>,
+    ) {
         let mut add = |message: MessageId, session: SessionId, entry: &QueueEntry| {
             let id = self.scans[source]
                 .state
@@ -51,7 +56,7 @@ impl<'a> Arrivals<'a> {
                 .and_then(global_id);
             if let Some(id) = id.filter(|id| self.in_transit.contains(id))
                 && let Some(position) = sessions.position(source, session)
-                && !may_answer_subscribe(entry)
+                && !may_be_retained_message_for_new_subscription(entry)
             {
                 self.arrived.insert((id, position, entry.shared));
             }
@@ -70,10 +75,10 @@ impl<'a> Arrivals<'a> {
     }
 
     /// Notes a message in a page of the backlog of the session at `position`.
-    pub fn note_in_page(&mut self, position: usize, page_entry: &PageEntry) {
+    pub fn record_arrival_from_backlog_page(&mut self, position: usize, page_entry: &PageEntry) {
         let PageEntry { message, entry, .. } = page_entry;
         if let Some(id) = global_id(message).filter(|id| self.in_transit.contains(id))
-            && !may_answer_subscribe(entry)
+            && !may_be_retained_message_for_new_subscription(entry)
         {
             self.arrived.insert((id, position, entry.shared));
         }
@@ -87,7 +92,7 @@ impl<'a> Arrivals<'a> {
 /// Returns whether a queue entry may be a retained message that was sent in response to a SUBSCRIBE. Such an entry
 /// doesn't prove that the session also got the message when it was published. With Retain As Published, a normal
 /// delivery has the RETAIN flag too, so that message may be restored twice rather than lost.
-fn may_answer_subscribe(entry: &QueueEntry) -> bool {
+fn may_be_retained_message_for_new_subscription(entry: &QueueEntry) -> bool {
     entry.retain
 }
 
@@ -111,13 +116,13 @@ impl Target for Subscriber {
 
 /// Appends to each restored session the messages of shared subscriptions that are only queued in a duplicate of the
 /// session in another store. Such duplicates exist while a session moves between stores.
-pub(super) fn add_shared_elsewhere(
+pub(super) fn add_shared_messages_from_duplicate_sessions(
     sessions: &mut Sessions<'_>,
     arrivals: &mut Arrivals<'_>,
     new_id: impl Fn(usize, MessageId) -> Option<MessageId>,
 ) {
     for (position, session) in sessions.list.iter_mut().enumerate() {
-        for &(source, entry) in &session.shared_elsewhere {
+        for &(source, entry) in &session.shared_messages_in_duplicates {
             let Some(message) = entry.message else {
                 continue;
             };
@@ -186,7 +191,7 @@ pub(super) fn deliver(
             let has_arrived = |position: &usize| {
                 let session = &sessions.list[*position];
                 let is_in_target =
-                    session.is_at_end && scans[session.source].store == transit.target;
+                    session.exists_at_end_of_log && scans[session.source].store == transit.target;
                 // This session may have received the message and then handed it over to another member of its shared
                 // subscription. In that case, the record of the arrival doesn't prove that the session still has the
                 // message.
@@ -266,7 +271,7 @@ fn unreleased_packets(scans: &[Scan]) -> HashSet<(u16, u16, PacketId)> {
     let mut packets = HashSet::new();
     for scan in scans {
         for session in scan.state.sessions.values() {
-            if let Some(sender) = queue_target(&session.client_id) {
+            if let Some(sender) = target_store_of_node_queue(&session.client_id) {
                 packets.extend(session.received.iter().map(|id| (sender, scan.store, *id)));
             }
         }

@@ -85,7 +85,7 @@ impl<'a> Connect<'a> {
         if first_byte & 0x0F != 0 && !version.has_lax_flags() {
             return Err(DecodeError::RESERVED_FLAGS.with_connect_version(version));
         }
-        if overlong && version.requires_shortest_lengths() {
+        if overlong && version.requires_minimal_var_int_encoding() {
             return Err(DecodeError::OVERLONG.with_connect_version(version));
         }
         Self::decode_after_version(reader, version, bridge)
@@ -94,7 +94,7 @@ impl<'a> Connect<'a> {
 
     /// Returns the error `why` for an invalid CONNECT that has `length` bytes after the fixed header. Returns `None`
     /// until the protocol version has arrived, because the server needs it to send a CONNACK.
-    pub(crate) fn refusal(
+    pub(crate) fn add_protocol_version_to_error(
         beginning: &[u8],
         length: usize,
         why: DecodeError,

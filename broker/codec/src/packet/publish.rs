@@ -58,7 +58,7 @@ impl<'a> Publish<'a> {
             1 => Qos::AtLeastOnce,
             _ => Qos::ExactlyOnce,
         };
-        let topic = reader.text_or_known(known)?;
+        let topic = reader.text_skipping_validation_if_equal_to(known)?;
         let packet_id = match qos {
             Qos::AtMostOnce => None,
             _ => Some(reader.packet_id()?),

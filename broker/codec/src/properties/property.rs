@@ -94,7 +94,7 @@ impl<'a> Property<'a> {
     /// Converts a validated raw property. Returns `None` if its identifier or value is invalid.
     pub(crate) fn from_raw(raw: RawProperty<'a>) -> Option<Self> {
         Some(match (raw.id, raw.value) {
-            (_, Value::Byte(value)) => typed_byte(raw.id, value)?,
+            (_, Value::Byte(value)) => property_from_byte_value(raw.id, value)?,
             (id::SERVER_KEEP_ALIVE, Value::U16(n)) => Property::ServerKeepAlive(n),
             (id::TOPIC_ALIAS_MAXIMUM, Value::U16(n)) => Property::TopicAliasMaximum(n),
             (id::RECEIVE_MAXIMUM, Value::U16(n)) => Property::ReceiveMaximum(NonZeroU16::new(n)?),
@@ -108,7 +108,9 @@ impl<'a> Property<'a> {
             (_, Value::VarInt(n)) => Property::SubscriptionIdentifier(n),
             (id::CORRELATION_DATA, Value::Binary(bytes)) => Property::CorrelationData(bytes),
             (id::AUTHENTICATION_DATA, Value::Binary(bytes)) => Property::AuthenticationData(bytes),
-            (_, Value::Text(bytes)) => typed_text(raw.id, core::str::from_utf8(bytes).ok()?)?,
+            (_, Value::Text(bytes)) => {
+                property_from_string_value(raw.id, core::str::from_utf8(bytes).ok()?)?
+            }
             (_, Value::Pair(name, value)) => Property::UserProperty(
                 core::str::from_utf8(name).ok()?,
                 core::str::from_utf8(value).ok()?,
@@ -122,7 +124,7 @@ const fn byte(yes: bool) -> Value<'static> {
     Value::Byte(yes as u8)
 }
 
-const fn typed_byte(id: u8, value: u8) -> Option<Property<'static>> {
+const fn property_from_byte_value(id: u8, value: u8) -> Option<Property<'static>> {
     let yes = value != 0;
     Some(match id {
         id::PAYLOAD_FORMAT_INDICATOR => Property::PayloadFormatIndicator(yes),
@@ -138,7 +140,7 @@ const fn typed_byte(id: u8, value: u8) -> Option<Property<'static>> {
     })
 }
 
-const fn typed_text(id: u8, text: &str) -> Option<Property<'_>> {
+const fn property_from_string_value(id: u8, text: &str) -> Option<Property<'_>> {
     Some(match id {
         id::CONTENT_TYPE => Property::ContentType(text),
         id::RESPONSE_TOPIC => Property::ResponseTopic(text),

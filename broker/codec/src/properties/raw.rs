@@ -150,7 +150,7 @@ impl<'a> RawProperty<'a> {
 
     /// Appends the encoded property to `out`. If the value can't be encoded, `out` stays unchanged.
     pub(crate) fn write(self, out: &mut Vec<u8>) -> Result<(), EncodeError> {
-        if !self.fits() {
+        if !self.is_value_encodable() {
             return Err(EncodeError::FieldOutOfRange);
         }
         out.u8(self.id);
@@ -168,7 +168,7 @@ impl<'a> RawProperty<'a> {
         Ok(())
     }
 
-    const fn fits(self) -> bool {
+    const fn is_value_encodable(self) -> bool {
         const MAX_FIELD_BYTES: usize = u16::MAX as usize;
         match self.value {
             Value::Byte(value) => value <= 1,

@@ -86,7 +86,10 @@ impl<'a> Reader<'a> {
     /// Reads a UTF-8 string. If it is equal to `known`, which was validated before, returns `known` and skips
     /// validation.
     #[inline]
-    pub(crate) fn text_or_known(&mut self, known: &'a str) -> Result<&'a str, DecodeError> {
+    pub(crate) fn text_skipping_validation_if_equal_to(
+        &mut self,
+        known: &'a str,
+    ) -> Result<&'a str, DecodeError> {
         let bytes = self.binary()?;
         if bytes == known.as_bytes() {
             Ok(known)

@@ -2,8 +2,9 @@
 
 use crate::{EncodeError, MAX_REMAINING_LENGTH};
 
-/// Destination for encoded packets. Packets except PUBLISH are first written to [`Measure`], which counts bytes and
-/// detects errors, and then to a buffer. Both passes use the same code, so that the measured length is always correct.
+/// Destination for encoded packets. Packets except PUBLISH are first written to [`EncodedLengthCounter`], which counts
+/// bytes and detects errors, and then to a buffer. Both passes use the same code, so that the measured length is always
+/// correct.
 pub(crate) trait Sink {
     fn bytes(&mut self, bytes: &[u8]);
     fn refuse(&mut self, error: EncodeError);
@@ -66,12 +67,12 @@ impl Sink for Vec<u8> {
 
 /// Counts encoded bytes and stores the first error.
 #[derive(Debug, Default)]
-pub(crate) struct Measure {
+pub(crate) struct EncodedLengthCounter {
     len: usize,
     refused: Option<EncodeError>,
 }
 
-impl Measure {
+impl EncodedLengthCounter {
     pub(crate) const fn len(&self) -> usize {
         self.len
     }
@@ -82,7 +83,7 @@ impl Measure {
     }
 }
 
-impl Sink for Measure {
+impl Sink for EncodedLengthCounter {
     fn bytes(&mut self, bytes: &[u8]) {
         self.len += bytes.len();
     }

@@ -24,7 +24,7 @@ const MAX_TIMEOUTS_IN_A_ROW: u32 = 4;
 
 /// A consumer is evicted if all its `max_inflight` slots stay occupied by timed-out messages for this many times
 /// `ack_timeout`. The wait gives the consumer time to finish a long job.
-const MAX_FULL_TIMEOUTS: u32 = 10;
+const ACK_TIMEOUTS_BEFORE_EVICTION: u32 = 10;
 
 pub(super) struct QueueConsumer {
     pub client: Consumer,
@@ -123,7 +123,7 @@ impl QueueConsumer {
         self.leases.len() == self.overdue
     }
 
-    pub fn has_answered(&self) -> bool {
+    pub fn has_sent_any_puback(&self) -> bool {
         self.last_answered.is_some()
     }
 
@@ -151,10 +151,10 @@ impl QueueConsumer {
         let timeouts = if self.overdue >= self.window {
             1
         } else if self.overdue >= usize::from(settings.max_inflight.get()) {
-            if self.has_mostly_skipped() {
+            if self.has_ignored_most_messages() {
                 1
             } else {
-                MAX_FULL_TIMEOUTS
+                ACK_TIMEOUTS_BEFORE_EVICTION
             }
         } else {
             return false;
@@ -164,7 +164,7 @@ impl QueueConsumer {
 
     /// Returns whether the client has skipped most of its messages, which is how MQTT 3 clients reject them. Unlike a
     /// message that takes long to process, a skipped message will never be answered.
-    fn has_mostly_skipped(&self) -> bool {
+    fn has_ignored_most_messages(&self) -> bool {
         let skipped = self.position(self.last_answered.unwrap_or(0));
         2 * skipped > self.leases.len()
     }
@@ -255,10 +255,15 @@ impl QueueConsumer {
         self.timeouts_in_a_row = 0;
     }
 
-    /// Restarts the timeouts of the leases from number `from` on. An overdue lease becomes a running one again if `reclaim`
-    /// can lease its message again.
-    pub fn renew(&mut self, from: u64, now: Monotonic, mut reclaim: impl FnMut(JobId) -> bool) {
-        let at = self.position(from);
+    /// Restarts the timeouts of the leases from `first_lease_number` on. An overdue lease becomes a running one again
+    /// if `try_lease_again` can lease its message again.
+    pub fn restart_ack_timeouts(
+        &mut self,
+        first_lease_number: u64,
+        now: Monotonic,
+        mut try_lease_again: impl FnMut(JobId) -> bool,
+    ) {
+        let at = self.position(first_lease_number);
         if let Some(first) = self.leases.get_mut(at) {
             first.since = now;
         }
@@ -270,7 +275,7 @@ impl QueueConsumer {
             if !lease.is_overdue {
                 continue;
             }
-            if reclaim(lease.job) {
+            if try_lease_again(lease.job) {
                 lease.is_overdue = false;
                 self.overdue -= 1;
             }

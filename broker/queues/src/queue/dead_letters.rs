@@ -54,7 +54,7 @@ struct RemovalProgress {
 
 impl RemovalProgress {
     /// Returns whether the command applies to a dead letter. Each wanted ID matches only once.
-    fn select(&mut self, letter: &Message) -> bool {
+    fn command_applies_to(&mut self, letter: &Message) -> bool {
         if self.error.is_some() {
             return false;
         }
@@ -137,7 +137,7 @@ impl DeadLetters {
             while !removal.is_done()
                 && let Some(oldest) = letters.last()
             {
-                let has_left = self.remove_or_rotate(oldest, &mut removal, queue);
+                let has_left = self.remove_or_move_to_back(oldest, &mut removal, queue);
                 if !has_left {
                     break;
                 }
@@ -154,13 +154,13 @@ impl DeadLetters {
 
     /// Removes the oldest dead letter if the command selects it. Otherwise, moves it to the back of the dead-letter
     /// list, so that the next one can be reached. Returns `false` if the dead letter stays at the front.
-    fn remove_or_rotate(
+    fn remove_or_move_to_back(
         &self,
         letter: &Message,
         removal: &mut RemovalProgress,
         queue: Option<&FeedSession>,
     ) -> bool {
-        if removal.select(letter) {
+        if removal.command_applies_to(letter) {
             if self.remove_one(letter, queue).is_some() {
                 removal.removed += 1;
                 removal.remaining -= 1;

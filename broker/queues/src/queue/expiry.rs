@@ -13,7 +13,7 @@ use super::{EXPIRY_INTERVAL, MAX_BATCH, MAX_BATCHES, Queue, State};
 impl Queue {
     /// Takes up to `limit` messages from the queue's session, drops the expired ones and returns the others, which may
     /// be an empty list. Returns `None` if the session had no message available at all.
-    pub(super) fn take(
+    pub(super) fn take_unexpired_messages(
         &self,
         state: &mut State,
         limit: usize,
@@ -50,7 +50,7 @@ impl Queue {
             }
             // Taking messages drops the expired ones. The batch can also contain unexpired messages, because the store
             // loads messages from disk out of order, so keep those for delivery.
-            let current = self.take(state, MAX_BATCH, now, waker);
+            let current = self.take_unexpired_messages(state, MAX_BATCH, now, waker);
             self.schedule(state, current.unwrap_or_default());
         }
         let has_more = self.has_old_messages(state);

@@ -128,7 +128,7 @@ impl Jobs {
 
     /// Returns the messages that are ready for delivery, each with its sequence number, starting at the number `from`.
     /// With `needs_isolation`, returns those that may only go to an idle consumer, and otherwise all others.
-    pub fn ready(
+    pub fn ready_jobs(
         &self,
         needs_isolation: bool,
         from: u64,
@@ -138,7 +138,7 @@ impl Jobs {
     }
 
     /// Returns a sequence number that is higher than that of every message that is now ready for delivery.
-    pub fn next_turn(&self) -> u64 {
+    pub fn next_ready_sequence_number(&self) -> u64 {
         self.last_number + 1
     }
 
@@ -248,7 +248,7 @@ impl Jobs {
 
     /// Keeps the ordering key of a removed message locked for one more call of [`Jobs::release`], so that two calls are
     /// needed before the next message with the key can be delivered.
-    pub fn hold(&mut self, key: KeyHash) {
+    pub fn keep_ordering_key_locked(&mut self, key: KeyHash) {
         let is_new = self.held_keys.insert(key);
         debug_assert!(is_new && self.keys.contains_key(&key));
     }

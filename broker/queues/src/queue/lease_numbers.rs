@@ -16,7 +16,7 @@ const MAX_RESERVED_PACKET_IDS: usize = 1 << 14;
 
 /// Number of packet IDs that are skipped when a consumer joins. It equals the default of `limits.inflight_messages`,
 /// which bounds how many packet IDs a connection can have in use.
-const GAP_SIZE: u64 = 1024;
+const PACKET_IDS_SKIPPED_PER_NEW_CONSUMER: u64 = 1024;
 
 /// Source of increasing numbers above 0.
 pub(super) struct LeaseNumbers {
@@ -47,12 +47,12 @@ impl LeaseNumbers {
     /// Skips a block of delivery numbers, and thereby the packet IDs that are derived from them. A connection that
     /// finds the packet ID of a delivery already in use sends the message with the next free ID. Without the skip, the
     /// queue could assign that ID to another message.
-    pub fn leave_gap(&mut self) {
-        self.last += GAP_SIZE;
+    pub fn skip_packet_ids_possibly_in_use(&mut self) {
+        self.last += PACKET_IDS_SKIPPED_PER_NEW_CONSUMER;
     }
 
     /// Reserves the packet ID of a lease that was unanswered at the end of its connection.
-    pub fn reserve(&mut self, number: u64) {
+    pub fn prevent_packet_id_reuse(&mut self, number: u64) {
         let packet_id = packet_id_of_lease(number);
         if self.reserved.insert(packet_id) {
             self.reservations.push_back(packet_id);
@@ -73,7 +73,7 @@ mod tests {
     fn a_reserved_packet_id_is_skipped_when_the_ids_wrap_around() {
         let mut numbers = LeaseNumbers::starting_after(7);
         let lost = numbers.assign();
-        numbers.reserve(lost);
+        numbers.prevent_packet_id_reuse(lost);
         for _ in 0..140_000 {
             assert_ne!(
                 packet_id_of_lease(numbers.assign()),
@@ -87,7 +87,7 @@ mod tests {
         let mut numbers = LeaseNumbers::starting_after(0);
         for _ in 0..70_000 {
             let number = numbers.assign();
-            numbers.reserve(number);
+            numbers.prevent_packet_id_reuse(number);
         }
         assert_eq!(numbers.reserved.len(), MAX_RESERVED_PACKET_IDS);
     }

@@ -4,15 +4,16 @@
 //! for messages that an idle consumer can take, and leaves the others on the disk:
 //!
 //! ```text
-//!  front                 lane of key A                     cursor of a filter
+//!  front                 skipped range of key A            cursor of a filter
 //!    │ A  A  x  x  A ... ◀───────────▶ A  A  x  A  x  x  A │ not searched yet
 //! ```
 //!
-//! Each filter has a cursor. A message before it either doesn't match the filter (`x`), or has a key with a *lane*, which
-//! remembers where the key's messages are. No message is ever taken while an older one with its key stays behind.
+//! Each filter has a cursor. A message before it either doesn't match the filter (`x`), or has a key with a *skipped
+//! range*, which remembers where the key's messages are. No message is ever taken while an older one with its key stays
+//! behind.
 
-mod lanes;
 mod search;
+mod skipped_ranges;
 #[cfg(test)]
 mod tests;
 
@@ -25,8 +26,8 @@ use dunlin_router::{BacklogView, SelectionStep, Selector};
 use dunlin_session::Message;
 use parking_lot::Mutex;
 
-pub(super) use self::lanes::FilterId;
-use self::lanes::Lanes;
+pub(super) use self::skipped_ranges::FilterId;
+use self::skipped_ranges::SkippedRanges;
 use super::jobs::{JOB_BYTES, KeyHash};
 use crate::definition::Key;
 use crate::link::{Consumer, TopicMatcher};
@@ -38,7 +39,7 @@ const READ_AHEAD_BYTES: usize = 1 << 20;
 /// While the consumers of a topic filter are busy, the backlog on disk is searched ahead for ordering keys with a
 /// message for them, so that an idle consumer gets one without delay. The search pauses when it has found this many
 /// keys.
-const MAX_FOUND_KEYS: usize = 256;
+const MAX_DELIVERABLE_KEYS_TO_SEARCH_AHEAD: usize = 256;
 
 /// Maximum number of filters without consumers whose cursors are kept, besides [`MATCH_ALL_FILTER`].
 const MAX_ABSENT_FILTERS: usize = 16;
@@ -53,8 +54,8 @@ pub(super) struct Lookahead {
     key: Option<Key>,
     filters: BTreeMap<FilterId, Filter>,
     last_filter: FilterId,
-    lanes: Lanes,
-    pub demand: Demand,
+    skipped_ranges: SkippedRanges,
+    pub demand: QueueMemoryStatus,
     /// Memory of the messages that a search has selected for loading from disk, but that the queue hasn't received yet.
     /// No further messages are selected until this is 0.
     pub in_transit: usize,
@@ -69,7 +70,7 @@ pub(super) struct Lookahead {
     view: BacklogView,
     /// Whether messages were loaded from the front of the backlog without a search. `skipped_ranges` may then still
     /// list backlog positions whose messages are gone.
-    has_stale_lanes: bool,
+    has_stale_skipped_ranges: bool,
     /// Bytes of the queue's free memory that are set aside for idle consumers whose next message is too large to be
     /// loaded so far. Consumers with other topic filters can't use these bytes.
     kept_for_starved: usize,
@@ -79,7 +80,7 @@ pub(super) struct Lookahead {
 
 /// Memory use and needs of a queue, which determine what is loaded from its backlog.
 #[derive(Default)]
-pub(super) struct Demand {
+pub(super) struct QueueMemoryStatus {
     /// Memory that the queue may use.
     pub share: usize,
     /// Memory that the schedule uses.
@@ -126,20 +127,20 @@ impl Lookahead {
             key: None,
             filters: BTreeMap::from([(MATCH_ALL_FILTER, Filter::new(&Consumer::default(), 0))]),
             last_filter: MATCH_ALL_FILTER,
-            lanes: Lanes::default(),
-            demand: Demand::default(),
+            skipped_ranges: SkippedRanges::default(),
+            demand: QueueMemoryStatus::default(),
             in_transit: 0,
             must_unload: false,
             is_current,
             waker: None,
             view: BacklogView::default(),
-            has_stale_lanes: false,
+            has_stale_skipped_ranges: false,
             kept_for_starved: 0,
             last_served: MATCH_ALL_FILTER,
         }
     }
 
-    pub fn set_key(&mut self, key: Option<&Key>) {
+    pub fn set_ordering_key(&mut self, key: Option<&Key>) {
         if self.key.as_ref() != key {
             self.key = key.cloned();
             self.restart_at(0);
@@ -147,21 +148,22 @@ impl Lookahead {
     }
 
     /// Adds a consumer, and returns the number of its filter.
-    pub fn join(&mut self, consumer: &Consumer) -> FilterId {
+    pub fn add_consumer(&mut self, consumer: &Consumer) -> FilterId {
         let new = Filter::new(consumer, self.filters[&MATCH_ALL_FILTER].cursor);
         let mut known = self.filters.iter();
         let known = known.find(|(_, filter)| filter.description == new.description);
         let id = known.map_or(self.last_filter + 1, |(id, _)| *id);
         if id > self.last_filter {
             self.last_filter = id;
-            self.lanes.copy_taker(MATCH_ALL_FILTER, id);
+            self.skipped_ranges
+                .copy_matches_to_new_filter(MATCH_ALL_FILTER, id);
         }
         let filter = self.filters.entry(id).or_insert(new);
         filter.consumers += 1;
         id
     }
 
-    pub fn leave(&mut self, id: FilterId) {
+    pub fn remove_consumer(&mut self, id: FilterId) {
         if let Some(filter) = self.filters.get_mut(&id) {
             filter.consumers -= 1;
         }
@@ -174,12 +176,12 @@ impl Lookahead {
             && let Some((&oldest, _)) = absent.next()
         {
             self.filters.remove(&oldest);
-            self.lanes.forget_taker(oldest);
+            self.skipped_ranges.remove_filter(oldest);
         }
     }
 
     /// Returns the number of filters that have consumers.
-    pub fn present_filters(&self) -> usize {
+    pub fn count_filters_with_consumers(&self) -> usize {
         self.filters
             .values()
             .filter(|filter| filter.consumers > 0)
@@ -188,7 +190,7 @@ impl Lookahead {
 
     /// Sets the topic filters for which messages should be loaded from disk, because one of their consumers is waiting
     /// for messages.
-    pub fn set_requesting(&mut self, ids: impl Iterator<Item = FilterId>) {
+    pub fn set_filters_waiting_for_messages(&mut self, ids: impl Iterator<Item = FilterId>) {
         for filter in self.filters.values_mut() {
             filter.is_requesting = false;
         }
@@ -201,7 +203,7 @@ impl Lookahead {
 
     /// Guarantees `bytes` of memory to each topic filter whose consumers are waiting for messages. `messages` are the
     /// messages that are already in memory; those that match a filter count against its guarantee.
-    pub fn set_reserves<'m>(
+    pub fn guarantee_memory_per_filter<'m>(
         &mut self,
         bytes: usize,
         messages: impl Iterator<Item = &'m Message> + Clone,
@@ -223,7 +225,7 @@ impl Lookahead {
 
     /// Marks the topic filters whose waiting consumers are starved: their next message on disk is larger than `bytes`,
     /// and none of the `messages` in memory matches the filter.
-    pub fn find_starved<'m>(
+    pub fn mark_filters_waiting_for_large_message<'m>(
         &mut self,
         bytes: usize,
         messages: impl Iterator<Item = &'m Message> + Clone,
@@ -237,7 +239,7 @@ impl Lookahead {
 
     /// Sets memory aside for the topic filters whose consumers have no messages and still wait for one that is larger
     /// than `bytes`. Returns whether there is such a filter.
-    pub fn keep_room_for_starved(&mut self, bytes: usize) -> bool {
+    pub fn set_memory_aside_for_large_messages(&mut self, bytes: usize) -> bool {
         for filter in self.filters.values_mut() {
             if !filter.is_requesting || filter.needed <= bytes {
                 filter.is_starved = false;
@@ -249,30 +251,31 @@ impl Lookahead {
     }
 
     /// Returns the size of the largest message for which an idle consumer waits, or 0.
-    pub fn needed_bytes(&self) -> usize {
+    pub fn largest_awaited_message_bytes(&self) -> usize {
         let requesting = self.filters.values().filter(|filter| filter.is_requesting);
         requesting.map(|filter| filter.needed).max().unwrap_or(0)
     }
 
     /// Notes that a key has messages in the schedule, or no longer has any.
-    pub fn set_busy(&mut self, key: KeyHash, is_busy: bool) {
-        self.lanes.set_busy(key, is_busy);
+    pub fn set_key_has_messages_in_memory(&mut self, key: KeyHash, is_busy: bool) {
+        self.skipped_ranges
+            .set_key_has_messages_in_memory(key, is_busy);
     }
 
     /// Makes the next searches revisit the ordering keys whose oldest message on disk matched no consumer's topic
     /// filter, and blocks later messages with the key. That oldest message may have been dropped since.
-    pub fn check_parked_keys(&mut self) {
-        self.lanes
-            .unpark(&Vec::from_iter(self.filters.keys().copied()));
+    pub fn recheck_blocked_ordering_keys(&mut self) {
+        self.skipped_ranges
+            .recheck_blocked_ordering_keys(&Vec::from_iter(self.filters.keys().copied()));
     }
 
     /// Returns whether a consumer is idle although the backlog may have messages for it.
     pub fn is_blocked(&self) -> bool {
         let is_stopped = |filter: &Filter| {
             let has_more = filter.cursor < self.view.end;
-            let cannot_search = !self.view.can_select || !self.may_advance(filter);
-            filter.needed > self.room_of(filter)
-                || has_more && (cannot_search || self.room_of(filter) == 0)
+            let cannot_search = !self.view.can_select || !self.has_memory_to_search_further(filter);
+            filter.needed > self.free_memory_bytes_for(filter)
+                || has_more && (cannot_search || self.free_memory_bytes_for(filter) == 0)
         };
         let mut requesting = self.filters.values().filter(|filter| filter.is_requesting);
         self.view.first.messages > 0
@@ -288,7 +291,7 @@ impl Lookahead {
     /// state of the backlog that the pager last reported.
     pub fn has_work(&mut self, in_memory: Amount) -> bool {
         self.view.in_memory = in_memory;
-        self.plan().0 != SelectionStep::Idle
+        self.plan_next_load_or_search().0 != SelectionStep::Idle
     }
 
     fn next_step(&mut self, view: BacklogView) -> SelectionStep {
@@ -297,10 +300,10 @@ impl Lookahead {
             self.is_current = true;
             self.restart_at(view.end);
         }
-        let (step, served) = self.plan();
+        let (step, served) = self.plan_next_load_or_search();
         match step {
-            SelectionStep::LoadFirst => self.has_stale_lanes = true,
-            SelectionStep::Search(0) => self.has_stale_lanes = false,
+            SelectionStep::LoadFirst => self.has_stale_skipped_ranges = true,
+            SelectionStep::Search(0) => self.has_stale_skipped_ranges = false,
             _ => {}
         }
         if let Some((id, is_at_cursor)) = served {
@@ -315,27 +318,31 @@ impl Lookahead {
     /// Returns what the store's pager should do next with the backlog. If it should search for messages that match a
     /// topic filter, also returns that filter, and `true` if the search reads new messages instead of revisiting
     /// skipped ones.
-    fn plan(&self) -> (SelectionStep, Option<(FilterId, bool)>) {
-        let Demand { share, held, .. } = self.demand;
+    fn plan_next_load_or_search(&self) -> (SelectionStep, Option<(FilterId, bool)>) {
+        let QueueMemoryStatus { share, held, .. } = self.demand;
         let view = self.view;
-        let has_consumers = self.present_filters() > 0;
-        let fits = held + cost(view.in_memory) + cost(view.first) <= share / 2;
+        let has_consumers = self.count_filters_with_consumers() > 0;
+        let fits =
+            held + bytes_with_bookkeeping(view.in_memory) + bytes_with_bookkeeping(view.first)
+                <= share / 2;
         let step = if self.must_unload {
             SelectionStep::Unload
         } else if view.first.messages == 0 {
             SelectionStep::Idle
-        } else if self.demand.expiry.is_some() && self.may_take() {
+        } else if self.demand.expiry.is_some() && self.has_consumed_loaded_messages() {
             if view.can_select {
                 SelectionStep::Search(0)
             } else {
                 SelectionStep::LoadFirst
             }
         } else if has_consumers && fits && !self.demand.is_crowded {
-            load_step_if(view.in_memory.bytes < READ_AHEAD_BYTES)
+            load_first_page_or_idle(view.in_memory.bytes < READ_AHEAD_BYTES)
         } else if !view.can_select {
             let is_requesting = self.filters.values().any(|filter| filter.is_requesting);
-            load_step_if(is_requesting && held < share && self.may_take())
-        } else if self.has_stale_lanes && self.has_too_many_lanes() {
+            load_first_page_or_idle(
+                is_requesting && held < share && self.has_consumed_loaded_messages(),
+            )
+        } else if self.has_stale_skipped_ranges && self.skipped_ranges_exceed_memory_budget() {
             SelectionStep::Search(0)
         } else {
             let later = self.filters.range(self.last_served + 1..);
@@ -361,38 +368,50 @@ impl Lookahead {
         filter: &Filter,
         has_consumers: bool,
     ) -> Option<(u64, bool)> {
-        if !self.is_searching(id, filter, has_consumers) {
+        if !self.is_backlog_searched_for_filter(id, filter, has_consumers) {
             return None;
         }
-        let can_advance = filter.cursor < self.view.end && self.may_advance(filter);
+        let can_advance =
+            filter.cursor < self.view.end && self.has_memory_to_search_further(filter);
         let at_cursor = can_advance.then_some((filter.cursor, true));
-        if !self.can_take(filter) {
+        if !self.can_load_messages_for(filter) {
             // Search ahead while the consumers are busy, so that the next idle consumer gets its message at once.
-            let is_useful = !filter.is_at_message && self.lanes.free_count(id) < MAX_FOUND_KEYS;
+            let is_useful = !filter.is_at_message
+                && self.skipped_ranges.free_count(id) < MAX_DELIVERABLE_KEYS_TO_SEARCH_AHEAD;
             return at_cursor.filter(|_| is_useful && !filter.is_requesting);
         }
-        let in_lane = self.lanes.first_free(id).map(|position| (position, false));
+        let in_skipped_range = self
+            .skipped_ranges
+            .first_deliverable_position(id)
+            .map(|position| (position, false));
         if filter.was_at_cursor {
-            in_lane.or(at_cursor)
+            in_skipped_range.or(at_cursor)
         } else {
-            at_cursor.or(in_lane)
+            at_cursor.or(in_skipped_range)
         }
     }
 
     /// Returns whether the backlog is currently searched for a filter, so that its cursor advances.
-    fn is_searching(&self, id: FilterId, filter: &Filter, has_consumers: bool) -> bool {
+    fn is_backlog_searched_for_filter(
+        &self,
+        id: FilterId,
+        filter: &Filter,
+        has_consumers: bool,
+    ) -> bool {
         filter.consumers > 0 || id == MATCH_ALL_FILTER && self.is_current && !has_consumers
     }
 
-    fn may_take(&self) -> bool {
+    fn has_consumed_loaded_messages(&self) -> bool {
         self.in_transit == 0 && self.view.in_memory.messages == 0
     }
 
-    fn can_take(&self, filter: &Filter) -> bool {
-        filter.is_requesting && self.may_take() && self.room_of(filter) >= filter.needed.max(1)
+    fn can_load_messages_for(&self, filter: &Filter) -> bool {
+        filter.is_requesting
+            && self.has_consumed_loaded_messages()
+            && self.free_memory_bytes_for(filter) >= filter.needed.max(1)
     }
 
-    fn room_of(&self, filter: &Filter) -> usize {
+    fn free_memory_bytes_for(&self, filter: &Filter) -> usize {
         let room = self.demand.room;
         let for_others = if filter.is_starved {
             0
@@ -406,15 +425,20 @@ impl Lookahead {
         available.max(filter.reserve)
     }
 
-    fn has_too_many_lanes(&self) -> bool {
-        self.lanes.shares_used(self.demand.share) > 0
+    fn skipped_ranges_exceed_memory_budget(&self) -> bool {
+        self.skipped_ranges
+            .memory_use_as_multiple_of(self.demand.share)
+            > 0
     }
 
     /// Returns whether the backlog search for a topic filter may continue into new messages, which needs memory to
     /// record the positions of skipped messages. The limit is higher if another filter has already searched further,
     /// because most of these positions are then recorded already.
-    fn may_advance(&self, filter: &Filter) -> bool {
-        match self.lanes.shares_used(self.demand.share) {
+    fn has_memory_to_search_further(&self, filter: &Filter) -> bool {
+        match self
+            .skipped_ranges
+            .memory_use_as_multiple_of(self.demand.share)
+        {
             0 => true,
             1 => self
                 .filters
@@ -427,7 +451,7 @@ impl Lookahead {
     /// Restarts the backlog search of every topic filter at `position`, and forgets the skipped messages. Needed when
     /// the backlog has become empty, or messages were put back at its front.
     fn restart_at(&mut self, position: u64) {
-        self.lanes.clear();
+        self.skipped_ranges.clear();
         for filter in self.filters.values_mut() {
             filter.cursor = position;
             filter.is_at_message = false;
@@ -465,7 +489,7 @@ impl Selector for SharedLookahead {
     }
 
     fn select(&self, positions: Range<u64>, messages: &[&Message]) -> Vec<bool> {
-        self.0.lock().select(positions, messages)
+        self.0.lock().select_messages_to_load(positions, messages)
     }
 
     fn has_selection_in_memory(&self) -> bool {
@@ -481,15 +505,15 @@ impl Selector for SharedLookahead {
 }
 
 /// Returns the memory that messages need in the schedule.
-pub(super) fn cost(amount: Amount) -> usize {
+pub(super) fn bytes_with_bookkeeping(amount: Amount) -> usize {
     amount.bytes + amount.messages * JOB_BYTES
 }
 
 fn cost_of(message: &Message) -> usize {
-    cost(Amount::one(message.memory_bytes()))
+    bytes_with_bookkeeping(Amount::one(message.memory_bytes()))
 }
 
-fn load_step_if(is_needed: bool) -> SelectionStep {
+fn load_first_page_or_idle(is_needed: bool) -> SelectionStep {
     if is_needed {
         SelectionStep::LoadFirst
     } else {

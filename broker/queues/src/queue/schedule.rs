@@ -25,7 +25,7 @@ pub(super) struct Schedule {
     pub jobs: Jobs,
     pub totals: Totals,
     /// Results that the caller must carry out and remove.
-    pub effects: Effects,
+    pub effects: PendingQueueActions,
     /// Consumers for which the last [`Schedule::assign`] had no more messages.
     pub requesting: Vec<ConsumerId>,
     consumers: BTreeMap<ConsumerId, QueueConsumer>,
@@ -39,7 +39,7 @@ pub(super) struct Schedule {
 }
 
 #[derive(Default)]
-pub(super) struct Effects {
+pub(super) struct PendingQueueActions {
     /// Messages to remove from the store. Once the removal is durable, the caller unlocks their ordering keys, so that
     /// the next message with each key can be delivered.
     pub finished: Vec<Job>,
@@ -125,7 +125,7 @@ impl Schedule {
             settings,
             jobs: Jobs::default(),
             totals: Totals::default(),
-            effects: Effects::default(),
+            effects: PendingQueueActions::default(),
             requesting: Vec::new(),
             consumers: BTreeMap::new(),
             last_served: 0,
@@ -137,7 +137,7 @@ impl Schedule {
 
     pub fn join(&mut self, client: Consumer, window: u16) -> ConsumerId {
         let id = self.next_number();
-        self.lease_numbers.leave_gap();
+        self.lease_numbers.skip_packet_ids_possibly_in_use();
         self.consumers
             .insert(id, QueueConsumer::new(client, window, id));
         id
@@ -152,7 +152,7 @@ impl Schedule {
     }
 
     /// Forgets which messages a consumer could not read.
-    pub fn forget_unreadable(&mut self, id: ConsumerId) {
+    pub fn offer_denied_messages_again(&mut self, id: ConsumerId) {
         let access = self.next_number();
         if let Some(consumer) = self.consumers.get_mut(&id) {
             consumer.access = access;
@@ -211,7 +211,7 @@ impl Schedule {
                 if room == 0 {
                     return false;
                 }
-                let attempt = self.serve(id, now);
+                let attempt = self.try_lease_next_message(id, now);
                 if attempt == LeaseAttempt::NothingSuits && self.needs_new_messages(id, now) {
                     requested += room;
                     self.requesting.push(id);
@@ -234,7 +234,10 @@ impl Schedule {
     }
 
     /// Drops the selected messages, also those that consumers have, and returns their number.
-    pub fn drop_all(&mut self, is_dropped: impl Fn(&Message) -> bool) -> u64 {
+    pub fn drop_matching_even_if_in_flight(
+        &mut self,
+        is_dropped: impl Fn(&Message) -> bool,
+    ) -> u64 {
         let selected = self
             .jobs
             .sorted_by_age()
@@ -249,8 +252,9 @@ impl Schedule {
         ids.len() as u64
     }
 
-    /// Drops the oldest messages that no consumer has, until they free `bytes`. Returns their number.
-    pub fn drop_oldest(&mut self, mut bytes: usize, keeps_newest: bool) -> usize {
+    /// Drops the oldest messages that no consumer has, until they free `bytes_to_free`. Returns their number.
+    pub fn drop_oldest_messages(&mut self, bytes_to_free: usize, keeps_newest: bool) -> usize {
+        let mut bytes = bytes_to_free;
         if bytes == 0 {
             return 0;
         }
@@ -307,7 +311,7 @@ impl Schedule {
     }
 
     /// Tries to lease one message to a consumer that has room.
-    fn serve(&mut self, id: ConsumerId, now: Monotonic) -> LeaseAttempt {
+    fn try_lease_next_message(&mut self, id: ConsumerId, now: Monotonic) -> LeaseAttempt {
         let Some(consumer) = self.consumers.get(&id) else {
             return LeaseAttempt::NothingSuits;
         };
@@ -323,14 +327,14 @@ impl Schedule {
                 && (takes_retries || job.attempts() == 0)
                 && (competes || !is_for_other())
         };
-        let (job, cursor) = match self.jobs.ready(true, 0).find(suits) {
+        let (job, cursor) = match self.jobs.ready_jobs(true, 0).find(suits) {
             Some((_, job, _)) if consumer.is_idle() => (Some(job), consumer.cursor),
             // A message that is suspected of crashing consumers is waiting, and may only go to an idle consumer. Give
             // this consumer nothing until it has acknowledged its current messages, or it would never become idle.
             Some(_) if consumer.is_responsive() => return LeaseAttempt::Busy,
-            _ => match self.jobs.ready(false, consumer.cursor).find(suits) {
+            _ => match self.jobs.ready_jobs(false, consumer.cursor).find(suits) {
                 Some((turn, job, _)) => (Some(job), turn),
-                None => (None, self.jobs.next_turn()),
+                None => (None, self.jobs.next_ready_sequence_number()),
             },
         };
         let Some(consumer) = self.consumers.get_mut(&id) else {

@@ -25,8 +25,8 @@ impl Queue {
         // enough, because an empty session always accepts one message.
         self.session.set_full(outside >= max_bytes);
         let has_changed = |before: usize| before.abs_diff(outside) > max_bytes / 64;
-        if state.limited_for.is_none_or(has_changed) {
-            state.limited_for = Some(outside);
+        if state.bytes_outside_session.is_none_or(has_changed) {
+            state.bytes_outside_session = Some(outside);
             self.session.set_limits(Some(QueueLimits {
                 bytes: max_bytes.saturating_sub(outside).max(1),
                 when_full,
@@ -49,7 +49,7 @@ impl Queue {
         // The newest message stays, even if it is larger than the limit.
         let dropped = state
             .schedule
-            .drop_oldest(bytes.saturating_sub(max_bytes), queued == 0);
+            .drop_oldest_messages(bytes.saturating_sub(max_bytes), queued == 0);
         if dropped > 0 {
             self.session.report_dropped(dropped);
         }

@@ -13,11 +13,13 @@ use dunlin_router::FeedSession;
 use dunlin_time::Monotonic;
 use parking_lot::Mutex;
 
-use super::lookahead::{Demand, FilterId, Lookahead, SharedLookahead, cost};
+use super::lookahead::{
+    FilterId, Lookahead, QueueMemoryStatus, SharedLookahead, bytes_with_bookkeeping,
+};
 use super::schedule::{ConsumerId, Schedule};
 use crate::definition::Key;
 use crate::link::Consumer;
-use crate::memory::{Charge, FeedMemory, Reservation};
+use crate::memory::{FeedMemory, Reservation, TallyGuard};
 
 /// Limit for the messages that wait in memory for a consumer. At this limit, a message is only loaded from disk if it
 /// can be delivered immediately.
@@ -33,7 +35,7 @@ const RESERVE_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Interval for revisiting the ordering keys that are blocked because their oldest message matches no consumer's topic
 /// filter. That message may have been dropped in the meantime.
-const PARKED_INTERVAL: Duration = Duration::from_secs(60);
+const BLOCKED_KEYS_RECHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(super) struct Window {
     session: FeedSession,
@@ -41,7 +43,7 @@ pub(super) struct Window {
     lookahead: Arc<SharedLookahead>,
     filters: BTreeMap<ConsumerId, FilterId>,
     /// Contribution to the number of queues that share the memory: 1 while this queue needs a share, otherwise 0.
-    active: Charge,
+    active: TallyGuard,
     /// Memory that is borrowed from the node's common pool, for messages that don't fit into this queue's own memory
     /// budget.
     reservations: Vec<Reservation>,
@@ -86,19 +88,19 @@ impl Window {
         }
     }
 
-    pub fn set_key(&self, key: Option<&Key>) {
-        self.lookahead.0.lock().set_key(key);
+    pub fn set_ordering_key(&self, key: Option<&Key>) {
+        self.lookahead.0.lock().set_ordering_key(key);
     }
 
     pub fn join(&mut self, id: ConsumerId, consumer: &Consumer) {
         self.filters
-            .insert(id, self.lookahead.0.lock().join(consumer));
+            .insert(id, self.lookahead.0.lock().add_consumer(consumer));
         self.active.set(1);
     }
 
     pub fn leave(&mut self, id: ConsumerId) {
         if let Some(filter) = self.filters.remove(&id) {
-            self.lookahead.0.lock().leave(filter);
+            self.lookahead.0.lock().remove_consumer(filter);
         }
     }
 
@@ -114,14 +116,14 @@ impl Window {
 
     /// Returns whether messages were added to the backlog on disk since the queue last asked the store to search the
     /// backlog.
-    pub fn is_behind(&self) -> bool {
+    pub fn has_backlog_grown(&self) -> bool {
         self.has_grown
     }
 
     /// Returns the minimum and maximum number of bytes of messages to move from memory back to disk, or `None` if the
     /// queue doesn't use too much memory. It can use too much after its memory budget has shrunk or after it was
     /// reopened. The check runs at most once per `CHECK_INTERVAL`.
-    pub fn surplus_bytes(
+    pub fn bytes_to_move_back_to_disk(
         &self,
         schedule: &Schedule,
         now: Monotonic,
@@ -130,12 +132,15 @@ impl Window {
             return None;
         }
         let share = self.memory.queue_share();
-        let used = schedule.jobs.cost() + cost(self.in_memory());
+        let used = schedule.jobs.cost() + bytes_with_bookkeeping(self.in_memory());
         let sizes = self
             .reservations
             .iter()
             .map(|reservation| reservation.bytes);
-        let allowed = sizes.max().unwrap_or(0).max(self.memory.large_share());
+        let allowed = sizes
+            .max()
+            .unwrap_or(0)
+            .max(self.memory.large_message_bytes_per_queue());
         let reserved = if self.filters.is_empty() {
             0
         } else {
@@ -181,7 +186,7 @@ impl Window {
         let mut lookahead = shared.0.lock();
         lookahead.waker = Some(waker.clone());
         for (key, is_busy) in schedule.jobs.key_changes.drain(..) {
-            lookahead.set_busy(key, is_busy);
+            lookahead.set_key_has_messages_in_memory(key, is_busy);
         }
         // Messages that were selected for loading can be dropped before they arrive, so also reset their byte count at
         // each periodic check.
@@ -191,30 +196,36 @@ impl Window {
         if usage.backlog.messages == 0 {
             lookahead.is_current = true;
         }
-        lookahead.set_requesting(
+        lookahead.set_filters_waiting_for_messages(
             schedule
                 .requesting
                 .iter()
                 .filter_map(|id| self.filters.get(id).copied()),
         );
-        let used = held + cost(in_memory) + lookahead.in_transit;
-        let allowance = share / 2 / lookahead.present_filters().max(1);
+        let used = held + bytes_with_bookkeeping(in_memory) + lookahead.in_transit;
+        let allowance = share / 2 / lookahead.count_filters_with_consumers().max(1);
         // Look for topic filters whose consumers are starved by a large message only once per interval, because the
         // check compares each filter with all messages in memory.
-        if now >= self.next_search && lookahead.needed_bytes() > allowance {
+        if now >= self.next_search && lookahead.largest_awaited_message_bytes() > allowance {
             self.next_search = now + RESERVE_INTERVAL;
-            lookahead.find_starved(allowance, schedule.jobs.messages());
+            lookahead.mark_filters_waiting_for_large_message(allowance, schedule.jobs.messages());
         }
-        let has_starved = lookahead.keep_room_for_starved(allowance);
+        let has_starved_consumers = lookahead.set_memory_aside_for_large_messages(allowance);
         // A queue may borrow extra memory from the common pool for consumers that are starved by a large message. While
         // it holds such extra memory, it must not use it to load large messages for other consumers.
-        let has_extra =
-            self.reservations.len() > 1 && self.reserved_bytes() > self.max_reserved(false);
-        let large = Some(lookahead.needed_bytes())
-            .filter(|needed| *needed > allowance && (has_starved || !has_extra));
-        self.adjust_reservations(used, share, large, self.max_reserved(has_starved), waker);
+        let has_extra = self.reservations.len() > 1
+            && self.reserved_bytes() > self.max_bytes_from_large_pool(false);
+        let large = Some(lookahead.largest_awaited_message_bytes())
+            .filter(|needed| *needed > allowance && (has_starved_consumers || !has_extra));
+        self.adjust_reservations(
+            used,
+            share,
+            large,
+            self.max_bytes_from_large_pool(has_starved_consumers),
+            waker,
+        );
         let room = (share + self.reserved_bytes()).saturating_sub(used);
-        lookahead.demand = Demand {
+        lookahead.demand = QueueMemoryStatus {
             share,
             held,
             room,
@@ -223,11 +234,11 @@ impl Window {
         };
         if room < allowance && usage.backlog.messages > 0 && now >= self.next_reserves {
             self.next_reserves = now + RESERVE_INTERVAL;
-            lookahead.set_reserves(allowance, schedule.jobs.messages());
+            lookahead.guarantee_memory_per_filter(allowance, schedule.jobs.messages());
         }
         if now >= self.next_parked {
-            self.next_parked = now + PARKED_INTERVAL;
-            lookahead.check_parked_keys();
+            self.next_parked = now + BLOCKED_KEYS_RECHECK_INTERVAL;
+            lookahead.recheck_blocked_ordering_keys();
         }
         let has_work = lookahead.has_work(in_memory);
         let takes_new = !self.filters.is_empty() && !is_crowded && !lookahead.must_unload;
@@ -258,7 +269,7 @@ impl Window {
         used: usize,
         share: usize,
         large: Option<usize>,
-        max_reserved: usize,
+        max_bytes_from_large_pool: usize,
         waker: &Waker,
     ) {
         let wanted = used + large.unwrap_or(0);
@@ -276,7 +287,9 @@ impl Window {
         if used <= share {
             self.reservations.clear();
         }
-        if !self.reservations.is_empty() && self.reserved_bytes() + bytes > max_reserved {
+        if !self.reservations.is_empty()
+            && self.reserved_bytes() + bytes > max_bytes_from_large_pool
+        {
             self.reserving = None;
             return;
         }
@@ -291,9 +304,13 @@ impl Window {
 
     /// Returns the limit for the total size of several reservations. The last third is only available to consumers that are
     /// starved by the large messages of other consumers.
-    fn max_reserved(&self, has_starved: bool) -> usize {
-        let share = self.memory.large_share();
-        if has_starved { share / 2 * 3 } else { share }
+    fn max_bytes_from_large_pool(&self, has_starved_consumers: bool) -> usize {
+        let share = self.memory.large_message_bytes_per_queue();
+        if has_starved_consumers {
+            share / 2 * 3
+        } else {
+            share
+        }
     }
 
     fn reserved_bytes(&self) -> usize {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use crate::link::{Answer, Offer, Peer};
-use crate::memory::{Charge, FeedMemory, MIN_BATCH_BYTES, Reservation};
+use crate::memory::{FeedMemory, MIN_BATCH_BYTES, Reservation, TallyGuard};
 
 /// Maximum number of message batches that a stream reader may prefetch, that is, hold without having sent them to its
 /// client.
@@ -14,13 +14,13 @@ pub const BATCHES_AHEAD: u32 = 2;
 
 /// Time for which a stream reader may hold prefetched messages without sending any batch to its client. After that, it
 /// must drop them if other readers need the memory.
-const RECALL_DELAY: Duration = Duration::from_millis(250);
+const STALLED_READER_TIMEOUT: Duration = Duration::from_millis(250);
 
 pub(super) struct Batches {
     /// Number of further batches that may be sent to the reader (flow control).
     credit: u32,
     /// Memory of the unsent batches, oldest first. At most [`BATCHES_AHEAD`].
-    unsent: VecDeque<(Charge, Option<Reservation>)>,
+    unsent: VecDeque<(TallyGuard, Option<Reservation>)>,
     /// Whether the reader was asked to give up its batches, and hasn't answered yet.
     is_recalled: bool,
     /// Whether delivery is paused because the reader had to drop its prefetched batches. The pause ends when the reader
@@ -55,11 +55,11 @@ impl Batches {
 
     /// Returns whether the reader's connection has sent all prefetched batches to its client. The reader then can't ask
     /// for any of their messages again.
-    pub fn are_sent(&self) -> bool {
+    pub fn are_all_sent_to_client(&self) -> bool {
         self.unsent.is_empty() && !self.is_recalled
     }
 
-    pub fn add(&mut self, charge: Charge, reservation: Option<Reservation>) {
+    pub fn add(&mut self, charge: TallyGuard, reservation: Option<Reservation>) {
         self.credit -= 1;
         self.unsent.push_back((charge, reservation));
     }
@@ -67,19 +67,23 @@ impl Batches {
     /// Waits for the next answer of the reader. Meanwhile, takes its batches back if others need the memory.
     pub async fn wait(&mut self, peer: &mut Peer, memory: &FeedMemory) -> Event {
         let answer = loop {
-            let bytes = self.unsent.iter().map(|(charge, _)| charge.amount()).sum();
+            let bytes = self
+                .unsent
+                .iter()
+                .map(|(charge, _)| charge.contribution_to_tally())
+                .sum();
             let has_large = self
                 .unsent
                 .iter()
                 .any(|(_, reservation)| reservation.is_some());
             if bytes <= BATCHES_AHEAD as usize * MIN_BATCH_BYTES && !has_large {
-                break peer.answer().await;
+                break peer.receive_answer().await;
             }
-            if let Ok(answer) = timeout(RECALL_DELAY, peer.answer()).await {
+            if let Ok(answer) = timeout(STALLED_READER_TIMEOUT, peer.receive_answer()).await {
                 break answer;
             }
-            if memory.must_recall(bytes, has_large) {
-                self.recall(peer);
+            if memory.must_drop_prefetched_batches(bytes, has_large) {
+                self.make_reader_drop_unsent_batches(peer);
             }
         };
         match answer {
@@ -100,7 +104,7 @@ impl Batches {
     }
 
     /// Recalls the unsent batches. Releases their memory at once, so that a reader that doesn't answer can't block others.
-    fn recall(&mut self, peer: &Peer) {
+    fn make_reader_drop_unsent_batches(&mut self, peer: &Peer) {
         self.unsent.clear();
         if self.can_recall {
             self.credit = 0;

@@ -11,7 +11,7 @@ use std::rc::Rc;
 use foldhash::quality::RandomState;
 use hashbrown::HashMap;
 
-use crate::memory::{Charge, FeedMemory};
+use crate::memory::{FeedMemory, TallyGuard};
 
 /// Maximum number of topics in the index. For topics that don't fit, a reader gets all messages instead of only the
 /// last one.
@@ -22,7 +22,7 @@ const MAX_TOPICS: usize = 500_000;
 const ENTRY_BYTES: usize = 56;
 
 /// Value in `LastValues::messages` for a message that has no replacement, because it is still the last one of its topic.
-const NOT_REPLACED: u64 = u64::MAX;
+const NO_NEWER_MESSAGE: u64 = u64::MAX;
 
 pub(super) struct LastValues {
     /// Message number up to which the stream is indexed, exclusive.
@@ -42,7 +42,7 @@ pub(super) struct LastValues {
     /// Whether some topics are missing in the index, because it has reached its limit.
     is_partial: bool,
     memory: Rc<FeedMemory>,
-    charge: Charge,
+    charge: TallyGuard,
 }
 
 impl LastValues {
@@ -81,36 +81,36 @@ impl LastValues {
         } else {
             self.is_partial = true;
         }
-        self.update_charge();
+        self.update_memory_accounting();
     }
 
     /// Copies each topic's last message number into the sorted map that readers use. Call it after adding all messages
     /// up to [`LastValues::end`].
-    pub fn seal(&mut self) {
+    pub fn make_indexed_messages_readable(&mut self) {
         if self.sealed < self.end {
             let new = self
                 .topics
                 .values()
                 .filter(|number| **number >= self.sealed);
             self.messages
-                .extend(new.map(|number| (*number, NOT_REPLACED)));
+                .extend(new.map(|number| (*number, NO_NEWER_MESSAGE)));
             self.sealed = self.end;
         }
     }
 
     /// Forgets the replaced messages, because no reader needs them.
-    pub fn forget_replaced(&mut self) {
+    pub fn forget_superseded_messages(&mut self) {
         if self.replaced > 0 {
             self.messages
-                .retain(|_, replacement| *replacement == NOT_REPLACED);
+                .retain(|_, replacement| *replacement == NO_NEWER_MESSAGE);
             self.replaced = 0;
-            self.update_charge();
+            self.update_memory_accounting();
         }
     }
 
     /// Shortens a range of message numbers, so that it starts at the first message that is the last of its topic.
     /// `range.end` must be the end of the stream at the time when the reader subscribed.
-    pub fn skip(&self, range: Range<u64>) -> Range<u64> {
+    pub fn skip_to_first_last_value(&self, range: Range<u64>) -> Range<u64> {
         if self.is_partial {
             return range;
         }
@@ -121,7 +121,7 @@ impl LastValues {
 
     /// Returns whether the message `number` was the last one of its `topic` when the stream ended at the message number
     /// `end`. Also returns `true` if the topic didn't fit into the index.
-    pub fn contains(&self, number: u64, topic: &str, end: u64) -> bool {
+    pub fn is_last_of_topic(&self, number: u64, topic: &str, end: u64) -> bool {
         let is_last = self
             .messages
             .get(&number)
@@ -129,7 +129,7 @@ impl LastValues {
         is_last || self.is_partial && !self.topics.contains_key(&self.hasher.hash_one(topic))
     }
 
-    fn update_charge(&mut self) {
+    fn update_memory_accounting(&mut self) {
         self.charge
             .set((self.topics.len() + self.replaced) * ENTRY_BYTES);
     }
@@ -148,13 +148,13 @@ mod tests {
             index.add(index.end, topic);
             index.end += 1;
         }
-        index.seal();
+        index.make_indexed_messages_readable();
     }
 
     fn read(index: &LastValues, topics: &str) -> Vec<u64> {
         let end = topics.split(' ').count() as u64;
         let numbered = (0..).zip(topics.split(' '));
-        let wanted = numbered.filter(|(number, topic)| index.contains(*number, topic, end));
+        let wanted = numbered.filter(|(number, topic)| index.is_last_of_topic(*number, topic, end));
         wanted.map(|(number, _)| number).collect()
     }
 
@@ -165,11 +165,11 @@ mod tests {
         extend(&mut index, "b c b");
         assert_eq!(read(&index, "a b a"), [1, 2]);
         assert_eq!(read(&index, "a b a b c b"), [2, 4, 5]);
-        assert_eq!(index.skip(0..3), 1..3);
-        assert_eq!(index.skip(3..6), 4..6);
+        assert_eq!(index.skip_to_first_last_value(0..3), 1..3);
+        assert_eq!(index.skip_to_first_last_value(3..6), 4..6);
 
-        index.forget_replaced();
-        assert_eq!(index.charge.amount(), 3 * ENTRY_BYTES);
+        index.forget_superseded_messages();
+        assert_eq!(index.charge.contribution_to_tally(), 3 * ENTRY_BYTES);
     }
 
     #[test]
@@ -177,6 +177,6 @@ mod tests {
         let mut index = index(ENTRY_BYTES);
         extend(&mut index, "a b a b");
         assert_eq!(read(&index, "a b a b"), [1, 2, 3]);
-        assert_eq!(index.skip(0..4), 0..4);
+        assert_eq!(index.skip_to_first_last_value(0..4), 0..4);
     }
 }

@@ -153,15 +153,18 @@ fn nodes_with_cluster_version_4_get_only_frames_that_they_know() {
     );
     check(&request, r#"06 't 02 '["c","f"] 000a '$queue.q"#);
     check(
-        &request.for_version_4().unwrap(),
+        &request.downgrade_for_cluster_version_4().unwrap(),
         r#"02 '["c","f"] 000a '$queue.q"#,
     );
     let too_large = Answer::Settled(vec![(1, Outcome::TooLarge)]);
     check(
-        &too_large.for_version_4().unwrap(),
+        &too_large.downgrade_for_cluster_version_4().unwrap(),
         "01 0000000000000001 0300",
     );
-    check(&Answer::Renew(1).for_version_4().unwrap(), "01");
+    check(
+        &Answer::Renew(1).downgrade_for_cluster_version_4().unwrap(),
+        "01",
+    );
 }
 
 /// Checks that a frame in arbitrary bytes has an encoding that can be read again.

@@ -14,13 +14,13 @@ use super::membership::Cluster;
 const ACCESS_VERSION: u16 = 3;
 /// First cluster version in which each managed user can have a generation: a number that distinguishes the user from a
 /// deleted one with the same name.
-const GENERATIONS_VERSION: u16 = 4;
+const MIN_CLUSTER_VERSION_FOR_USER_GENERATIONS: u16 = 4;
 /// Cluster version that introduced declared queues and streams.
 const FEEDS_VERSION: u16 = 4;
 /// Cluster version from which all nodes can read the pending deletions of queues and streams.
 const DELETIONS_VERSION: u16 = 5;
 /// Cluster version that introduced splitting a large change of users and rules into several proposals.
-const PARTS_VERSION: u16 = 4;
+const MIN_CLUSTER_VERSION_FOR_SPLIT_CHANGES: u16 = 4;
 /// Cluster version from which all nodes can read the tenants of users.
 const TENANTS_VERSION: u16 = 5;
 /// Phrase for error messages that describes changes of users and rules that are too large for one Raft proposal.
@@ -63,11 +63,12 @@ impl AccessLog for NodeAccessLog {
 
     fn edit(&self, version: u64, entries: Entries) -> LocalFuture<'_, Result<(), CommitError>> {
         Box::pin(async move {
-            self.require_support().await?;
+            self.ensure_cluster_supports_managed_users().await?;
             if fits_one_part(&entries) {
                 return self.propose(Command::EditAccess { version, entries }).await;
             }
-            self.require(PARTS_VERSION, LARGE_CHANGES).await?;
+            self.ensure_cluster_version(MIN_CLUSTER_VERSION_FOR_SPLIT_CHANGES, LARGE_CHANGES)
+                .await?;
             let total = entries.len() as u64;
             for (offset, entries) in split(entries) {
                 let is_last = offset + entries.len() as u64 == total;
@@ -80,7 +81,7 @@ impl AccessLog for NodeAccessLog {
                 if is_last {
                     self.propose(part).await?;
                 } else {
-                    self.propose_preparation(part).await?;
+                    self.propose_without_changing_users_or_rules(part).await?;
                 }
             }
             Ok(())
@@ -92,7 +93,8 @@ impl AccessLog for NodeAccessLog {
             self.check_support(ACCESS_VERSION, "managed users and rules")
                 .await?;
             if !fits_one_part(entries) {
-                self.check_support(PARTS_VERSION, LARGE_CHANGES).await?;
+                self.check_support(MIN_CLUSTER_VERSION_FOR_SPLIT_CHANGES, LARGE_CHANGES)
+                    .await?;
             }
             Ok(())
         })
@@ -100,7 +102,7 @@ impl AccessLog for NodeAccessLog {
 
     fn import(&self, version: u64, all: Entries) -> LocalFuture<'_, Result<(), CommitError>> {
         Box::pin(async move {
-            self.require_support().await?;
+            self.ensure_cluster_supports_managed_users().await?;
             let total = all.len() as u64;
             for (offset, entries) in split(all) {
                 let part = Command::ImportAccess {
@@ -118,7 +120,9 @@ impl AccessLog for NodeAccessLog {
     fn stores_generations(&self) -> LocalFuture<'_, bool> {
         Box::pin(async move {
             let view = self.node.view().await;
-            view.is_some_and(|view| view.state.version() >= GENERATIONS_VERSION)
+            view.is_some_and(|view| {
+                view.state.version() >= MIN_CLUSTER_VERSION_FOR_USER_GENERATIONS
+            })
         })
     }
 
@@ -137,15 +141,20 @@ impl AccessLog for NodeAccessLog {
     }
 
     fn require_feeds(&self) -> LocalFuture<'_, Result<(), CommitError>> {
-        Box::pin(self.require(FEEDS_VERSION, "queues and streams"))
+        Box::pin(self.ensure_cluster_version(FEEDS_VERSION, "queues and streams"))
     }
 
     fn require_tenants(&self) -> LocalFuture<'_, Result<(), CommitError>> {
-        Box::pin(self.require(TENANTS_VERSION, "changes of tenants"))
+        Box::pin(self.ensure_cluster_version(TENANTS_VERSION, "changes of tenants"))
     }
 
     fn require_deletions(&self) -> LocalFuture<'_, Result<(), CommitError>> {
-        Box::pin(self.require(DELETIONS_VERSION, "pending deletions of queues and streams"))
+        Box::pin(
+            self.ensure_cluster_version(
+                DELETIONS_VERSION,
+                "pending deletions of queues and streams",
+            ),
+        )
     }
 
     fn boxed_clone(&self) -> Box<dyn AccessLog> {
@@ -154,17 +163,17 @@ impl AccessLog for NodeAccessLog {
 }
 
 impl NodeAccessLog {
-    async fn require_support(&self) -> Result<(), CommitError> {
-        self.require(ACCESS_VERSION, "managed users and rules")
+    async fn ensure_cluster_supports_managed_users(&self) -> Result<(), CommitError> {
+        self.ensure_cluster_version(ACCESS_VERSION, "managed users and rules")
             .await
     }
 
     /// Ensures that the cluster has the version that introduced a feature. A cluster of one node stays at the oldest
     /// cluster version, so this function raises the version if necessary. Nodes of older releases, which would ignore
     /// the feature, can then no longer join.
-    async fn require(&self, version: u16, feature: &str) -> Result<(), CommitError> {
+    async fn ensure_cluster_version(&self, version: u16, feature: &str) -> Result<(), CommitError> {
         if self.check_support(version, feature).await? < version {
-            self.propose_preparation(Command::Version { version })
+            self.propose_without_changing_users_or_rules(Command::Version { version })
                 .await?;
         }
         Ok(())
@@ -197,7 +206,10 @@ impl NodeAccessLog {
 
     /// Proposes a command that changes no user or rule by itself. An unconfirmed result is reported as `Unavailable`,
     /// because nothing changes even if the command is committed later.
-    async fn propose_preparation(&self, command: Command) -> Result<(), CommitError> {
+    async fn propose_without_changing_users_or_rules(
+        &self,
+        command: Command,
+    ) -> Result<(), CommitError> {
         match self.propose(command).await {
             Err(CommitError::Unconfirmed) => Err(CommitError::Unavailable(
                 "a majority of the cluster does not respond".into(),

@@ -15,11 +15,11 @@ use tokio::time::timeout;
 /// gets the new ones.
 const UPDATE_INTERVAL: Duration = Duration::from_millis(300);
 /// Number of times that the other nodes are notified of the exit, because datagrams can get lost.
-const NOTIFICATION_COUNT: u32 = 3;
+const EXIT_DATAGRAM_REPETITIONS: u32 = 3;
 
 /// Starts the child process that reports the exit of this broker, and keeps its list of node addresses up to date.
 /// Returns only if the child process cannot be used.
-pub async fn keep_running(node: Arc<Node>) {
+pub async fn run_exit_notifier_process(node: Arc<Node>) {
     if let Err(error) = run_child(&node).await {
         tracing::debug!(%error, "cannot run the process that reports a crash to other nodes; they will notice a \
          crash later");
@@ -73,7 +73,7 @@ pub fn run() -> io::Result<()> {
     for line in input.lines() {
         addresses = line?.split(' ').map(str::to_owned).collect();
     }
-    for _ in 0..NOTIFICATION_COUNT {
+    for _ in 0..EXIT_DATAGRAM_REPETITIONS {
         exit_notice::send(&secret, &addresses);
         std::thread::sleep(UPDATE_INTERVAL / 3);
     }

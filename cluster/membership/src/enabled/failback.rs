@@ -10,7 +10,7 @@ use dunlin_node::Node;
 use tokio::time::sleep;
 
 use super::instances::Instances;
-use super::removal::restart;
+use super::removal::restart_process;
 
 /// Interval at which a node checks whether another node has taken over its sessions, for example during a network
 /// partition.
@@ -32,7 +32,7 @@ pub async fn restart_on_failover(
             match record.save(&directory) {
                 Ok(()) => {
                     coordinator.host().kill_all();
-                    restart();
+                    restart_process();
                 }
                 Err(error) => {
                     tracing::error!(%error, "cannot write to data_dir, so this node cannot take its sessions back, retrying")

@@ -19,7 +19,7 @@ use super::instances::Instances;
 use super::membership::Cluster;
 
 /// Share of `drain_timeout`, in percent, within which another process must be ready to serve the sessions.
-const PREPARATION_PERCENT: u32 = 80;
+const DRAIN_TIMEOUT_PERCENT_FOR_HANDOVER_PREPARATION: u32 = 80;
 
 /// Serves the sessions of other nodes in child processes, and moves the sessions of this process away when it stops.
 pub struct Failover {
@@ -50,7 +50,10 @@ impl Failover {
                 directory(config),
             ));
             spawn_local(async move {
-                tokio::join!(running.run(delay), running.host().share_memory_use())
+                tokio::join!(
+                    running.run(delay),
+                    running.host().exchange_memory_use_with_child_processes()
+                )
             });
         }
         Some(Rc::new(Failover {
@@ -94,7 +97,8 @@ impl Failover {
     /// process ready to take over the sessions of the current process. Clients are served meanwhile. Takes at most
     /// `drain_timeout`. Returns the prepared handover, or `None` if no process will take the sessions over.
     pub async fn prepare_stop(&self, config: &Config) -> Option<SessionMove> {
-        let deadline = Instant::now() + config.drain_timeout * PREPARATION_PERCENT / 100;
+        let deadline = Instant::now()
+            + config.drain_timeout * DRAIN_TIMEOUT_PERCENT_FOR_HANDOVER_PREPARATION / 100;
         self.coordinator.stop(config.drain_timeout).await;
         SessionMove::prepare(&self.node, &self.router, self.is_replicated, deadline).await
     }

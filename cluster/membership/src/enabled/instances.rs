@@ -198,7 +198,7 @@ impl Instances {
 
     /// Keeps this process and each instance informed about the memory that the others use, because they share
     /// `limits.memory`. Never returns.
-    pub async fn share_memory_use(&self) {
+    pub async fn exchange_memory_use_with_child_processes(&self) {
         loop {
             self.measure_memory();
             sleep(MEMORY_INTERVAL).await;

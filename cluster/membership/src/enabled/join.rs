@@ -28,7 +28,7 @@ pub async fn join(
         let joined = dunlin_node::join_or_bootstrap(settings, seeds, secret, data).await;
         return joined.map_err(ClusterError::JoinWithSecret);
     }
-    let mut token = token(config)?;
+    let mut token = read_configured_token(config)?;
     if let Some(Origin::Argument(_)) = loaded.origins.get("cluster.token") {
         tracing::warn!(
             "other users of this machine can see the value of --token while the broker starts; use --token-file \
@@ -62,7 +62,7 @@ pub fn secret(config: &Config) -> Option<Vec<u8>> {
 }
 
 /// Reads the join token from the configuration or its token file.
-fn token(config: &Config) -> Result<JoinToken, ClusterError> {
+fn read_configured_token(config: &Config) -> Result<JoinToken, ClusterError> {
     let ClusterConfig {
         token, token_file, ..
     } = &config.cluster;

@@ -28,21 +28,21 @@ impl ReservedPort {
     }
 }
 
-/// Records the port with which this node has joined, if it isn't the `default` one. The node keeps this port, so that
+/// Records the port with which this node has joined, if it isn't `default_port`. The node keeps this port, so that
 /// nodes on one machine find each other again in whichever order they start.
 ///
 /// # Errors
 /// The directory cannot be written.
-pub fn remember(directory: &Path, default: u16, port: u16) -> io::Result<()> {
-    if default != 0 && port != default {
+pub fn save_port_unless_default(directory: &Path, default_port: u16, port: u16) -> io::Result<()> {
+    if default_port != 0 && port != default_port {
         PORT_FILE.write(directory, format!("{port}\n").as_bytes())
     } else {
         PORT_FILE.remove(directory)
     }
 }
 
-/// Returns the port that [`remember`] has recorded.
-pub fn remembered(directory: &Path) -> Option<u16> {
+/// Returns the port that [`save_port_unless_default`] has recorded.
+pub fn load_saved_port(directory: &Path) -> Option<u16> {
     let text = String::from_utf8(PORT_FILE.read(directory).ok()??).ok()?;
     text.trim().parse().ok()
 }
@@ -59,11 +59,11 @@ mod tests {
             (7883, 7883, None),
             (0, 40_000, None),
         ] {
-            remember(directory.path(), default, port).expect("a file");
-            assert_eq!(remembered(directory.path()), expected);
+            save_port_unless_default(directory.path(), default, port).expect("a file");
+            assert_eq!(load_saved_port(directory.path()), expected);
         }
         let file = directory.path().join("port");
         std::fs::write(file, "40001\n").expect("a file");
-        assert_eq!(remembered(directory.path()), Some(40_001));
+        assert_eq!(load_saved_port(directory.path()), Some(40_001));
     }
 }

@@ -49,7 +49,9 @@ pub fn recover(config: &Config, start: &str, recovery: &Recovery) -> Result<Stri
     }
     let mut copies = Vec::new();
     for (position, copy) in found.into_iter().enumerate() {
-        if (position == 0 || !recovery.without.contains(&copy.name)) && copy.trim()? {
+        if (position == 0 || !recovery.without.contains(&copy.name))
+            && copy.truncate_to_complete_log()?
+        {
             copies.push(copy);
         }
     }

@@ -34,7 +34,7 @@ impl StoreCopy {
     ///
     /// # Errors
     /// The copy is damaged.
-    pub fn trim(&self) -> io::Result<bool> {
+    pub fn truncate_to_complete_log(&self) -> io::Result<bool> {
         if self.is_current {
             return Ok(true);
         }
@@ -44,7 +44,7 @@ impl StoreCopy {
     }
 
     /// Returns a value that is greater for better copies of a store.
-    fn rank(&self) -> (bool, Option<u64>, bool, bool, bool) {
+    fn quality_sort_key(&self) -> (bool, Option<u64>, bool, bool, bool) {
         let is_complete = self.is_current && !self.has_lost_end;
         // Among copies that may lack data, prefer the one whose log reaches furthest. An outdated replica can have more
         // data than a current copy that has lost the end of its log.
@@ -65,7 +65,7 @@ impl StoreCopy {
     /// Returns whether this copy's log has the same history as the `current` copy, which has lost the end of its log,
     /// up to the point where that copy now ends. The check is needed because a former owner of the store may have
     /// written different data at the same log positions.
-    fn continues(&self, current: &StoreCopy) -> io::Result<bool> {
+    fn has_same_log_history_as(&self, current: &StoreCopy) -> io::Result<bool> {
         let own = Directory::open_unlocked(&self.directory).map_err(io::Error::other)?;
         let other = Directory::open_unlocked(&current.directory).map_err(io::Error::other)?;
         let end = LogEnd::examine(&other)?;
@@ -117,7 +117,7 @@ pub fn find(nodes: &[(NodeId, &Path)], state: &ClusterState) -> io::Result<Vec<S
 /// Returns the best of the copies of one store.
 fn choose(copies: Vec<StoreCopy>) -> Option<StoreCopy> {
     let better = |best: StoreCopy, copy: StoreCopy| {
-        if copy.rank() > best.rank() {
+        if copy.quality_sort_key() > best.quality_sort_key() {
             copy
         } else {
             best
@@ -131,7 +131,7 @@ fn choose(copies: Vec<StoreCopy>) -> Option<StoreCopy> {
     {
         // Keep only the outdated copies that have the same history as the current copy. If the comparison fails with a
         // read error, keep the copy, and leave the choice of the best copy to the ranking below.
-        outdated.retain(|copy| copy.continues(current).unwrap_or(true));
+        outdated.retain(|copy| copy.has_same_log_history_as(current).unwrap_or(true));
     }
     current.into_iter().chain(outdated).reduce(better)
 }
@@ -240,18 +240,18 @@ mod tests {
         }
     }
 
-    fn rank(batches: usize, is_current: bool, has_lost_end: bool) -> impl Ord {
+    fn quality_sort_key(batches: usize, is_current: bool, has_lost_end: bool) -> impl Ord {
         let directory = TempDir::new().expect("a directory");
         extend(&directory, batches, b"change");
-        copy_in(&directory, is_current, has_lost_end).rank()
+        copy_in(&directory, is_current, has_lost_end).quality_sort_key()
     }
 
     #[test]
     fn an_outdated_replica_is_only_preferred_to_a_copy_that_has_lost_more() {
-        let outdated = rank(3, false, false);
-        assert!(rank(2, true, true) < outdated);
-        assert!(rank(3, true, true) > outdated);
-        assert!(rank(2, true, false) > outdated);
+        let outdated = quality_sort_key(3, false, false);
+        assert!(quality_sort_key(2, true, true) < outdated);
+        assert!(quality_sort_key(3, true, true) > outdated);
+        assert!(quality_sort_key(2, true, false) > outdated);
     }
 
     #[test]

@@ -37,7 +37,7 @@ pub fn rejoin(loaded: &LoadedConfig) -> Result<(), ClusterError> {
          new deployment; moving the old data to data_dir/removed and joining again as a new node"
     );
     retire(data).map_err(ClusterError::DataDir)?;
-    restart();
+    restart_process();
     Ok(())
 }
 
@@ -47,7 +47,7 @@ pub fn exit_for_restart() {
 }
 
 /// Replaces this process with a new instance of the same program.
-pub fn restart() {
+pub fn restart_process() {
     let error = Command::new("/proc/self/exe")
         .args(std::env::args_os().skip(1))
         .exec();

@@ -36,7 +36,7 @@ pub fn initial_data(config: &Config, router: &Router) -> InitialData {
 ///
 /// # Errors
 /// The data directory cannot be written.
-pub async fn wait_for_other_parts(
+pub async fn wait_for_nodes_with_rest_of_backup(
     node: &Node,
     data: &Path,
     report: impl Fn(ClusterWait),

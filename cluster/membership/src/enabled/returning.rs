@@ -118,7 +118,7 @@ async fn copy_back(
     let (near, far) = std::os::unix::net::UnixStream::pair()?;
     near.set_nonblocking(true)?;
     let mut reports = BufReader::new(UnixStream::from_std(near.try_clone()?)?).lines();
-    let mut copier = Copier::start(far.into())?;
+    let mut copier = StoreCopierProcess::start(far.into())?;
     let mut loader = None::<Loader>;
     let mut calls = requests.open();
     let mut open_call = None;
@@ -182,9 +182,9 @@ async fn copy_back(
 }
 
 /// The child process that copies the sessions back. Dropping this value kills the process.
-struct Copier(Child);
+struct StoreCopierProcess(Child);
 
-impl Copier {
+impl StoreCopierProcess {
     fn start(socket: OwnedFd) -> io::Result<Self> {
         let mut command = Command::new("/proc/self/exe");
         command.args(std::env::args_os().skip(1));
@@ -192,11 +192,11 @@ impl Copier {
         command
             .env(COPIER_VARIABLE, "1")
             .env_remove("NOTIFY_SOCKET");
-        command.stdin(socket).spawn().map(Copier)
+        command.stdin(socket).spawn().map(StoreCopierProcess)
     }
 }
 
-impl Drop for Copier {
+impl Drop for StoreCopierProcess {
     fn drop(&mut self) {
         // Both calls do nothing if the process has exited.
         let _ = self.0.kill();

@@ -56,7 +56,7 @@ pub async fn start(
     }
     let is_default = !is_fixed && wanted.port() != 0;
     if is_default && is_member {
-        wanted.set_port(port::remembered(&directory).unwrap_or(wanted.port()));
+        wanted.set_port(port::load_saved_port(&directory).unwrap_or(wanted.port()));
     }
     let mut reserved = (!is_fixed).then(|| ReservedPort::new(wanted));
     let listen = reserved.as_ref().map_or(wanted, |port| port.address);
@@ -75,7 +75,7 @@ pub async fn start(
         restart: if loaded.is_failover {
             removal::exit_for_restart
         } else {
-            removal::restart
+            removal::restart_process
         },
     };
     if settings.secret.is_some() {
@@ -84,7 +84,7 @@ pub async fn start(
     }
     if !is_member {
         join(loaded, &settings, restored::initial_data(config, router)).await?;
-        port::remember(&settings.directory, wanted.port(), listen.port())
+        port::save_port_unless_default(&settings.directory, wanted.port(), listen.port())
             .map_err(ClusterError::DataDir)?;
     }
     drop(reserved);
@@ -103,7 +103,7 @@ pub async fn start(
     if !loaded.is_failover {
         repair::serve_copies(&node, config.data_dir.clone());
     }
-    spawn_local(exit_notifier::keep_running(node.clone()));
+    spawn_local(exit_notifier::run_exit_notifier_process(node.clone()));
     Ok(Some(node))
 }
 
@@ -132,7 +132,7 @@ pub async fn come_up(
     match checked {
         Ok(StoreCheck::Unchanged) => node.come_up(),
         Ok(_) if loaded.is_failover => removal::exit_for_restart(),
-        Ok(StoreCheck::Repaired) => removal::restart(),
+        Ok(StoreCheck::Repaired) => removal::restart_process(),
         // `restart_on_failover` ends this process.
         Ok(StoreCheck::TakenOver(_)) => std::future::pending().await,
         // The node has stopped. `wait_until_ready` returns the reason.
@@ -161,7 +161,8 @@ pub async fn wait_until_ready(
         never = waiting::report_changes(node, || "catching up with the cluster".into(), &report) => match never {},
     }
     let config = &loaded.config;
-    let all_parts = restored::wait_for_other_parts(node, &config.data_dir, report).await;
+    let all_parts =
+        restored::wait_for_nodes_with_rest_of_backup(node, &config.data_dir, report).await;
     all_parts.map_err(ClusterError::DataDir)?;
     match &config.cluster.instance {
         Some(instance) => {

@@ -21,7 +21,7 @@ pub async fn report_changes(
     report: impl Fn(ClusterWait),
 ) -> Infallible {
     let (mut reported, mut logged_at) = (None, Instant::now());
-    while let Some(wait) = current_wait(node, &activity()).await {
+    while let Some(wait) = describe_startup_wait(node, &activity()).await {
         if logged_at.elapsed() >= LOG_INTERVAL {
             logged_at = Instant::now();
             let missing = node.unreachable_members().await;
@@ -41,7 +41,7 @@ pub async fn report_changes(
     std::future::pending().await
 }
 
-async fn current_wait(node: &Node, activity: &str) -> Option<ClusterWait> {
+async fn describe_startup_wait(node: &Node, activity: &str) -> Option<ClusterWait> {
     let (view, peers) = (&node.view().await?, &node.peers());
     let health = ClusterHealth { view, peers };
     let members = view.state.members().map(|member| &member.node);

@@ -94,7 +94,7 @@ impl Transition<'_> {
         // The store's owner is back and has all acknowledged changes, so cancel any plan to serve the store from an
         // outdated replica.
         if let Ok(store) = self.state.stores.get_mut(own) {
-            store.promote(None);
+            store.set_promoted_replica(None);
         }
         self.made.push(Change::Up { node: id, epoch });
         Ok(())
@@ -177,10 +177,11 @@ impl Transition<'_> {
         if before == MemberStatus::Ready {
             sessions.ended.retain(|(store, _), ()| !is_owned(store));
         }
-        sessions.end_copies(is_owned);
+        sessions.mark_duplicate_sessions_as_ended(is_owned);
         for (id, store) in &mut stores.by_id {
             if store.owner == node {
-                self.made.extend(Change::end_of_service(*id, store));
+                self.made
+                    .extend(Change::record_owner_stopped_serving(*id, store));
             }
         }
         Ok(())
@@ -208,7 +209,7 @@ impl Transition<'_> {
             let outdated = store.outdated.first().map(|replica| replica.node);
             let successor = follower.or(outdated).or(preferred);
             if let Some(successor) = successor {
-                store.promote(Some(successor));
+                store.set_promoted_replica(Some(successor));
                 // If the store's new owner has a current replica, or is the node that the store was created for, it
                 // takes the store directly, and its copy no longer counts as a replica. Any other node must first start
                 // a failover instance, so its outdated replica stays listed as promoted until then.

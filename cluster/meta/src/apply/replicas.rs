@@ -56,7 +56,10 @@ impl Transition<'_> {
         if is_up(&store.owner) || store.followers.iter().any(is_up) {
             return Err(Refusal::WrongStatus);
         }
-        self.state.stores.get_mut(id)?.promote(Some(node));
+        self.state
+            .stores
+            .get_mut(id)?
+            .set_promoted_replica(Some(node));
         if is_preferred {
             self.move_store(id, node, node)?;
         }
@@ -68,7 +71,7 @@ impl Transition<'_> {
     /// together with the node that ran the instance, and the original node has the only current replica. This happens
     /// without a command for the store: the original node can't propose one while it waits for its store, and all other
     /// nodes may be down.
-    pub fn return_stranded_stores(&mut self) -> Result<(), Refusal> {
+    pub fn reassign_unserved_stores_to_original_nodes(&mut self) -> Result<(), Refusal> {
         let state = &*self.state;
         let is_down = |node| {
             state
@@ -97,8 +100,9 @@ impl Transition<'_> {
         let parent = self.state.failover_parent(before);
         let store = self.state.stores.get_mut(id)?;
         // End the store's clean sessions, and mark its retained messages as incomplete. Release 0.1.0 skips this step,
-        // but still reaches the same state: a failover is only proposed for stores to which both already applies.
-        self.made.extend(Change::end_of_service(id, store));
+        // but still reaches the same state: a failover is only proposed for stores to which both already apply.
+        self.made
+            .extend(Change::record_owner_stopped_serving(id, store));
         store.owner = to;
         store.begin_incarnation(incarnation);
         if has_replica_sets {
@@ -111,7 +115,7 @@ impl Transition<'_> {
             {
                 store.add_outdated(node, UnixTime(0));
             }
-            store.promote(None);
+            store.set_promoted_replica(None);
             store.forget_copy(holder);
         } else {
             store.followers.clear();

@@ -33,7 +33,8 @@ impl Transition<'_> {
             return Err(Refusal::NotOwner);
         }
         if store.owner != owner {
-            self.made.extend(Change::end_of_service(id, store));
+            self.made
+                .extend(Change::record_owner_stopped_serving(id, store));
             store.owner = owner;
             store.begin_incarnation(Incarnation(index));
         }

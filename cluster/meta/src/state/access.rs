@@ -66,7 +66,7 @@ impl Access {
     /// Adds one part of a change of users and rules that is split into several proposals, and applies the change after
     /// its last part. `remaining.start` is the number of entries in the earlier parts, and `remaining.end` the number
     /// in all parts.
-    pub fn edit_part(
+    pub fn add_part_of_split_change(
         &mut self,
         from: NodeId,
         version: u64,

@@ -46,7 +46,7 @@ impl Sessions {
     }
 
     /// Marks the copies in some stores as ended, because the process that would have deleted them is gone.
-    pub fn end_copies(&mut self, is_affected: impl Fn(&StoreId) -> bool) {
+    pub fn mark_duplicate_sessions_as_ended(&mut self, is_affected: impl Fn(&StoreId) -> bool) {
         for (key, ()) in self
             .copies
             .iter()

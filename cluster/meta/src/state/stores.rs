@@ -123,7 +123,7 @@ impl SessionStore {
 
     /// Marks the outdated replica on `node` as the one from which the store will be served, and removes this mark from
     /// all other replicas. With `None`, no replica stays marked.
-    pub(crate) fn promote(&mut self, node: Option<NodeId>) {
+    pub(crate) fn set_promoted_replica(&mut self, node: Option<NodeId>) {
         for replica in &mut self.outdated {
             replica.is_promoted = Some(replica.node) == node;
         }
@@ -140,7 +140,7 @@ impl SessionStore {
 
     /// Records that the store's owner has stopped serving it. All clean sessions end, and the store misses new retained
     /// messages from now on. Returns the topic filters of the ended sessions.
-    pub(crate) fn end_service(&mut self) -> Routes {
+    pub(crate) fn end_clean_sessions_and_take_routes(&mut self) -> Routes {
         if self.retained == RetainedState::Ready {
             self.retained = RetainedState::Loading;
         }

@@ -38,7 +38,11 @@ enum KeyState {
 }
 
 impl Lookahead {
-    pub(super) fn select(&mut self, positions: Range<u64>, messages: &[&Message]) -> Vec<bool> {
+    pub(super) fn select_messages_to_load(
+        &mut self,
+        positions: Range<u64>,
+        messages: &[&Message],
+    ) -> Vec<bool> {
         let mut search = self.begin_search(positions);
         let expiry = self.demand.expiry.take();
         let mut is_taken = Vec::with_capacity(messages.len());
@@ -48,7 +52,7 @@ impl Lookahead {
             let is_chosen = if is_outdated {
                 true
             } else {
-                self.choose(&mut search, message)
+                self.decide_whether_to_load(&mut search, message)
             };
             if is_chosen {
                 self.in_transit += cost_of(message);
@@ -60,7 +64,7 @@ impl Lookahead {
     }
 
     fn begin_search(&mut self, positions: Range<u64>) -> Search {
-        let has_consumers = self.present_filters() > 0;
+        let has_consumers = self.count_filters_with_consumers() > 0;
         let mut search = Search {
             positions,
             eligible: Vec::new(),
@@ -73,13 +77,13 @@ impl Lookahead {
                 continue;
             }
             search.eligible.push(id);
-            if self.may_advance(filter)
+            if self.has_memory_to_search_further(filter)
                 && filter.cursor < search.positions.end
-                && self.is_searching(id, filter, has_consumers)
+                && self.is_backlog_searched_for_filter(id, filter, has_consumers)
             {
                 search.advancing.push(id);
             }
-            if self.can_take(filter) {
+            if self.can_load_messages_for(filter) {
                 search.open.insert(id);
             }
         }
@@ -91,13 +95,16 @@ impl Lookahead {
         search
     }
 
-    fn choose(&mut self, search: &mut Search, message: &Message) -> bool {
+    fn decide_whether_to_load(&mut self, search: &mut Search, message: &Message) -> bool {
         let Some(key) = self.key.as_ref().and_then(|key| key.hash_of(message)) else {
-            let takers = self.matching_filters(search, message);
-            if self.take(search, &takers, message) {
+            let matching_filters = self.matching_filters(search, message);
+            if self.try_reserve_memory(search, &matching_filters, message) {
                 return true;
             }
-            for id in search.advancing.extract_if(.., |id| takers.contains(id)) {
+            for id in search
+                .advancing
+                .extract_if(.., |id| matching_filters.contains(id))
+            {
                 if let Some(filter) = self.filters.get_mut(&id) {
                     filter.is_at_message = true;
                 }
@@ -105,8 +112,8 @@ impl Lookahead {
             return false;
         };
         let has_earlier = self
-            .lanes
-            .start(key)
+            .skipped_ranges
+            .first_skipped_position(key)
             .is_some_and(|start| start < search.positions.start);
         let first_turn = if has_earlier {
             KeyState::Skipped
@@ -116,26 +123,40 @@ impl Lookahead {
         let KeyState::Open(bytes) = *search.keys.entry(key).or_insert(first_turn) else {
             let mut present = self.filters.values().filter(|filter| filter.consumers > 0);
             let is_wanted = || present.any(|filter| filter.matcher.matches(message));
-            self.lanes.extend(key, search.positions.end, is_wanted);
+            self.skipped_ranges.record_further_skipped_message(
+                key,
+                search.positions.end,
+                is_wanted,
+            );
             return false;
         };
 
-        let takers = self.matching_filters(search, message);
+        let matching_filters = self.matching_filters(search, message);
         let batch_bytes = bytes + cost_of(message);
         // Load further messages with the same ordering key only up to a size limit. They can't be delivered before the
         // key's first message is acknowledged, and must leave memory for other keys.
         let has_turn = bytes == 0 || batch_bytes <= MAX_BATCH_BYTES.min(self.demand.room / 8);
-        if has_turn && !self.lanes.is_busy(key) {
-            let is_taken = self.take(search, &takers, message);
+        if has_turn && !self.skipped_ranges.is_busy(key) {
+            let is_taken = self.try_reserve_memory(search, &matching_filters, message);
             if is_taken {
                 search.keys.insert(key, KeyState::Open(batch_bytes));
                 return true;
             }
         }
         search.keys.insert(key, KeyState::Skipped);
-        let may_want_key = |id: &FilterId| self.may_want_key(*id, message);
-        if self.lanes.start(key).is_some() || search.advancing.iter().any(may_want_key) {
-            self.lanes.begin(key, &search.positions, takers);
+        let filter_may_match_same_ordering_key =
+            |id: &FilterId| self.filter_may_match_same_ordering_key(*id, message);
+        if self.skipped_ranges.first_skipped_position(key).is_some()
+            || search
+                .advancing
+                .iter()
+                .any(filter_may_match_same_ordering_key)
+        {
+            self.skipped_ranges.record_first_skipped_message(
+                key,
+                &search.positions,
+                matching_filters,
+            );
         }
         false
     }
@@ -143,16 +164,21 @@ impl Lookahead {
     /// Reserves memory for loading a message, from the budget of the first topic filter in `matching_filters` that has
     /// enough. Returns whether there was one. A filter with too little memory gets no later message in this search, so
     /// that its messages stay in order.
-    fn take(&mut self, search: &mut Search, takers: &[FilterId], message: &Message) -> bool {
+    fn try_reserve_memory(
+        &mut self,
+        search: &mut Search,
+        matching_filters: &[FilterId],
+        message: &Message,
+    ) -> bool {
         let bytes = cost_of(message);
-        for id in takers {
+        for id in matching_filters {
             if !search.open.contains(id) {
                 continue;
             }
             let room = self
                 .filters
                 .get(id)
-                .map_or(0, |filter| self.room_of(filter));
+                .map_or(0, |filter| self.free_memory_bytes_for(filter));
             let Some(filter) = self.filters.get_mut(id) else {
                 continue;
             };
@@ -171,9 +197,13 @@ impl Lookahead {
     fn finish_search(&mut self, search: Search) {
         let end = search.positions.end;
         let filters = Vec::from_iter(self.filters.keys().copied());
-        for key in self.lanes.starting_in(&search.positions) {
+        for key in self
+            .skipped_ranges
+            .keys_with_first_skipped_message_in(&search.positions)
+        {
             if !matches!(search.keys.get(&key), Some(KeyState::Skipped)) {
-                self.lanes.advance(key, end, &filters);
+                self.skipped_ranges
+                    .forget_skipped_messages_before(key, end, &filters);
             }
         }
         for id in search.advancing {
@@ -190,7 +220,7 @@ impl Lookahead {
     }
 
     /// Returns whether the topic filter `id` could match `message` or any other message with the same ordering key.
-    fn may_want_key(&self, id: FilterId, message: &Message) -> bool {
+    fn filter_may_match_same_ordering_key(&self, id: FilterId, message: &Message) -> bool {
         let matcher = &self.filters[&id].matcher;
         if self.key == Some(Key::Topic) {
             return matcher.matches(message);

@@ -24,7 +24,7 @@ struct Model {
 impl Model {
     fn new() -> Self {
         let mut lookahead = Lookahead::new(true);
-        lookahead.set_key(Some(&Key::Level(NonZeroU16::new(2).unwrap())));
+        lookahead.set_ordering_key(Some(&Key::Level(NonZeroU16::new(2).unwrap())));
         Model {
             lookahead,
             pages: VecDeque::new(),
@@ -40,7 +40,7 @@ impl Model {
     }
 
     fn join(&mut self, filter: &str) -> FilterId {
-        self.lookahead.join(&Consumer {
+        self.lookahead.add_consumer(&Consumer {
             filter: (filter != "#").then(|| filter.into()),
             ..Consumer::default()
         })
@@ -49,11 +49,12 @@ impl Model {
     /// Runs the pager until it is idle, with room for `count` messages, and makes the keys of the chosen ones busy.
     fn run(&mut self, requesting: &[FilterId], count: usize) -> Vec<Message> {
         self.lookahead.in_transit = 0;
-        self.lookahead.set_requesting(requesting.iter().copied());
-        self.lookahead.demand = Demand {
+        self.lookahead
+            .set_filters_waiting_for_messages(requesting.iter().copied());
+        self.lookahead.demand = QueueMemoryStatus {
             share: SHARE,
             room: count * cost_of(&message("a/a")),
-            ..Demand::default()
+            ..QueueMemoryStatus::default()
         };
         let mut taken = Vec::new();
         loop {
@@ -75,7 +76,7 @@ impl Model {
             assert!(self.searches < 100_000, "the search makes no progress");
         }
         for key in Vec::from_iter(taken.iter().filter_map(|message| self.key(message))) {
-            self.lookahead.set_busy(key, true);
+            self.lookahead.set_key_has_messages_in_memory(key, true);
         }
         taken
     }
@@ -85,12 +86,13 @@ impl Model {
         let at = self.pages.partition_point(|(end, _)| *end <= position);
         let start = at.checked_sub(1).map_or(0, |before| self.pages[before].0);
         let Some((end, messages)) = self.pages.get_mut(at) else {
-            self.lookahead.select(position..self.end, &[]);
+            self.lookahead
+                .select_messages_to_load(position..self.end, &[]);
             return Vec::new();
         };
         let choices = self
             .lookahead
-            .select(start..*end, &Vec::from_iter(messages.iter()));
+            .select_messages_to_load(start..*end, &Vec::from_iter(messages.iter()));
         let mut choices = choices.into_iter();
         let taken = messages
             .extract_if(.., |_| choices.next().unwrap())
@@ -148,14 +150,14 @@ fn the_keys_of_another_tenant_need_no_memory() {
     let mut model = Model::new();
     model
         .lookahead
-        .set_key(Some(&Key::Level(NonZeroU16::new(3).unwrap())));
+        .set_ordering_key(Some(&Key::Level(NonZeroU16::new(3).unwrap())));
     let zenith = model.join("$tenant/zenith/#");
     for key in 0..2000 {
         model.add_page(&[format!("$tenant/acme/{key}")]);
     }
     model.add_page(&["$tenant/zenith/7"]);
     assert_eq!(topics(&model.run(&[zenith], 4)), ["$tenant/zenith/7"]);
-    assert!(!model.lookahead.has_too_many_lanes());
+    assert!(!model.lookahead.skipped_ranges_exceed_memory_budget());
 }
 
 #[derive(Clone, Debug)]
@@ -189,13 +191,13 @@ proptest! {
             match event {
                 Event::Page(topics) => model.add_page(&topics),
                 Event::Toggle(at) => match present[at].take() {
-                    Some(id) => model.lookahead.leave(id),
+                    Some(id) => model.lookahead.remove_consumer(id),
                     None => present[at] = Some(model.join(FILTERS[at])),
                 },
                 Event::Finish(at) => {
                     if let Some(&key) = busy.iter().nth(at) {
                         busy.remove(&key);
-                        model.lookahead.set_busy(key, false);
+                        model.lookahead.set_key_has_messages_in_memory(key, false);
                     }
                 }
                 Event::Run(bits, count) => {
@@ -207,18 +209,18 @@ proptest! {
                         requesting.iter().any(|id| model.lookahead.filters[id].matcher.matches(message))
                     };
                     // Messages without a key keep the order of their topic.
-                    let lane = |message: &Message| model.key(message).ok_or(message.topic().to_owned());
+                    let ordering_key = |message: &Message| model.key(message).ok_or(message.topic().to_owned());
                     let mut skipped = BTreeSet::new();
                     for message in &before {
                         let is_same = |other: &Message| other.topic().as_ptr() == message.topic().as_ptr();
-                        let is_first = !skipped.contains(&lane(message));
+                        let is_first = !skipped.contains(&ordering_key(message));
                         let is_free = model.key(message).is_none_or(|key| !busy.contains(&key));
                         let is_available = is_first && is_free && is_wanted(message);
                         if taken.iter().any(is_same) {
                             prop_assert!(is_available, "{message:?} was taken");
                         } else {
                             prop_assert!(!(is_available && taken.is_empty() && count > 0), "{message:?} was missed");
-                            skipped.insert(lane(message));
+                            skipped.insert(ordering_key(message));
                         }
                     }
                     busy.extend(taken.iter().filter_map(|message| model.key(message)));

@@ -16,7 +16,7 @@ const MAX_UNREADABLE_ENTRIES: usize = 1024;
 /// Number of times that consumers may disconnect cleanly without acknowledging a message, before this counts as a
 /// failed delivery. Without a limit, a message on which every consumer shuts down cleanly would never become a dead
 /// letter.
-const MAX_RETURNS: u32 = 20;
+const MAX_DISCONNECTS_WITHOUT_PUBACK: u32 = 20;
 
 impl Schedule {
     /// Applies the answer of a consumer about one message.
@@ -53,16 +53,21 @@ impl Schedule {
         }
         self.release_held_key(&lease);
         if outcome.is_from_client() {
-            self.renew(id, number, now);
+            self.restart_ack_timeouts(id, number, now);
         }
     }
 
-    /// Restarts the `ack_timeout` of a consumer's deliveries whose sequence number is `from` or higher. They may have
-    /// been waiting behind an older message that the client has just acknowledged.
-    pub fn renew(&mut self, id: ConsumerId, from: u64, now: Monotonic) {
+    /// Restarts the `ack_timeout` of a consumer's deliveries whose sequence number is `first_lease_number` or higher.
+    /// They may have been waiting behind an older message that the client has just acknowledged.
+    pub fn restart_ack_timeouts(
+        &mut self,
+        id: ConsumerId,
+        first_lease_number: u64,
+        now: Monotonic,
+    ) {
         let jobs = &mut self.jobs;
         if let Some(consumer) = self.consumers.get_mut(&id) {
-            consumer.renew(from, now, |job| {
+            consumer.restart_ack_timeouts(first_lease_number, now, |job| {
                 if jobs.is_leased(job) {
                     return false;
                 }
@@ -77,16 +82,16 @@ impl Schedule {
             return;
         };
         for lease in consumer.leases() {
-            self.lease_numbers.reserve(lease.number);
+            self.lease_numbers.prevent_packet_id_reuse(lease.number);
         }
         let client_id = &consumer.client.client_id;
         for lease in consumer.running_leases() {
             let stage = consumer.stage(lease);
-            let is_first = stage == Stage::Current && !consumer.has_answered();
+            let is_first = stage == Stage::Current && !consumer.has_sent_any_puback();
             if lease.is_lost || departure == Departure::LinkLost {
                 self.fail(lease.job, Cause::ConnectionLost, stage, client_id, now);
             } else if departure == Departure::Left && is_first {
-                let is_within_limit = self.count_return(lease.job);
+                let is_within_limit = self.try_count_disconnect_without_puback(lease.job);
                 if is_within_limit {
                     self.jobs.make_ready(lease.job);
                 } else {
@@ -153,7 +158,7 @@ impl Schedule {
                 .find_map(|consumer| consumer.running_lease_of(lease.job))
         {
             retry.held_key = Some(key);
-            self.jobs.hold(key);
+            self.jobs.keep_ordering_key_locked(key);
         }
         self.totals.acknowledged += 1;
         self.effects.finished.push(job);
@@ -185,12 +190,13 @@ impl Schedule {
         self.jobs.make_ready(id);
     }
 
-    /// Increments the `returns` of a message. Returns `false` if they have already reached `MAX_RETURNS`.
-    fn count_return(&mut self, id: JobId) -> bool {
+    /// Increments the `returns` of a message. Returns `false` if they have already reached
+    /// `MAX_DISCONNECTS_WITHOUT_PUBACK`.
+    fn try_count_disconnect_without_puback(&mut self, id: JobId) -> bool {
         let Some(job) = self
             .jobs
             .get_mut(id)
-            .filter(|job| job.returns < MAX_RETURNS)
+            .filter(|job| job.returns < MAX_DISCONNECTS_WITHOUT_PUBACK)
         else {
             return false;
         };
