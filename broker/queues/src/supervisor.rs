@@ -111,7 +111,11 @@ async fn follow_catalog<P: Placement>(context: Rc<HostContext<P>>) {
 /// Tracks the topic filters to which a queue or stream is subscribed. The filters stay valid while the node that stores
 /// the queue or stream is down, because the other nodes keep matching messages until it returns.
 async fn watch_topics(context: Rc<HostContext<impl Placement>>, id: FeedId) {
-    tokio::join!(biased; receive_topic_filter_reports(&context, &id), confirm_subscriptions_from_routing_table(&context, &id));
+    tokio::join!(
+        biased;
+        receive_topic_filter_reports(&context, &id),
+        confirm_subscriptions_from_routing_table(&context, &id)
+    );
 }
 
 async fn receive_topic_filter_reports<P>(context: &HostContext<P>, id: &FeedId) {
