@@ -37,7 +37,7 @@ const MAX_REWRITTEN_BYTES: usize = 1024 * 1024;
 /// still store after it has reported its disk as full. Such a follower still accepts writes into half of the free space
 /// that it keeps in reserve. On a small disk, the reserve is an eighth of the disk, and the disk is at least as large
 /// as the log.
-const FOLLOWER_ROOM_DIVISOR: u64 = 16;
+const LOG_SIZE_TO_FULL_FOLLOWER_SPACE_RATIO: u64 = 16;
 
 impl DiskStore {
     /// Runs one step of compaction if the store is worth compacting. Returns whether the caller should run the next
@@ -54,7 +54,7 @@ impl DiskStore {
             return Ok(false);
         }
         let next = self.journal.lock().compaction.cleared_before.max(oldest);
-        let is_pinned = self.pins.lock().contain(next);
+        let is_pinned = self.pins.lock().is_segment_pinned(next);
         let mut journal = self.journal.lock();
         if journal.compaction.removal.is_none() {
             let may_continue = next == oldest
@@ -105,7 +105,7 @@ impl DiskStore {
         let pins = self.pins.lock();
         // On a nearly full disk, pinned segments are removed anyway. The backup then fails instead of filling the disk.
         let has_room = self.log.low_space_reason().is_none() && !self.log.has_full_follower();
-        if pins.contain(segments.end - 1) && has_room {
+        if pins.is_segment_pinned(segments.end - 1) && has_room {
             return Ok(false);
         }
         self.log.drop_before(segments.end)?;
@@ -134,14 +134,14 @@ impl DiskStore {
     /// Estimates how many bytes of live data compaction and the pager may copy to new files before they must delete the
     /// old files. The limit protects followers that are nearly out of disk space, because they must store both copies.
     /// Returns `None`, meaning no limit, if no follower reports a full disk.
-    pub(crate) fn follower_room(&self) -> Option<u64> {
+    pub(crate) fn rewrite_limit_bytes_for_full_followers(&self) -> Option<u64> {
         let is_limited = self.log.has_full_follower();
-        is_limited.then(|| self.log.bytes() / FOLLOWER_ROOM_DIVISOR)
+        is_limited.then(|| self.log.bytes() / LOG_SIZE_TO_FULL_FOLLOWER_SPACE_RATIO)
     }
 
     /// Returns whether the followers have room for the live data of a segment. A refused write would stall all commits.
     fn fits_on_followers(&self, journal: &mut Journal, segment: u64) -> bool {
-        let Some(room) = self.follower_room() else {
+        let Some(room) = self.rewrite_limit_bytes_for_full_followers() else {
             return true;
         };
         let room = room.max(MAX_REWRITTEN_BYTES as u64);
@@ -167,7 +167,7 @@ impl DiskStore {
         // Don't wait for an absent node to supply intact copies of damaged log segments, because its replica may lack
         // the latest changes. Those changes may then exist only in this process's memory, so compact now to write them
         // again.
-        if self.awaits_only_records(oldest) {
+        if self.only_log_segments_await_repair_by_absent_node(oldest) {
             return true;
         }
         let mut failed = self.damage.files();
@@ -184,7 +184,7 @@ impl DiskStore {
     /// Returns whether damaged files with numbers from `oldest` on wait for an absent node to supply intact copies, and
     /// all of these files are log segments, not backlog files. If a backlog file is waiting, compaction must keep the
     /// log segments, because the repair compares them to verify that the other node's replica has the same history.
-    fn awaits_only_records(&self, oldest: u64) -> bool {
+    fn only_log_segments_await_repair_by_absent_node(&self, oldest: u64) -> bool {
         let repairs = self.log.repairs();
         let mut pending = repairs.pending();
         pending.retain(|file| *file >= oldest);

@@ -58,7 +58,7 @@ impl Damage {
 
     /// Notes that a file is damaged or missing, and requests its repair.
     pub fn report(&self, file: u64) -> RepairState {
-        self.request(&mut self.known.lock(), file)
+        self.request_repair(&mut self.known.lock(), file)
     }
 
     /// Notes that a file was read without an error, for example because an operator has put it back.
@@ -77,7 +77,7 @@ impl Damage {
             return None;
         }
         if repair == RepairState::Pending {
-            repair = self.request(&mut known, file);
+            repair = self.request_repair(&mut known, file);
         }
         (repair != RepairState::Repaired).then_some(repair)
     }
@@ -100,7 +100,7 @@ impl Damage {
     /// Notes that a page is damaged, and requests the repair of its file.
     pub(crate) fn report_page(&self, page: &Page) -> RepairState {
         let mut known = self.known.lock();
-        let repair = self.request(&mut known, page.file);
+        let repair = self.request_repair(&mut known, page.file);
         if let Some(file) = known.files.get_mut(&page.file) {
             file.damaged_pages.insert(page.offset);
         }
@@ -145,7 +145,7 @@ impl Damage {
         std::mem::take(&mut self.known.lock().unreported)
     }
 
-    fn request(&self, known: &mut KnownDamage, file: u64) -> RepairState {
+    fn request_repair(&self, known: &mut KnownDamage, file: u64) -> RepairState {
         let repair = self.log.repairs().request(file);
         if repair == RepairState::Repaired {
             known.files.remove(&file);

@@ -25,7 +25,7 @@ use parking_lot::Mutex;
 
 use crate::backlog_space::BacklogSpace;
 use crate::damage::Damage;
-use crate::history::MAX_EXCERPT_BYTES;
+use crate::history::MAX_STREAM_READ_BYTES;
 use crate::journal::{Journal, SharedJournal};
 use crate::page_cache::PageCache;
 use crate::page_reader::PageReader;
@@ -65,7 +65,7 @@ pub(crate) const MAX_SCRATCH_BYTES: usize = 1024 * 1024;
 
 impl DiskStore {
     /// Reads the changes that follow a preloaded part of the log.
-    pub(crate) fn open_after(
+    pub(crate) fn open_from_preload(
         storage: Arc<dyn Disk>,
         options: Options,
         Preload { mut state, cursor }: Preload,
@@ -83,7 +83,7 @@ impl DiskStore {
             progress,
         )?;
         let damaged_at_start = recovery::finish(&mut state, &*storage, log.segment_range().1)?;
-        recovery::match_files(&mut state, &log, &damaged_at_start)?;
+        recovery::reconcile_backlog_files_with_log(&mut state, &log, &damaged_at_start)?;
         state.index_feeds();
         let log = Arc::new(log);
         Ok(DiskStore {
@@ -143,7 +143,10 @@ impl DiskStore {
     pub(crate) fn set_spill_limit(&self, limit: u64) -> bool {
         let journal = self.journal.lock();
         let bytes = journal.state.tail_bytes();
-        if self.pager.set_spill_limit(limit, bytes) {
+        if self
+            .pager
+            .set_write_threshold_and_try_end_backpressure(limit, bytes)
+        {
             // An empty record causes a commit, because waiting publishers only check after a commit whether the store
             // is still busy.
             self.log.append(&[], dunlin_log::Urgency::Now);
@@ -271,7 +274,8 @@ impl DiskStore {
             Some(_) => state.apply_large(changes.into_owned(), appended.segment),
             None => state.apply(changes.iter().cloned(), appended.segment),
         }
-        self.pager.note_tails(state.tail_bytes());
+        self.pager
+            .report_unwritten_backlog_bytes(state.tail_bytes());
         if scratch.capacity() > MAX_SCRATCH_BYTES {
             *scratch = Vec::new();
         }
@@ -290,17 +294,17 @@ impl Store for DiskStore {
     }
 
     fn is_busy(&self) -> bool {
-        self.log.is_behind() || self.pager.is_behind()
+        self.log.is_behind() || self.pager.needs_publisher_backpressure()
     }
 
     fn is_overloaded(&self) -> bool {
-        self.log.is_far_behind() || self.pager.is_far_behind()
+        self.log.is_far_behind() || self.pager.is_unwritten_backlog_at_limit()
     }
 
     fn record(&self, changes: &[Change<'_>], urgency: Urgency) -> Commit {
         match self
             .journal
-            .append_routine(&self.log, changes, log_urgency(urgency))
+            .try_append_on_fast_path(&self.log, changes, log_urgency(urgency))
         {
             Some(position) => Commit(position.0),
             None => self.append(&mut self.journal.lock(), changes, None, urgency),
@@ -367,8 +371,13 @@ impl Store for DiskStore {
         offset: u64,
         max_bytes: usize,
     ) -> Option<Excerpt> {
-        let max_bytes = max_bytes.min(MAX_EXCERPT_BYTES);
-        let part = history::part(&self.journal.lock().state, session, offset, max_bytes);
+        let max_bytes = max_bytes.min(MAX_STREAM_READ_BYTES);
+        let part = history::stream_messages_at_offset(
+            &self.journal.lock().state,
+            session,
+            offset,
+            max_bytes,
+        );
         match part {
             HistoryPart::Memory(excerpt) => Some(excerpt),
             HistoryPart::Page(page, first) => {
@@ -380,11 +389,11 @@ impl Store for DiskStore {
 
     fn read_history(&self, session: SessionId, offset: u64) -> io::Result<Option<Excerpt>> {
         let find = || {
-            history::part(
+            history::stream_messages_at_offset(
                 &self.journal.lock().state,
                 session,
                 offset,
-                MAX_EXCERPT_BYTES,
+                MAX_STREAM_READ_BYTES,
             )
         };
         history::read(&self.damage, &self.page_cache, session, find)
@@ -418,7 +427,7 @@ impl Store for DiskStore {
         let mut journal = self.journal.lock();
         self.append(
             &mut journal,
-            &prepend::changes(session, &pages),
+            &prepend::changes_to_prepend_pages(session, &pages),
             None,
             Urgency::Now,
         );
@@ -473,7 +482,7 @@ impl Store for DiskStore {
         self.has_backlogs
             .store(format.has_backlogs(), Ordering::Relaxed);
         if format.has_gaps() && !before.has_gaps() {
-            self.upgrade_feeds(&mut journal);
+            self.write_feed_state_after_format_upgrade(&mut journal);
         }
     }
 
@@ -482,16 +491,23 @@ impl Store for DiskStore {
     }
 
     fn last_committed(&self, durability: Durability) -> Commit {
-        Commit(self.log.watermark(commit_stage(durability)).reached())
+        Commit(
+            self.log
+                .watermark(log_stage_for_durability(durability))
+                .reached(),
+        )
     }
 
     fn wake_on_commit(&self, commit: Commit, durability: Durability, waker: &Waker) -> bool {
-        self.log
-            .wake_at_stage(Position(commit.0), commit_stage(durability), waker)
+        self.log.wake_at_stage(
+            Position(commit.0),
+            log_stage_for_durability(durability),
+            waker,
+        )
     }
 }
 
-fn commit_stage(durability: Durability) -> CommitStage {
+fn log_stage_for_durability(durability: Durability) -> CommitStage {
     match durability {
         Durability::Os => CommitStage::Written,
         Durability::Fsync => CommitStage::Synced,

@@ -10,10 +10,10 @@ use crate::page_cache::PageCache;
 use crate::page_reader::PageReader;
 
 /// Maximum number of bytes of stream messages that one read returns from memory. A reader can ask for less.
-pub(crate) const MAX_EXCERPT_BYTES: usize = 256 << 10;
+pub(crate) const MAX_STREAM_READ_BYTES: usize = 256 << 10;
 
 /// Returns the part of a session's history that contains `offset`. A session that has ended has no messages.
-pub(crate) fn part(
+pub(crate) fn stream_messages_at_offset(
     state: &StoreState,
     session: SessionId,
     offset: u64,

@@ -105,13 +105,13 @@ impl SharedJournal {
     /// Fast path for *routine changes*: the publication of a small message to a few queues, or the sending and
     /// acknowledging of messages. Appends the changes to the log as one record, and leaves the update of the state to a
     /// later batch. For any other changes, does nothing and returns `None`.
-    pub fn append_routine(
+    pub fn try_append_on_fast_path(
         &self,
         log: &Log,
         changes: &[Change<'_>],
         urgency: Urgency,
     ) -> Option<Position> {
-        if !are_routine(changes) {
+        if !can_apply_changes_later(changes) {
             return None;
         }
         let mut intake = self.intake.lock();
@@ -221,7 +221,7 @@ impl Drop for JournalGuard<'_> {
 /// Returns whether changes may take the fast path, which appends them to the log now and applies them to the state
 /// later, each on its own. A message that enters a backlog may not, because it must immediately wake the thread that
 /// writes backlogs to files.
-fn are_routine(changes: &[Change<'_>]) -> bool {
+fn can_apply_changes_later(changes: &[Change<'_>]) -> bool {
     match changes {
         [
             Change::Published {
@@ -262,7 +262,7 @@ fn to_owned(change: &Change<'_>) -> Change<'static> {
             packet_id,
         },
         Change::Dequeued { session, entry } => Change::Dequeued { session, entry },
-        _ => unreachable!("`are_routine` admits no other change"),
+        _ => unreachable!("`can_apply_changes_later` admits no other change"),
     }
 }
 

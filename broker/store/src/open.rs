@@ -45,13 +45,14 @@ impl DiskStore {
         progress: &mut dyn FnMut(RecoveryProgress),
     ) -> Result<Self, OpenError> {
         let store = if !preload.cursor.is_at_start()
-            && let Ok(store) = Self::open_after(storage.clone(), options.clone(), preload, progress)
+            && let Ok(store) =
+                Self::open_from_preload(storage.clone(), options.clone(), preload, progress)
         {
             store
         } else {
-            Self::open_after(storage.clone(), options, Preload::default(), progress)?
+            Self::open_from_preload(storage.clone(), options, Preload::default(), progress)?
         };
-        store.continue_if_outdated(&*storage, clock.system_ms())?;
+        store.reset_ids_if_replica_is_outdated(&*storage, clock.system_ms())?;
         Ok(store)
     }
 
@@ -61,7 +62,11 @@ impl DiskStore {
     ///
     /// Since the copy was made, clients may have released the IDs of their QoS 2 messages and used them for new ones. A
     /// duplicate is better than a loss, so such IDs are freed.
-    fn continue_if_outdated(&self, disk: &dyn Disk, now_ms: u64) -> Result<(), OpenError> {
+    fn reset_ids_if_replica_is_outdated(
+        &self,
+        disk: &dyn Disk,
+        now_ms: u64,
+    ) -> Result<(), OpenError> {
         let failed = |error| OpenError::Disk {
             operation: "continuing from an outdated replica".into(),
             error,
@@ -92,7 +97,7 @@ impl DiskStore {
     /// Writes the state of declared queues and streams that older log formats cannot hold, after an upgrade of the
     /// format. Also writes an empty list of gaps (ranges of skipped offsets) for each stream. A replica is opened
     /// before the cluster version is known, so it can only learn from such a record that the format supports gaps.
-    pub(crate) fn upgrade_feeds(&self, journal: &mut Journal) {
+    pub(crate) fn write_feed_state_after_format_upgrade(&self, journal: &mut Journal) {
         let names = journal.state.stream_names.keys().copied();
         let mut changes = Vec::from_iter(names.map(Change::StreamNamed));
         for (&session, record) in &journal.state.sessions {

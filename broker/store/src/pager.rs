@@ -155,8 +155,8 @@ impl Pager {
             .store(options.disk_bytes, Ordering::Relaxed);
         self.store
             .pager
-            .set_max_tail_bytes(2 * options.memory_bytes);
-        self.set_queue_memory();
+            .set_max_unwritten_backlog_bytes(2 * options.memory_bytes);
+        self.adapt_memory_limits_to_pressure();
     }
 
     /// Does a limited amount of work, and returns when to continue.
@@ -164,11 +164,11 @@ impl Pager {
     /// # Errors
     /// A file could not be read. Other backlogs were served, and later steps try again.
     pub fn step(&mut self) -> io::Result<NextStep> {
-        self.set_queue_memory();
+        self.adapt_memory_limits_to_pressure();
         self.trimmer.trim(&self.store, &self.router, &self.paging);
         self.enforce_budget();
-        let mut next = self.load();
-        next = next.max(self.redistribute_orphaned());
+        let mut next = self.load_requested_backlog_pages();
+        next = next.max(self.offer_ended_backlog_to_shared_subscribers());
         // No files are written while the log is behind, because they would only wait in its buffer in memory.
         if !self.store.log.is_behind() {
             let has_spilled = self.spill();
@@ -176,7 +176,7 @@ impl Pager {
             if has_spilled || is_sweeping {
                 next = NextStep::Now;
             }
-            next = next.max(self.erase_requested());
+            next = next.max(self.run_tenant_erasure_step());
         }
         self.report_damage();
         match self.error.take() {
@@ -185,7 +185,7 @@ impl Pager {
         }
     }
 
-    fn set_queue_memory(&self) {
+    fn adapt_memory_limits_to_pressure(&self) {
         let is_short = self.router.memory_pressure() > MemoryPressure::Normal;
         let cache_bytes = self.options.memory_bytes / if is_short { 8 } else { 2 };
         self.store.page_cache.set_max_bytes(cache_bytes as usize);
@@ -270,7 +270,7 @@ impl Pager {
 
 /// Returns whether the session is a stream whose messages have offsets. Its messages may only be removed oldest first,
 /// because a removal from the middle would shift the offsets of the later ones.
-fn has_offsets(state: &StoreState, session: SessionId) -> bool {
+fn is_stream_with_offsets(state: &StoreState, session: SessionId) -> bool {
     let progress = state
         .sessions
         .get(&session)

@@ -7,7 +7,7 @@ use parking_lot::{Condvar, Mutex};
 
 /// Publishers are slowed down once the backlog messages in memory reach this multiple of the spill limit, the size at
 /// which the pager starts to write them to files.
-const BUSY_FACTOR: u64 = 2;
+const SPILL_LIMIT_MULTIPLE_FOR_BACKPRESSURE: u64 = 2;
 
 pub(crate) struct PagerSignal {
     // No other lock is taken while it is held.
@@ -45,10 +45,10 @@ impl PagerSignal {
     /// Reports how many bytes of backlog messages wait in memory to be written to files, and wakes the pager if they
     /// have reached the spill limit. Called after each record that may have added such messages.
     #[inline]
-    pub fn note_tails(&self, bytes: u64) {
+    pub fn report_unwritten_backlog_bytes(&self, bytes: u64) {
         let limit = self.spill_limit.load(Ordering::Relaxed);
         if bytes >= limit {
-            if bytes / BUSY_FACTOR >= limit {
+            if bytes / SPILL_LIMIT_MULTIPLE_FOR_BACKPRESSURE >= limit {
                 self.is_behind.store(true, Ordering::Relaxed);
                 self.tail_bytes.store(bytes, Ordering::Relaxed);
             }
@@ -56,18 +56,18 @@ impl PagerSignal {
         }
     }
 
-    pub fn is_behind(&self) -> bool {
+    pub fn needs_publisher_backpressure(&self) -> bool {
         self.is_behind.load(Ordering::Relaxed)
     }
 
     /// Returns whether the pager is so slow that the backlog messages waiting in memory to be written to files have
     /// reached `max_tail_bytes`, although publishers are being slowed down.
-    pub fn is_far_behind(&self) -> bool {
+    pub fn is_unwritten_backlog_at_limit(&self) -> bool {
         let max_bytes = self.max_tail_bytes.load(Ordering::Relaxed);
-        self.is_behind() && self.tail_bytes.load(Ordering::Relaxed) >= max_bytes
+        self.needs_publisher_backpressure() && self.tail_bytes.load(Ordering::Relaxed) >= max_bytes
     }
 
-    pub fn set_max_tail_bytes(&self, bytes: u64) {
+    pub fn set_max_unwritten_backlog_bytes(&self, bytes: u64) {
         // Allow at least 16 MiB. The caller derives `bytes` from `PagerOptions`, whose memory limits are tiny if the
         // disk budget is small, even on a machine with plenty of memory.
         self.max_tail_bytes
@@ -86,9 +86,13 @@ impl PagerSignal {
     /// Sets the spill limit: the pager is woken when the backlog messages waiting in memory reach `limit` bytes. Also
     /// compares their current size, `tail_bytes`, with the new limit, and returns `true` if this ends the backpressure
     /// on publishers.
-    pub fn set_spill_limit(&self, limit: u64, tail_bytes: u64) -> bool {
+    pub fn set_write_threshold_and_try_end_backpressure(
+        &self,
+        limit: u64,
+        tail_bytes: u64,
+    ) -> bool {
         self.spill_limit.store(limit, Ordering::Relaxed);
-        if tail_bytes / BUSY_FACTOR >= limit {
+        if tail_bytes / SPILL_LIMIT_MULTIPLE_FOR_BACKPRESSURE >= limit {
             return false;
         }
         self.is_behind.swap(false, Ordering::Relaxed)

@@ -29,7 +29,7 @@ impl Pins {
 
     /// Returns whether a reader, such as a backup, holds a [`SegmentPin`] that keeps this log segment from being
     /// deleted.
-    pub fn contain(&self, segment: u64) -> bool {
+    pub fn is_segment_pinned(&self, segment: u64) -> bool {
         let mut pins = self.0.iter().filter_map(Weak::upgrade);
         pins.any(|oldest| oldest.load(Ordering::Relaxed) <= segment)
     }

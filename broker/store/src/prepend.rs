@@ -8,7 +8,7 @@ use dunlin_log::Log;
 use dunlin_session::{Delivery, Identifiers, Message, SessionId};
 
 /// Number of pages in a file. A stream drops whole pages, so even a short one needs several.
-const PAGES: usize = 16;
+const MAX_PAGES_PER_FILE: usize = 16;
 
 /// Appends a file with at least one message to the log, and returns its pages.
 pub(crate) fn write_pages(log: &Log, deliveries: Vec<Delivery>) -> Vec<Page> {
@@ -22,7 +22,7 @@ pub(crate) fn write_pages(log: &Log, deliveries: Vec<Delivery>) -> Vec<Page> {
     };
     let entries = Vec::from_iter((0..).zip(deliveries).map(entry));
     let mut writer = PageFileWriter::default();
-    for page in entries.chunks(entries.len().div_ceil(PAGES)) {
+    for page in entries.chunks(entries.len().div_ceil(MAX_PAGES_PER_FILE)) {
         writer.add(page);
     }
     writer.finish(|content| log.attach(content))
@@ -45,7 +45,7 @@ pub(crate) fn feed_entry(message: Message) -> PageEntry {
 }
 
 /// Returns the changes that make these pages the first ones of a backlog.
-pub(crate) fn changes(session: SessionId, pages: &[Page]) -> Vec<Change<'static>> {
+pub(crate) fn changes_to_prepend_pages(session: SessionId, pages: &[Page]) -> Vec<Change<'static>> {
     let in_front = |page: &Page| Change::PageStored {
         session,
         replaced: 0..0,

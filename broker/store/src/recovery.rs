@@ -44,7 +44,7 @@ pub(crate) fn finish(
 
 /// Registers the files that the store needs with the log, so that missing ones can be repaired. Also registers the
 /// log's attachments with the store, so that unused ones are removed.
-pub(crate) fn match_files(
+pub(crate) fn reconcile_backlog_files_with_log(
     state: &mut StoreState,
     log: &Log,
     damaged: &DamageAtStart,

@@ -43,7 +43,7 @@ impl DiskStore {
     /// connected when the last process ended are restored as disconnected.
     pub fn restore(&self, router: &Router, now: Now, cells: &WorkerCounters) -> RestoreSummary {
         self.end_replaced_sessions();
-        self.add_missing_arrivals(router.read_clock());
+        self.add_arrival_times_to_old_format_feeds(router.read_clock());
         let mut journal = self.journal.lock();
         journal.state.feeds.set_meter(router.tenants().clone());
         let state = &journal.state;
@@ -109,7 +109,7 @@ impl DiskStore {
     }
 
     /// Assigns arrival times to the messages of queues and streams that were stored in an older format.
-    fn add_missing_arrivals(&self, now: ClockReading) {
+    fn add_arrival_times_to_old_format_feeds(&self, now: ClockReading) {
         let mut journal = self.journal.lock();
         if !journal.state.format.has_backlogs() {
             return;

@@ -17,7 +17,7 @@ const INTERVAL: Duration = Duration::from_millis(100);
 const READ_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Maximum number of pages that are dropped from a stream in each interval.
-const MAX_DISCARDS: usize = 256;
+const MAX_PAGES_DROPPED_PER_INTERVAL: usize = 256;
 
 #[derive(Default)]
 pub(crate) struct Trimmer {
@@ -26,7 +26,7 @@ pub(crate) struct Trimmer {
 }
 
 /// Result of checking whether the oldest messages in a stream's backlog have exceeded the stream's retention limits.
-enum OldestMessages {
+enum RetentionVerdict {
     Current,
     /// The first page must be dropped. If there are no pages, this many bytes of the tail must be dropped.
     Outdated(usize),
@@ -66,7 +66,7 @@ fn trim_backlog(
     retention: Retention,
     may_read: bool,
 ) {
-    for _ in 0..MAX_DISCARDS {
+    for _ in 0..MAX_PAGES_DROPPED_PER_INTERVAL {
         let excess = session.queued_bytes().saturating_sub(retention.max_bytes);
         let journal = store.journal.lock();
         let state = &journal.state;
@@ -83,19 +83,19 @@ fn trim_backlog(
             .clone()
             .limit(retention.max_age, router.read_clock());
         let oldest = match record.and_then(|record| record.backlog.as_deref()) {
-            Some(_) if excess > 0 => OldestMessages::Outdated(excess),
+            Some(_) if excess > 0 => RetentionVerdict::Outdated(excess),
             Some(backlog) => oldest(state, backlog, &limit, router.now().wall),
             None => return,
         };
         drop(journal);
         let tail_bytes = match oldest {
-            OldestMessages::Outdated(bytes) => bytes,
-            OldestMessages::Page { page, is_probable }
+            RetentionVerdict::Outdated(bytes) => bytes,
+            RetentionVerdict::Page { page, is_probable }
                 if (is_probable || may_read) && is_outdated(store, &page, &limit) =>
             {
                 0
             }
-            OldestMessages::Page { .. } | OldestMessages::Current => return,
+            RetentionVerdict::Page { .. } | RetentionVerdict::Current => return,
         };
         match store.discard(session.id, BacklogEnd::Oldest, tail_bytes) {
             Some(dropped) => paging.load(session, dropped, Vec::new()),
@@ -109,22 +109,22 @@ fn oldest(
     backlog: &Backlog,
     limit: &AgeLimit,
     now: WallTime,
-) -> OldestMessages {
+) -> RetentionVerdict {
     let mut tail = state.tail(backlog);
     let Some(page) = backlog.pages.front() else {
         let outdated = tail.take_while(|PageEntry { message, .. }| {
             limit.excludes(message) || message.expires().is_some_and(|at| at <= now)
         });
         return match outdated.map(|entry| entry.memory_bytes()).sum() {
-            0 => OldestMessages::Current,
-            bytes => OldestMessages::Outdated(bytes),
+            0 => RetentionVerdict::Current,
+            bytes => RetentionVerdict::Outdated(bytes),
         };
     };
     if page.expires <= now {
-        return OldestMessages::Outdated(0);
+        return RetentionVerdict::Outdated(0);
     }
     if !limit.excludes_time(page.accepted_ms) {
-        return OldestMessages::Current;
+        return RetentionVerdict::Current;
     }
     let is_probable = match backlog.pages.get(1) {
         Some(next) => limit.excludes_time(next.accepted_ms),
@@ -132,7 +132,7 @@ fn oldest(
             .next()
             .is_some_and(|next| limit.excludes(&next.message)),
     };
-    OldestMessages::Page {
+    RetentionVerdict::Page {
         page: page.clone(),
         is_probable,
     }

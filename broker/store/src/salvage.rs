@@ -86,7 +86,7 @@ impl<'a> Salvage<'a> {
             OutdatedMark(self.disk).set()?;
         }
         let mut successor = self.log.successor(precedence, segment_bytes);
-        let mut output = Output::to(&mut successor);
+        let mut output = Output::writing_to_new_log(&mut successor);
         rebuild(
             self.disk,
             &self.log,

@@ -162,8 +162,8 @@ const KIND_WILL_STORED: u8 = 28;
 const KIND_REMOVE_WILL: u8 = 29;
 const KIND_WILL_FORGOTTEN: u8 = 30;
 const KIND_STORE_WILL: u8 = 31;
-const KIND_INSIST: u8 = 33;
-const KIND_KEPT: u8 = 34;
+const KIND_CLIENT_ID_CLAIM_REPEATED: u8 = 33;
+const KIND_CLIENT_ID_NOT_RELEASED: u8 = 34;
 
 impl Bug {
     pub const ALL: [Bug; 60] = [
@@ -288,13 +288,17 @@ impl Bug {
             (Bug::WillNotAwaited, Channel::Messages, KIND_HOLDS) => {
                 TamperedFrame::Frame(replace(&frame, b"device-", b"ignore-"))
             }
-            (Bug::QueuedMessagesIgnored, Channel::Messages, KIND_KEPT) => {
+            (Bug::QueuedMessagesIgnored, Channel::Messages, KIND_CLIENT_ID_NOT_RELEASED) => {
                 TamperedFrame::Frame(with(KIND_YIELDED, &[], &frame[1..]))
             }
             (Bug::ClaimNotConfirmed, Channel::Messages, KIND_CLAIM) => {
                 let (request, ends_session) = (number(), 0);
                 let rest = [fields.0, &[ends_session]].concat();
-                TamperedFrame::Frame(with(KIND_INSIST, &[request, u64::MAX], &rest))
+                TamperedFrame::Frame(with(
+                    KIND_CLIENT_ID_CLAIM_REPEATED,
+                    &[request, u64::MAX],
+                    &rest,
+                ))
             }
             _ => TamperedFrame::Frame(frame),
         }
@@ -302,14 +306,14 @@ impl Bug {
 }
 
 /// Returns the lane whose batches a frame on the channel for MQTT messages confirms, if the frame is a confirmation.
-pub fn confirmed_lane(frame: &[u8]) -> Option<u64> {
+pub fn batch_sequence_id_of_confirmation(frame: &[u8]) -> Option<u64> {
     let mut fields = Reader(frame.strip_prefix(&[KIND_CONFIRMED])?);
     let [_epoch, lane] = [(); 2].map(|()| fields.read().ok());
     lane
 }
 
 /// Returns the lane of a frame on the channel for MQTT messages, if the frame is a batch that needs a confirmation.
-pub fn batch_lane(frame: &[u8]) -> Option<u64> {
+pub fn batch_sequence_id_of_batch(frame: &[u8]) -> Option<u64> {
     let mut fields = Reader(frame.strip_prefix(&[KIND_BATCH])?);
     let [_epoch, _receiver_epoch, lane, number] = [(); 4].map(|()| fields.read::<u64>().ok());
     lane.filter(|_| number != Some(0))

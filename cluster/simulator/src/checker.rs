@@ -59,7 +59,7 @@ impl Checker {
     }
 
     /// Records that the broker may have kept a connection open until now, although its client has abandoned it.
-    pub fn record_possibly_still_open(&mut self, index: SessionIndex, now: SimTime) {
+    pub fn record_broker_may_still_hold_connection(&mut self, index: SessionIndex, now: SimTime) {
         if let Some(end) = &mut self.sessions[index].end {
             end.noticed_at = now;
         }
@@ -67,7 +67,7 @@ impl Checker {
 
     /// Records that a persistent session lost its connection. Unacknowledged subscriptions are forgotten, because the
     /// broker may or may not have them.
-    pub fn interrupted(&mut self, index: SessionIndex) {
+    pub fn record_connection_lost(&mut self, index: SessionIndex) {
         let subscriptions = &mut self.sessions[index].subscriptions;
         subscriptions.retain(|_, subscription| subscription.acknowledged_at.is_some());
         for message in &mut self.messages {
@@ -164,7 +164,7 @@ impl Checker {
     }
 
     /// Records a message that a client is about to publish, and returns the number that identifies it.
-    pub fn publishing(
+    pub fn record_publish(
         &mut self,
         publisher: SessionIndex,
         topic: &'static str,

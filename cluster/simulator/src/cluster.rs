@@ -151,7 +151,7 @@ impl Cluster {
                 self.update_outage(index);
             }
         }
-        self.start_admitted();
+        self.start_machines_that_have_joined();
         self.end_recovered_faults();
         Ok(true)
     }
@@ -175,7 +175,7 @@ impl Cluster {
                 let state = state.clone();
                 self.log(|| format!("metadata log at index {applied}: {}", self.describe(&state)));
                 if self.state().is_none_or(|newest| newest.last_applied() < applied) {
-                    self.copies.update(&state, self.now);
+                    self.copies.record_current_store_copies(&state, self.now);
                 }
                 self.history.insert(applied, state);
                 self.update_members();

@@ -31,15 +31,15 @@ impl fmt::Display for EventCounts {
 
 /// Hash of all events in a simulation run (FNV-1a). Runs with the same seed have the same hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Trace(u64);
+pub struct EventHash(u64);
 
-impl Default for Trace {
+impl Default for EventHash {
     fn default() -> Self {
-        Trace(0xCBF2_9CE4_8422_2325)
+        EventHash(0xCBF2_9CE4_8422_2325)
     }
 }
 
-impl Trace {
+impl EventHash {
     pub(crate) fn add(&mut self, bytes: &[u8]) {
         for byte in bytes {
             self.0 = (self.0 ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01B3);
@@ -47,12 +47,12 @@ impl Trace {
     }
 
     /// Adds the length and the start of data that may be large.
-    pub(crate) fn add_length_and_prefix(&mut self, bytes: &[u8]) {
+    pub(crate) fn hash_length_and_first_bytes(&mut self, bytes: &[u8]) {
         self.add(&bytes.len().to_le_bytes());
         self.add(&bytes[..bytes.len().min(128)]);
     }
 
-    pub(crate) fn merge(&mut self, other: Trace) {
+    pub(crate) fn merge(&mut self, other: EventHash) {
         self.add(&other.0.to_le_bytes());
     }
 }

@@ -26,10 +26,17 @@ pub struct DeviceLog(Records);
 
 impl DeviceLog {
     /// Records a connection attempt. Returns its index, and the number of its will.
-    pub fn connecting(&mut self, connection: Connection, will_qos: Qos) -> (ConnectionIndex, u64) {
+    pub fn record_connection_attempt_and_will(
+        &mut self,
+        connection: Connection,
+        will_qos: Qos,
+    ) -> (ConnectionIndex, u64) {
         let (index, now) = (self.0.connections.len(), connection.opened_at);
         self.0.connections.push(connection);
-        (index, self.publishing(index, Content::Will, will_qos, now))
+        (
+            index,
+            self.record_publish(index, Content::Will, will_qos, now),
+        )
     }
 
     pub fn connection(&self, index: ConnectionIndex) -> &Connection {
@@ -60,7 +67,7 @@ impl DeviceLog {
     }
 
     /// Records that a device is about to vanish without closing its stream.
-    pub fn left_open(&mut self, index: ConnectionIndex) {
+    pub fn record_abandoned_without_close(&mut self, index: ConnectionIndex) {
         self.0.connections[index].is_left_open = true;
     }
 
@@ -72,7 +79,7 @@ impl DeviceLog {
     }
 
     /// Records a message of a device and returns its number.
-    pub fn publishing(
+    pub fn record_publish(
         &mut self,
         connection: ConnectionIndex,
         content: Content,

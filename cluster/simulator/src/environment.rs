@@ -52,7 +52,7 @@ impl Settings {
             2..7 => (rng.pick(&[2 << 10, 8 << 10]), rng.pick(&[100, 30_000]), 0),
             _ => (rng.pick(&[256 << 10, 16 << 20]), 1_000, 24 << 10),
         };
-        if features.fills_budgets() {
+        if features.exhausts_disk_or_memory_limits() {
             segment_bytes = segment_bytes.max(64 << 10);
             load_millis = load_millis.min(1_000);
         }

@@ -3,7 +3,7 @@
 use crate::rng::Rng;
 
 pub const FIRST_SEED_WITH_FEEDS: u64 = 1_000_000;
-pub const FIRST_MIXED_SEED: u64 = 2_000_000;
+pub const FIRST_SEED_WITH_RANDOM_FEATURES: u64 = 2_000_000;
 pub const FIRST_SEED_WITH_BUDGETS: u64 = 2_300_000;
 
 /// Names of the tenants, and of their listeners.
@@ -38,7 +38,7 @@ pub struct Features {
 
 impl Features {
     pub fn of_seed(seed: u64) -> Self {
-        if seed < FIRST_MIXED_SEED {
+        if seed < FIRST_SEED_WITH_RANDOM_FEATURES {
             return Features {
                 has_feeds: seed >= FIRST_SEED_WITH_FEEDS,
                 ..Features::default()
@@ -63,7 +63,7 @@ impl Features {
 
     /// Returns whether the run writes enough messages to exhaust the disk budget or the memory of declared queues and
     /// streams. Its stores get large, so the run uses larger log segments and a shorter simulated load time.
-    pub fn fills_budgets(self) -> bool {
+    pub fn exhausts_disk_or_memory_limits(self) -> bool {
         self.has_quotas || self.small_feed_bytes.is_some()
     }
 

@@ -73,7 +73,7 @@ struct Job {
 
 impl FeedLog {
     /// Records a job that is about to be published, and returns its number.
-    pub fn publishing(
+    pub fn record_publish(
         &mut self,
         publisher: &'static str,
         key: u64,
@@ -112,7 +112,7 @@ impl FeedLog {
 
     /// Records that a publisher has lost its connection. After it reconnects, the publisher resends its unacknowledged
     /// jobs (test messages), which may change their order.
-    pub fn interrupted(&mut self, client_id: &str) {
+    pub fn record_connection_lost(&mut self, client_id: &str) {
         let published = self.jobs.len() as u64;
         for job in &mut self.jobs {
             if job.publisher == client_id && job.may_be_refused && !job.is_acknowledged {
@@ -140,7 +140,7 @@ impl FeedLog {
     }
 
     /// Returns the jobs that the cluster has promised to keep, with their numbers.
-    fn guaranteed_jobs(&self) -> impl Iterator<Item = (u64, &Job)> {
+    fn jobs_that_must_be_delivered(&self) -> impl Iterator<Item = (u64, &Job)> {
         let numbered = (0..).zip(&self.jobs);
         numbered.filter(|(_, job)| job.is_acknowledged && !job.is_rolled_back)
     }

@@ -104,7 +104,7 @@ impl Incidents {
 
     /// Returns the earliest time at which a message could have been sent and still be undelivered at `until`, because
     /// incidents less than [`GRACE_TIME`] apart kept delaying it. This is the inverse of [`Incidents::settled_after`].
-    pub fn unsettled_since(&self, until: SimTime) -> SimTime {
+    pub fn start_of_disruption_lasting_until(&self, until: SimTime) -> SimTime {
         let mut since = until.saturating_sub(GRACE_TIME);
         loop {
             let starts = self

@@ -50,7 +50,7 @@ mod violation;
 mod wake;
 
 pub use bug::Bug;
-pub use counts::{EventCounts, Trace};
+pub use counts::{EventCounts, EventHash};
 pub use run::{Outcome, Plan};
 pub use time::SimTime;
 pub use violation::{Violation, ViolationKind};

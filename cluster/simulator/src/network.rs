@@ -23,7 +23,7 @@ use dunlin_peer::{LinkHandler, Transport};
 use parking_lot::Mutex;
 
 use crate::bug::Bug;
-use crate::counts::Trace;
+use crate::counts::EventHash;
 use crate::incidents::MachineIndex;
 use crate::time::SimTime;
 pub use links::Departure;
@@ -126,12 +126,12 @@ impl Network {
     /// Returns the sender and receiver of a link on which one batch of messages was confirmed while a later batch of
     /// the same ordered sequence (lane) was still in flight. Returns `None` if that hasn't happened since the last
     /// call.
-    pub fn take_partly_confirmed(&self) -> Option<(NodeId, NodeId)> {
+    pub fn take_link_with_unconfirmed_later_batch(&self) -> Option<(NodeId, NodeId)> {
         self.state.lock().partly_confirmed.take()
     }
 
     /// Returns a hash of all data that was sent over the network.
-    pub fn trace(&self) -> Trace {
+    pub fn trace(&self) -> EventHash {
         self.state.lock().trace
     }
 

@@ -229,7 +229,7 @@ impl Process {
     }
 
     /// Returns the number and length of each file of the process's store.
-    pub fn extents(&self) -> Vec<(u64, u64)> {
+    pub fn store_file_lengths(&self) -> Vec<(u64, u64)> {
         let store = self.broker.store.as_ref();
         store.map_or_else(Vec::new, |store| store.log().extents())
     }
@@ -339,11 +339,11 @@ impl Process {
     }
 
     /// Runs all tasks and timers of the process that are due at `now`. Returns how the process has ended, if it has.
-    /// Changes to MQTT sessions are only written to disk if `commits` is set.
+    /// Changes to MQTT sessions are only written to disk if `may_write_store` is set.
     ///
     /// # Errors
     /// A disk failed, and the process has to end.
-    pub fn run(&mut self, now: SimTime, commits: bool) -> io::Result<Option<Exit>> {
+    pub fn run(&mut self, now: SimTime, may_write_store: bool) -> io::Result<Option<Exit>> {
         let passed = (now - self.started_at) * self.clock_rate / 1_000;
         let before = std::mem::replace(&mut self.passed, passed);
         // The clocks have a resolution of one millisecond.
@@ -352,7 +352,8 @@ impl Process {
             .clocks
             .advance(&self.broker.machine, Duration::from_millis(millis as u64));
         self.check_disk()?;
-        let is_slow = !commits || self.broker.machine.hardware.sync_time.get() >= SLOW_OPERATION;
+        let is_slow =
+            !may_write_store || self.broker.machine.hardware.sync_time.get() >= SLOW_OPERATION;
         self.disk_watch.poll(&self.node, is_slow, passed);
         let is_housekeeping_due = passed >= self.housekeeping_at;
         if is_housekeeping_due {
@@ -371,7 +372,7 @@ impl Process {
         let (waker, instant) = (Waker::from(woken.clone()), self.epoch + passed);
         let hardware = &*broker.machine.hardware;
         let mut may_commit =
-            || commits && !broker.checks_store.get() && store_sync.is_over(hardware, now);
+            || may_write_store && !broker.checks_store.get() && store_sync.is_over(hardware, now);
         let store = broker.store.as_ref().filter(|_| may_commit());
         self.runtime.block_on(async {
             // The first poll moves tokio's clock. Due timers fire when this task yields below.

@@ -21,10 +21,12 @@ use std::time::Duration;
 use crate::bug::Bug;
 use crate::checker::Checker;
 use crate::cluster::{Cluster, SimulatedNode};
-use crate::counts::{EventCounts, Trace};
+use crate::counts::{EventCounts, EventHash};
 use crate::device_log::DeviceLog;
 use crate::environment::{Environment, Settings};
-use crate::features::{FIRST_MIXED_SEED, FIRST_SEED_WITH_BUDGETS, FIRST_SEED_WITH_FEEDS, Features};
+use crate::features::{
+    FIRST_SEED_WITH_BUDGETS, FIRST_SEED_WITH_FEEDS, FIRST_SEED_WITH_RANDOM_FEATURES, Features,
+};
 use crate::feed_log::FeedLog;
 use crate::network::NetworkConditions;
 use crate::panics;
@@ -33,7 +35,7 @@ use crate::rng::Rng;
 use crate::session_stores::SessionStores;
 use crate::time::SimTime;
 use crate::violation::{Violation, ViolationKind, Violations};
-use accounts::Accounts;
+use accounts::TenantUsageChecker;
 use clients::{Clients, TOPICS};
 use device::Device;
 use faults::Faults;
@@ -61,7 +63,7 @@ pub struct Outcome {
     /// The first violation of each kind. Empty if the run was successful.
     pub violations: Vec<Violation>,
     /// Hash of all events, which is equal for identical runs.
-    pub trace: Trace,
+    pub trace: EventHash,
 }
 
 /// Number of devices in each run.
@@ -78,7 +80,7 @@ impl Plan {
     pub const FIRST_SEED_WITH_FEEDS: u64 = FIRST_SEED_WITH_FEEDS;
     /// First seed of the runs that choose a random mix of features and faults, including damaged files, slow disks and
     /// wrong clocks. All higher seeds do so too.
-    pub const FIRST_MIXED_SEED: u64 = FIRST_MIXED_SEED;
+    pub const FIRST_MIXED_SEED: u64 = FIRST_SEED_WITH_RANDOM_FEATURES;
     /// Seed from which runs can also have little memory for queues and streams, or a small disk budget and quotas.
     pub const FIRST_SEED_WITH_BUDGETS: u64 = FIRST_SEED_WITH_BUDGETS;
 
@@ -132,7 +134,7 @@ struct Run {
     has_faults: bool,
     faults: Faults,
     stores: Stores,
-    accounts: Accounts,
+    accounts: TenantUsageChecker,
 }
 
 impl Run {
@@ -172,7 +174,7 @@ impl Run {
             feeds: FeedLog::default(),
             full_disks: FullDisks::default(),
             violations: Violations::default(),
-            trace: Trace::default(),
+            trace: EventHash::default(),
             max_members,
             watchers_subscribed_at: [SimTime::MAX; WATCHER_COUNT],
             sessions_begun_at: BTreeMap::new(),
@@ -199,7 +201,7 @@ impl Run {
             has_faults,
             faults,
             stores: Stores::default(),
-            accounts: Accounts::default(),
+            accounts: TenantUsageChecker::default(),
         }
     }
 
@@ -379,7 +381,8 @@ impl Run {
         let end = self.world.cluster.now + duration;
         loop {
             let has_advanced = self.world.cluster.step(end)?;
-            self.faults.break_partly_confirmed_link(&mut self.world);
+            self.faults
+                .maybe_break_link_between_batch_confirmations(&mut self.world);
             self.faults.inject_during_store_moves(&mut self.world);
             let mut has_progress = self.watchers.poll(&mut self.world)?;
             for device in &mut self.devices {
@@ -436,7 +439,7 @@ impl Run {
         }
         self.faults.damage.observe(world);
         self.stores.check(world);
-        self.accounts.sample(world);
+        self.accounts.check_usage_counters_if_due(world);
         self.clients.forget_closed(world);
         self.check_retained_wills();
         Ok(())
@@ -455,7 +458,7 @@ impl Run {
             self.world.cluster.environment.moves_sessions.set(false);
             // Gives nodes time to deliver the messages that they have queued for each other.
             self.run_for(SETTLE_TIME)?;
-            if self.recovery_problem().is_none() {
+            if self.reason_not_yet_recovered().is_none() {
                 return Ok(());
             }
         }
@@ -463,7 +466,7 @@ impl Run {
 
     /// Starts all nodes and connects all clients, and waits until no client waits for the cluster.
     fn wait_for_recovery(&mut self, end: SimTime) -> Result<(), Violation> {
-        while let Some(problem) = self.recovery_problem() {
+        while let Some(problem) = self.reason_not_yet_recovered() {
             let world = &mut self.world;
             if world.cluster.now > end {
                 return Err(ViolationKind::NotRecovered.because(format!(
@@ -490,18 +493,24 @@ impl Run {
     }
 
     /// Returns why the cluster has not recovered yet, or `None` if it has.
-    fn recovery_problem(&self) -> Option<String> {
+    fn reason_not_yet_recovered(&self) -> Option<String> {
         let mut nodes = 0..self.world.max_members;
         match nodes.find(|node| !self.world.is_ready(*node)) {
             Some(node) => Some(format!("node {node} is not ready")),
             None => self
                 .clients
-                .recovery_problem()
-                .or_else(|| stores::recovery_problem(&self.world))
-                .or_else(|| self.watchers.recovery_problem())
-                .or_else(|| self.workloads.recovery_problem(&self.world))
-                .or_else(|| self.devices.iter().find_map(Device::recovery_problem))
-                .or_else(|| (self.feed_clients.iter()).find_map(FeedClient::recovery_problem)),
+                .reason_not_yet_recovered()
+                .or_else(|| stores::reason_not_yet_recovered(&self.world))
+                .or_else(|| self.watchers.reason_not_yet_recovered())
+                .or_else(|| self.workloads.reason_not_yet_recovered(&self.world))
+                .or_else(|| {
+                    self.devices
+                        .iter()
+                        .find_map(Device::reason_not_yet_recovered)
+                })
+                .or_else(|| {
+                    (self.feed_clients.iter()).find_map(FeedClient::reason_not_yet_recovered)
+                }),
         }
     }
 }

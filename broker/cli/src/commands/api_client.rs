@@ -70,7 +70,7 @@ impl ApiClient {
     ///
     /// # Errors
     /// The environment contains invalid settings, or disables the HTTP API.
-    pub fn despite_invalid_config(options: &ApiOptions) -> Result<Self> {
+    pub fn new_ignoring_invalid_config(options: &ApiOptions) -> Result<Self> {
         Self::find(options, BrokerLookup::DespiteInvalidFile)
     }
 
@@ -237,7 +237,7 @@ impl ApiClient {
         let mut answer = self.stream("GET", path)?;
         let mut name = String::new();
         let connection = answer.get_mut().input.get_mut();
-        connection.set_probe_timeout(Some(STREAM_PROBE_TIMEOUT));
+        connection.set_liveness_check_timeout(Some(STREAM_PROBE_TIMEOUT));
         // A broker that exits sends no final HTTP chunk, so an unexpected EOF is a normal end of the event stream.
         let lines = answer.lines().take_while(
             |line| !matches!(line, Err(error) if error.kind() == io::ErrorKind::UnexpectedEof),
@@ -245,7 +245,7 @@ impl ApiClient {
         Ok(lines.filter_map(move |line| {
             let line = match line {
                 Ok(line) => line,
-                Err(error) => return Some(Err(self.endpoint.describe(&error))),
+                Err(error) => return Some(Err(self.endpoint.explain_connection_failure(&error))),
             };
             if let Some(event) = line.strip_prefix("event: ") {
                 name = event.to_owned();
@@ -281,7 +281,7 @@ impl ApiClient {
         body: Option<&Value>,
     ) -> Result<(String, BodyReader)> {
         let mut stream = self.endpoint.connect()?;
-        let failed = |error| self.endpoint.describe(&error);
+        let failed = |error| self.endpoint.explain_connection_failure(&error);
         if method != "GET" {
             // Probes the broker before sending a change. A frozen broker would apply the request when it resumes, long
             // after the command has reported a failure.
@@ -289,7 +289,7 @@ impl ApiClient {
                 stream.probe().map_err(failed)?;
             }
             // The change itself may keep the broker from answering probes, for example by compiling a plugin.
-            stream.set_probe_timeout(None);
+            stream.set_liveness_check_timeout(None);
         }
         let token = self.credentials.token();
         let token = token.map(|token| format!("Authorization: Bearer {token}\r\n"));
@@ -312,7 +312,7 @@ impl ApiClient {
 
     fn read_body(&self, answer: impl Read) -> Result<String> {
         io::read_to_string(answer.take(RESPONSE_BYTES_MAX))
-            .map_err(|error| self.endpoint.describe(&error))
+            .map_err(|error| self.endpoint.explain_connection_failure(&error))
     }
 
     /// Creates the error for a response that isn't the JSON expected from the HTTP API.

@@ -90,7 +90,7 @@ impl ApiConnection {
     }
 
     /// Sets the time limit for the response to a probe. With `None`, no probes are sent.
-    pub fn set_probe_timeout(&mut self, timeout: Option<Duration>) {
+    pub fn set_liveness_check_timeout(&mut self, timeout: Option<Duration>) {
         self.socket.probe_timeout = timeout;
     }
 }
@@ -149,7 +149,7 @@ impl Write for ProbedSocket {
 }
 
 /// Returns `default`, unless no broker answers there and another node on this machine does answer.
-pub fn answering_node(default: SocketAddr) -> SocketAddr {
+pub fn find_responsive_local_admin_address(default: SocketAddr) -> SocketAddr {
     let others = local_nodes::others(default);
     if others.is_empty() || is_broker_responding(default) {
         return default;

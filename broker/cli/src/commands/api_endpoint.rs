@@ -87,7 +87,8 @@ impl ApiEndpoint {
             let Err(error) = connection.start_tls(config, name) else {
                 return Ok(connection);
             };
-            let failure = TlsFailure::from_io_error(&error).ok_or_else(|| self.describe(&error))?;
+            let failure = TlsFailure::from_io_error(&error)
+                .ok_or_else(|| self.explain_connection_failure(&error))?;
             if !self.is_configured || begin.elapsed() >= RELOAD_TIMEOUT {
                 let advice = self.advice(&failure);
                 bail!("cannot connect to a broker at {address}: {failure}; {advice}");
@@ -97,7 +98,7 @@ impl ApiEndpoint {
     }
 
     /// Describes the failure of an established connection.
-    pub fn describe(&self, error: &io::Error) -> Error {
+    pub fn explain_connection_failure(&self, error: &io::Error) -> Error {
         let address = &self.address;
         if error.kind() == ErrorKind::TimedOut {
             format_err!(

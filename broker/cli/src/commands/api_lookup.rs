@@ -10,7 +10,7 @@ use dunlin_config::{
 use dunlin_subsystems::local_token;
 
 use crate::arguments::{ApiOptions, CONFIG_VARIABLE};
-use crate::commands::api_connection::answering_node;
+use crate::commands::api_connection::find_responsive_local_admin_address;
 use crate::commands::api_endpoint::ApiEndpoint;
 use crate::commands::credentials::Credentials;
 use crate::error::{Context, Result, format_err};
@@ -84,7 +84,7 @@ pub fn find_broker(
     )?;
     let mut address = reachable_address(address);
     if is_default && lookup != BrokerLookup::OneNode {
-        address = answering_node(address);
+        address = find_responsive_local_admin_address(address);
     }
     let found = || {
         let data_dir = (config.store == StoreKind::Disk).then_some(&*config.data_dir);

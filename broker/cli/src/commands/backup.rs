@@ -45,7 +45,7 @@ pub fn backup(options: &BackupOptions) -> Result<()> {
         output.flush().map_err(FileError::Write)?;
         manifest
     } else {
-        let mut draft = Draft::create(path)?;
+        let mut draft = TemporaryBackupFile::create(path)?;
         let manifest = save(&mut draft.file)?;
         draft.rename(path).context(path.display())?;
         manifest
@@ -162,12 +162,12 @@ fn save_directory(data: &Path, output: &mut dyn Write) -> Result<Manifest> {
 }
 
 /// Temporary file that only its owner can read. It is unlinked on drop, unless it was renamed.
-pub struct Draft {
+pub struct TemporaryBackupFile {
     pub file: File,
     path: PathBuf,
 }
 
-impl Draft {
+impl TemporaryBackupFile {
     /// Creates a temporary file in the directory of `target`.
     ///
     /// # Errors
@@ -190,7 +190,7 @@ impl Draft {
         let mut options = OpenOptions::new();
         options.read(true).write(true).create_new(true).mode(0o600);
         let file = options.open(&path).context(target.display())?;
-        Ok(Draft { file, path })
+        Ok(TemporaryBackupFile { file, path })
     }
 
     fn rename(self, target: &Path) -> io::Result<()> {
@@ -201,7 +201,7 @@ impl Draft {
     }
 }
 
-impl Drop for Draft {
+impl Drop for TemporaryBackupFile {
     fn drop(&mut self) {
         // The error is ignored, because the temporary path no longer exists after a rename.
         let _ = fs::remove_file(&self.path);

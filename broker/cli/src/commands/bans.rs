@@ -53,7 +53,7 @@ pub fn bans(command: BansCommand) -> Result<()> {
                 format!(
                     "Unbanned {kind} {}.\n{}",
                     cell(value),
-                    describe_pending_nodes(&missing)
+                    describe_nodes_without_ban_change(&missing)
                 )
             })
         }
@@ -85,11 +85,11 @@ fn describe_added(
     for warning in warnings.iter().flatten() {
         text += &format!("Warning: {}\n", cell(warning));
     }
-    text + &describe_pending_nodes(&missing)
+    text + &describe_nodes_without_ban_change(&missing)
 }
 
 /// Returns a line that lists the nodes on which a change of the bans is not yet in effect, if there are any.
-fn describe_pending_nodes(missing: &[String]) -> String {
+fn describe_nodes_without_ban_change(missing: &[String]) -> String {
     match missing {
         [] => String::new(),
         nodes => format!("Not yet in effect on {}.\n", names(nodes)),

@@ -76,7 +76,7 @@ pub fn cluster(command: ClusterCommand) -> Result<()> {
             recover(&config, &start, &recovery)?
         }
         ClusterCommand::Status(api) => {
-            let status = ApiClient::despite_invalid_config(&api)?.get("cluster")?;
+            let status = ApiClient::new_ignoring_invalid_config(&api)?.get("cluster")?;
             return show(&api, &status, describe);
         }
         ClusterCommand::Token { token_options, api } => {
@@ -180,8 +180,11 @@ fn describe(status: Cluster) -> String {
     }
     for node in status.nodes.iter().filter(|node| node.replicas.is_empty()) {
         if let Some(replica) = node.outdated_replicas.first() {
-            let (name, holder, lacks) =
-                (&node.name, &replica.node, promote::missing_changes(replica));
+            let (name, holder, lacks) = (
+                &node.name,
+                &replica.node,
+                promote::describe_changes_replica_may_lack(replica),
+            );
             output += &format!(
                 "Replication of {name} is degraded: the replica on {holder} may lack {lacks}\n"
             );

@@ -7,17 +7,17 @@ use crate::error::{Result, format_err};
 
 impl Confirmation {
     /// Returns whether to ask for confirmation: the command runs on a terminal, and without `--yes`.
-    pub(crate) fn is_needed(self) -> bool {
+    pub(crate) fn should_prompt_user(self) -> bool {
         let is_visible = io::stderr().is_terminal() || io::stdout().is_terminal();
         !self.yes && io::stdin().is_terminal() && is_visible
     }
 
-    /// Asks the user to confirm `question`, if confirmation [is needed](Self::is_needed).
+    /// Asks the user to confirm `question`, if confirmation [is needed](Self::should_prompt_user).
     ///
     /// # Errors
     /// The user has not answered with yes.
     pub(crate) fn ask(self, question: &str) -> Result<()> {
-        if !self.is_needed() {
+        if !self.should_prompt_user() {
             return Ok(());
         }
         let answer = if io::stderr().is_terminal() {

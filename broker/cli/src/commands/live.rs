@@ -87,7 +87,7 @@ fn describe_packet(packet: Packet) -> String {
         packet.topic.map(|topic| format!("topic {}", cell(topic))),
         Some(format!("bytes {}", packet.bytes)),
         packet.note.map(cell),
-        Some(payload(&packet.content)),
+        Some(format_payload_on_one_line(&packet.content)),
     ];
     let line = parts.into_iter().flatten().collect::<Vec<_>>().join("  ");
     line.trim_end().to_owned() + "\n"
@@ -116,7 +116,7 @@ pub(super) fn follow<E: DeserializeOwned>(
 }
 
 /// Formats a payload on a single line. JSON payloads often contain newlines.
-pub(super) fn payload(content: &Payload) -> String {
+pub(super) fn format_payload_on_one_line(content: &Payload) -> String {
     let payload = content.payload.as_ref().or(content.payload_base64.as_ref());
     let payload = payload.map_or("", String::as_str);
     printable(&payload.replace(['\n', '\r', '\t'], " ")).into_owned()
@@ -143,7 +143,7 @@ mod tests {
     fn control_characters_in_payloads_are_escaped() {
         let message = json!({ "payload": "{\n\t\"a\": 1\x1b\r}" });
         let message = serde_json::from_value(message).expect("a payload");
-        assert_eq!(payload(&message), r#"{  "a": 1\u{1b} }"#);
+        assert_eq!(format_payload_on_one_line(&message), r#"{  "a": 1\u{1b} }"#);
     }
 
     #[test]

@@ -73,7 +73,7 @@ pub fn run(command: &OperatorCommand) -> Result<()> {
             delete,
             confirmation,
             api,
-        } => retained(api, filter.as_deref(), *delete, *confirmation),
+        } => list_or_delete_retained_messages(api, filter.as_deref(), *delete, *confirmation),
         OperatorCommand::Reload(api) => reload(api),
         OperatorCommand::Drain { node, resume, api } => drain(api, node, *resume),
     }
@@ -158,7 +158,7 @@ pub fn purge(options: &ApiOptions, path: &str) -> Result<()> {
 ///
 /// # Errors
 /// The broker cannot be reached or returned an error.
-fn retained(
+fn list_or_delete_retained_messages(
     options: &ApiOptions,
     filter: Option<&str>,
     delete: bool,

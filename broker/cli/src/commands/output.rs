@@ -105,7 +105,7 @@ pub fn rate_cell(rate: impl Into<Option<f64>>) -> String {
 
 /// Describes a delivery time in milliseconds that is too long for the broker to measure. Returns `None` for shorter
 /// times.
-pub fn unmeasured_delay(milliseconds: f64) -> Option<String> {
+pub fn describe_delay_above_measurable_range(milliseconds: f64) -> Option<String> {
     // Allows 0.1 ms of tolerance, because the history stores `MAX_QUANTILE_MS` with less precision.
     (milliseconds > MAX_QUANTILE_MS - 0.1).then(|| format!("over {:.0} s", MAX_QUANTILE_MS / 1e3))
 }

@@ -18,7 +18,7 @@ use dunlin_text::printable::printable;
 use dunlin_text::timestamps::{format_utc, unix_millis};
 
 use self::tenants::{Tenants, record_tenants, tenant_advice};
-use super::backup::Draft;
+use super::backup::TemporaryBackupFile;
 use super::cluster::config_of_stopped_broker;
 use super::output::{count, names, print};
 use super::owner::become_owner;
@@ -94,7 +94,7 @@ fn open(input: File, path: &Path, spare: &Path) -> Result<Archive> {
     if is_file(&input) {
         return Archive::open(input, progress).context(path.display());
     }
-    let copy = Draft::create(&spare.join("dunlin-backup"))?
+    let copy = TemporaryBackupFile::create(&spare.join("dunlin-backup"))?
         .file
         .try_clone();
     Archive::receive(input, copy.context(spare.display())?, progress).context(path.display())

@@ -24,7 +24,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 ///
 /// # Errors
 /// Damage remains, some files were not checked, or the broker cannot be reached.
-pub fn running(options: &ApiOptions, node: Option<&str>) -> Result<()> {
+pub fn scrub_running_broker(options: &ApiOptions, node: Option<&str>) -> Result<()> {
     let client = ApiClient::new(options)?;
     let path = with_query("store/scrub", &[("node", node)]);
     let started: Scrubs = parse(&client.post(&path)?)?;
@@ -47,7 +47,7 @@ pub fn running(options: &ApiOptions, node: Option<&str>) -> Result<()> {
 ///
 /// # Errors
 /// The directory is damaged, in use, or cannot be read.
-pub fn stopped(options: &ApiOptions, directory: &Path) -> Result<()> {
+pub fn check_stopped_broker_directory(options: &ApiOptions, directory: &Path) -> Result<()> {
     let scrubs = Scrubs {
         nodes: vec![stopped::check(directory)?],
         missing: Vec::new(),

@@ -47,10 +47,10 @@ pub fn store(command: &StoreCommand) -> Result<()> {
             api,
         } => {
             let Some(directory) = directory else {
-                return scrub::running(api, node.as_deref());
+                return scrub::scrub_running_broker(api, node.as_deref());
             };
             expect_store(directory)?;
-            return scrub::stopped(api, directory);
+            return scrub::check_stopped_broker_directory(api, directory);
         }
         StoreCommand::Repair {
             directory,

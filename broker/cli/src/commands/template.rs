@@ -21,7 +21,7 @@ pub fn template(TemplateCommand::Test(options): &TemplateCommand) -> Result<()> 
     if let Some(name) = &options.webhook {
         configured::webhook(config, name, &sample)
     } else if let Some(name) = &options.connector {
-        configured::connector(config, name, &sample)
+        configured::print_rendered_connector_templates(config, name, &sample)
     } else if let Some(path) = &options.template_file {
         let text = read_text(path).context(path.display())?;
         test(text.trim_end_matches('\n'), options, &sample)

@@ -7,7 +7,9 @@ use dunlin_api::overview::{BrokerEvent, BusyClient, Sample, Summary};
 
 use super::api_client::ApiClient;
 use super::live::follow;
-use super::output::{cell, node_state_cell, parse, print, rate_cell, unmeasured_delay};
+use super::output::{
+    cell, describe_delay_above_measurable_range, node_state_cell, parse, print, rate_cell,
+};
 use super::screen::{Screen, wrap};
 use super::table::{format_table, shorten};
 use crate::arguments::ApiOptions;
@@ -21,7 +23,7 @@ const CLIENT_ID_WIDTH: usize = 36;
 /// Number of columns at which the descriptions of problems are wrapped.
 const PAGE_WIDTH: usize = 80;
 /// Maximum number of problems whose descriptions are wrapped. If there are more, each gets one line, so that all fit.
-const MAX_WRAPPED_PROBLEMS: usize = 3;
+const MAX_PROBLEMS_WITH_MULTILINE_TEXT: usize = 3;
 
 /// Runs `dunlin top`. Updates a page every second on a terminal, or else prints one line per second.
 ///
@@ -89,8 +91,8 @@ fn format_traffic(figures: &Sample) -> String {
 
 fn format_latency(figures: &Sample) -> Option<String> {
     let (median, p99) = (figures.p50_ms?, figures.p99_ms?);
-    let [median, p99] =
-        [median, p99].map(|ms| unmeasured_delay(ms).unwrap_or_else(|| format!("{ms} ms")));
+    let [median, p99] = [median, p99]
+        .map(|ms| describe_delay_above_measurable_range(ms).unwrap_or_else(|| format!("{ms} ms")));
     Some(format!(
         "{median} median latency, {p99} at the 99th percentile"
     ))
@@ -135,7 +137,7 @@ fn busiest_table(overview: &Summary) -> String {
 
 fn format_problems(overview: &Summary) -> String {
     let problems = &overview.attention;
-    let wraps = problems.len() <= MAX_WRAPPED_PROBLEMS;
+    let wraps = problems.len() <= MAX_PROBLEMS_WITH_MULTILINE_TEXT;
     let lines = problems.iter().map(|problem| {
         let title = shorten(cell(&problem.title), PAGE_WIDTH - "! :".len());
         let text = format!("! {title}: {}", cell(&problem.text));

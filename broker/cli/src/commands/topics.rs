@@ -8,7 +8,7 @@ use dunlin_api::topics::{Topic, TopicEvent, TopicValues, Topics};
 use dunlin_text::display::format_thousands;
 
 use super::api_client::{ApiClient, with_query};
-use super::live::{follow, payload, time_of_day};
+use super::live::{follow, format_payload_on_one_line, time_of_day};
 use super::output::{cell, missing_nodes, name_cell, print, show, topic_cell};
 use super::screen::Screen;
 use super::table::{Column, format_items, format_table, shorten};
@@ -135,7 +135,9 @@ fn watch(api: &ApiClient, filter: Option<&str>, json: bool) -> Result<()> {
         let messages = messages.into_iter().map(|it| (cell(&it.topic), it));
         let Some(screen) = &screen else {
             let sorted = messages.collect::<BTreeMap<_, _>>().into_iter();
-            let lines = sorted.map(|(topic, it)| format!("{topic} {}\n", payload(&it.content)));
+            let lines = sorted.map(|(topic, it)| {
+                format!("{topic} {}\n", format_payload_on_one_line(&it.content))
+            });
             return print(&lines.collect::<String>());
         };
         for (topic, message) in messages {
@@ -230,7 +232,7 @@ fn value_cell(content: &Payload, bytes: usize) -> String {
     if text.is_empty() {
         return "(empty)".into();
     }
-    cut(payload(content), text.len() < bytes)
+    cut(format_payload_on_one_line(content), text.len() < bytes)
 }
 
 #[cfg(test)]

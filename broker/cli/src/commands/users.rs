@@ -16,7 +16,9 @@ use serde_json::{Value, json};
 use self::secrets::SecretOutput;
 use crate::arguments::{PasswordOptions, UsersCommand};
 use crate::commands::api_client::ApiClient;
-use crate::commands::operator::access::{change_path, describe_change, footer, list, report, send};
+use crate::commands::operator::access::{
+    describe_change, footer, list, report, send, url_path_for_access_change,
+};
 use crate::commands::output::{cell, name_cell, parse};
 use crate::commands::passwd::{prompt_for_password, read_password};
 use crate::commands::table::format_table;
@@ -92,8 +94,9 @@ fn set_password(
         password: None,
         password_hash: Some(generated.hash.into()),
     });
-    let commit = || api.change(&change_path(change, path, None), &body);
-    let answer = output.write_before(&format!("{}\n", generated.password), commit)?;
+    let commit = || api.change(&url_path_for_access_change(change, path, None), &body);
+    let answer =
+        output.save_passwords_then_apply_change(&format!("{}\n", generated.password), commit)?;
     output.report(&describe_change(change, answer, done)?)
 }
 

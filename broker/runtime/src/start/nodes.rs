@@ -29,7 +29,7 @@ pub fn serve_nodes(parts: &Parts, config: &Config, startup: &Rc<Startup>) {
         storage: parts.core.storage.clone(),
         router: router.clone(),
     };
-    let accept = accept_from_nodes(
+    let accept = handler_for_connections_from_nodes(
         parts.listeners.clone(),
         startup.clone(),
         parts.failover.clone(),
@@ -46,7 +46,7 @@ pub fn serve_nodes(parts: &Parts, config: &Config, startup: &Rc<Startup>) {
 }
 
 /// Returns a function that serves the API requests, backups, consumers, relayed clients and handovers of other nodes.
-fn accept_from_nodes(
+fn handler_for_connections_from_nodes(
     listeners: Rc<RefCell<Listeners>>,
     startup: Rc<Startup>,
     failover: Option<Rc<Failover>>,

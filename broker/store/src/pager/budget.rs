@@ -21,7 +21,7 @@ use dunlin_router::{Session, WhenFull};
 use super::Pager;
 use super::budget_state::BudgetCheck;
 use super::erase::TenantFilter;
-use super::owners::{Owner, Owners};
+use super::owners::{BacklogOwner, Owners};
 use crate::BacklogSpace;
 use crate::discard::BacklogEnd;
 
@@ -30,7 +30,7 @@ use crate::discard::BacklogEnd;
 const MIN_INTERVAL: Duration = Duration::from_millis(20);
 /// Time that each session adds to the interval between checks of the disk budget, so that these checks take a small
 /// share of the time.
-const INTERVAL_PER_SESSION: Duration = Duration::from_micros(10);
+const CHECK_INTERVAL_PER_SESSION: Duration = Duration::from_micros(10);
 /// Factor by which the disk budget is checked less often while less than half of it is used. The only job of a check is
 /// then to stop queues from growing into the disk space that is reserved for the quotas of tenants.
 const RELAXED_FACTOR: u32 = 5;
@@ -76,7 +76,7 @@ impl Pager {
             *self.store.largest_over_budget.lock() = None;
         }
         if !is_full && space.used < unpromised {
-            return self.close_queues(Vec::new());
+            return self.set_queues_marked_as_full(Vec::new());
         }
         let is_over = space.used > space.limit && self.budget.before.is_some();
         if is_over && !self.store.log.is_behind() {
@@ -87,7 +87,7 @@ impl Pager {
             }
         }
         let sessions = u32::try_from(self.router.total_sessions()).unwrap_or(u32::MAX);
-        let interval = MIN_INTERVAL.max(INTERVAL_PER_SESSION * sessions);
+        let interval = MIN_INTERVAL.max(CHECK_INTERVAL_PER_SESSION * sessions);
         let mut owners = Owners::find(&self.store, &self.router, &self.paging, space);
         let mut closed = queues_over_limit(&owners, OwnerGroup::Feeds, unpromised);
         if is_full {
@@ -103,7 +103,7 @@ impl Pager {
                     interval
                 };
         }
-        self.close_queues(closed);
+        self.set_queues_marked_as_full(closed);
     }
 
     /// Enforces the disk budget once it is used up: drops the backlog messages that exceed it, and sets the backlog
@@ -131,16 +131,18 @@ impl Pager {
         if let Some(before) = &before
             && (before.has_excess || before.deferred_total != deferred_total)
         {
-            ceiling = (before.ceiling + before.growth_before_closing(largest)).max(space.limit);
+            ceiling = (before.ceiling + before.tolerated_growth_of_largest_backlog(largest))
+                .max(space.limit);
             has_handled_growth = true;
             if can_drop && let Some(group) = group {
-                has_excess = self.shorten_group(owners, group, ceiling, u64::MAX);
+                has_excess =
+                    self.drop_from_largest_backlogs_in_group(owners, group, ceiling, u64::MAX);
             }
             if !can_drop {
                 let sizes = droppable_sizes(owners);
                 for group in GROUPS_IN_DROP_ORDER {
                     let growth = sizes.get(group).saturating_sub(before.droppable.get(group));
-                    self.shorten_group(owners, group, ceiling, growth);
+                    self.drop_from_largest_backlogs_in_group(owners, group, ceiling, growth);
                 }
             }
             owners
@@ -196,14 +198,15 @@ impl Pager {
     /// Drops pages from the largest backlogs in `group`, one of the categories among which the disk budget is shared,
     /// until the used disk space is down to `ceiling` or `max_bytes` are dropped. Returns whether the group has more to
     /// drop.
-    fn shorten_group(
+    fn drop_from_largest_backlogs_in_group(
         &mut self,
         owners: &mut Owners,
         group: OwnerGroup,
         ceiling: u64,
         mut max_bytes: u64,
     ) -> bool {
-        let can_drop = |owner: &Owner| owner.group == group && owner.when_full != WhenFull::Refuse;
+        let can_drop =
+            |owner: &BacklogOwner| owner.group == group && owner.when_full != WhenFull::Refuse;
         let candidates = owners
             .list
             .iter()
@@ -227,7 +230,7 @@ impl Pager {
             };
             let owner = &mut owners.list[at];
             let wanted = excess.min(owner.bytes).min(self.options.page_bytes as u64) as usize;
-            let Some(dropped_bytes) = self.drop_from(owner, wanted) else {
+            let Some(dropped_bytes) = self.drop_bytes_from_backlog(owner, wanted) else {
                 continue;
             };
             has_dropped = true;
@@ -245,13 +248,17 @@ impl Pager {
     /// Drops one page of messages from a backlog, or about `wanted` bytes if the messages aren't in a page or only
     /// those of some tenants are dropped. Returns the number of bytes dropped, or `None` if nothing can be dropped at
     /// the moment.
-    fn drop_from(&mut self, owner: &Owner, wanted: usize) -> Option<u64> {
+    fn drop_bytes_from_backlog(&mut self, owner: &BacklogOwner, wanted: usize) -> Option<u64> {
         let session = &owner.session;
         if let Some(filter) = &owner.part {
             // Each step writes a file, so it should drop enough to justify that. A tenant only loses what exceeds its
             // quota.
             let step = wanted.max(self.options.file_bytes / 4);
-            return self.drop_from_part(session, filter, step.min(owner.bytes as usize));
+            return self.drop_tenant_messages_from_backlog(
+                session,
+                filter,
+                step.min(owner.bytes as usize),
+            );
         }
         let end = if owner.when_full == WhenFull::DropOldest {
             self.paging.discard_in_memory(session);
@@ -264,7 +271,7 @@ impl Pager {
         Some(dropped.bytes as u64)
     }
 
-    fn drop_from_part(
+    fn drop_tenant_messages_from_backlog(
         &mut self,
         session: &Session,
         filter: &TenantFilter,
@@ -292,7 +299,7 @@ impl Pager {
     }
 
     /// Marks these queues as full because of the disk budget, and removes that mark from all others.
-    fn close_queues(&mut self, mut closed: Vec<Arc<Session>>) {
+    fn set_queues_marked_as_full(&mut self, mut closed: Vec<Arc<Session>>) {
         closed.sort_unstable_by_key(|session| session.id);
         for session in &self.budget.closed {
             if closed
@@ -313,7 +320,7 @@ impl BudgetCheck {
     /// Returns by how many bytes the largest backlog has grown since the budget check in `self`, if its policy is
     /// `DropNew`, or else 0. That growth is tolerated, because such a backlog keeps the messages that it accepted
     /// before it was marked as full.
-    fn growth_before_closing(&self, largest: Option<&Owner>) -> u64 {
+    fn tolerated_growth_of_largest_backlog(&self, largest: Option<&BacklogOwner>) -> u64 {
         match (largest, self.largest) {
             (Some(owner), Some((id, bytes)))
                 if owner.when_full == WhenFull::DropNew && owner.session.id == id =>

@@ -11,12 +11,12 @@ use dunlin_topic::tenant;
 
 use super::erase_progress::RunningErasure;
 use super::new_file::NewFile;
-use super::{NextStep, Pager, amount_of, has_offsets};
+use super::{NextStep, Pager, amount_of, is_stream_with_offsets};
 
-/// Maximum number of pages that one step reads or drops. `MAX_SKIPS` limits the pages that a search skips without
-/// reading them.
+/// Maximum number of pages that one step reads or drops. `MAX_SKIPPED_PAGES_PER_SEARCH` limits the pages that a search
+/// skips without reading them.
 const MAX_READS: usize = 64;
-const MAX_SKIPS: usize = 4096;
+const MAX_SKIPPED_PAGES_PER_SEARCH: usize = 4096;
 
 /// Topic of the empty placeholders that replace erased messages in a stream. It has only one character, so that a
 /// placeholder is never larger than the message that it replaces.
@@ -43,13 +43,13 @@ impl TenantFilter {
         let owner = tenant::of(message.topic());
         match self {
             TenantFilter::Tenant(name) => owner == Some(name),
-            TenantFilter::AllBut(_) if is_placeholder(message) => false,
+            TenantFilter::AllBut(_) if is_placeholder_for_erased_message(message) => false,
             TenantFilter::AllBut(spared) => owner.is_none_or(|owner| !is_listed(spared, owner)),
         }
     }
 
     /// Returns whether a page is known to have no message that matches this filter.
-    fn can_skip(&self, page: &Page) -> bool {
+    fn matches_no_message_in(&self, page: &Page) -> bool {
         let mut tenants = page.tenants().iter();
         match self {
             TenantFilter::Tenant(name) => {
@@ -65,7 +65,7 @@ impl TenantFilter {
 
 impl Pager {
     /// Continues the oldest request to delete the messages of a tenant.
-    pub(super) fn erase_requested(&mut self) -> NextStep {
+    pub(super) fn run_tenant_erasure_step(&mut self) -> NextStep {
         let start = |request| RunningErasure {
             request,
             position: 0,
@@ -94,7 +94,7 @@ impl Pager {
             };
             running.position = next;
         } else {
-            running.end = self.move_into_pages(&session);
+            running.end = self.flush_to_pages_and_get_end_position(&session);
         }
         let has_advanced = running.position > before;
         self.erasure = Some(running);
@@ -129,7 +129,7 @@ impl Pager {
                 is_complete = true;
                 break;
             };
-            if !filter.can_skip(&candidate.page) {
+            if !filter.matches_no_message_in(&candidate.page) {
                 let max_bytes = wanted_bytes - erased.bytes;
                 let Some(result) =
                     self.erase_in_page(&mut file, session.id, filter, &candidate, max_bytes)
@@ -157,9 +157,9 @@ impl Pager {
     /// only be erased from pages in such files. Returns the position after the last message, or `None` if the call must
     /// be repeated. Messages that a declared queue has loaded for delivery stay in memory, where the task that serves
     /// the queue erases them.
-    fn move_into_pages(&mut self, session: &Session) -> Option<u64> {
+    fn flush_to_pages_and_get_end_position(&mut self, session: &Session) -> Option<u64> {
         let journal = self.store.journal.lock();
-        let has_offsets = has_offsets(&journal.state, session.id);
+        let has_offsets = is_stream_with_offsets(&journal.state, session.id);
         drop(journal);
         if has_offsets {
             let is_unloaded = self.unload(session);
@@ -183,8 +183,8 @@ impl Pager {
     }
 
     /// Returns the next backlog page from `position` on that may have messages matching `filter`. If the search finds
-    /// none within `MAX_SKIPS` pages, returns the last page examined, so that the caller can continue after it. The
-    /// caller tells the two cases apart by testing the page against `filter`.
+    /// none within `MAX_SKIPPED_PAGES_PER_SEARCH` pages, returns the last page examined, so that the caller can
+    /// continue after it. The caller tells the two cases apart by testing the page against `filter`.
     fn next_candidate(
         &self,
         session: SessionId,
@@ -194,16 +194,16 @@ impl Pager {
         let state = &self.store.journal.lock().state;
         let index = state.feeds.get(session)?;
         let pages = &state.backlog(session)?.pages;
-        let mut indices = (index.page_at(position)..pages.len()).take(MAX_SKIPS);
+        let mut indices = (index.page_at(position)..pages.len()).take(MAX_SKIPPED_PAGES_PER_SEARCH);
         let last = indices.clone().next_back()?;
         let at = indices
-            .find(|at| !filter.can_skip(&pages[*at]))
+            .find(|at| !filter.matches_no_message_in(&pages[*at]))
             .unwrap_or(last);
         Some(Candidate {
             page: pages[at].clone(),
             at,
             end: index.page_end(at),
-            has_offsets: has_offsets(state, session),
+            has_offsets: is_stream_with_offsets(state, session),
         })
     }
 
@@ -257,13 +257,17 @@ impl Pager {
                 _ => {}
             }
         }
-        if *at == 0 && kept.iter().all(|entry| is_placeholder(&entry.message)) {
+        if *at == 0
+            && kept
+                .iter()
+                .all(|entry| is_placeholder_for_erased_message(&entry.message))
+        {
             kept.clear();
         }
         if kept.is_empty() {
             self.replace_pages(session, *at, std::slice::from_ref(page), Vec::new(), None);
         } else {
-            file.replace(session, *at, page.clone(), &kept);
+            file.add_replacement_page(session, *at, page.clone(), &kept);
         }
         result.shrinkage = Amount::from(page).without(amount_of(&kept));
         Some(result)
@@ -292,7 +296,7 @@ fn is_listed(sorted: &[Box<str>], name: &str) -> bool {
     sorted.binary_search_by(|other| (**other).cmp(name)).is_ok()
 }
 
-fn is_placeholder(message: &Message) -> bool {
+fn is_placeholder_for_erased_message(message: &Message) -> bool {
     message.expires() == Some(WallTime(0)) && message.topic() == PLACEHOLDER_TOPIC
 }
 

@@ -15,13 +15,13 @@ use super::{NextStep, Pager, amount_of, take_bytes};
 const MAX_LOADS: usize = 64;
 /// Time for which the store keeps an ended session with a backlog, because other threads may still record messages for
 /// it.
-const ORPHAN_DELAY: Duration = Duration::from_secs(1);
+const ENDED_SESSION_REMOVAL_DELAY: Duration = Duration::from_secs(1);
 /// Maximum number of pages that one step drops from a backlog.
 const MAX_DISCARDS: usize = 1024;
 
 impl Pager {
     /// Loads a page for each of the sessions that have waited longest.
-    pub(super) fn load(&mut self) -> NextStep {
+    pub(super) fn load_requested_backlog_pages(&mut self) -> NextStep {
         let mut has_loaded = false;
         self.waiting_reads = 0;
         for _ in 0..self.paging.requests().min(MAX_LOADS) {
@@ -61,7 +61,7 @@ impl Pager {
     }
 
     /// Offers the next messages in the backlog of one ended session to other members of their shared subscriptions.
-    pub(super) fn redistribute_orphaned(&mut self) -> NextStep {
+    pub(super) fn offer_ended_backlog_to_shared_subscribers(&mut self) -> NextStep {
         let Some(orphan) = self.paging.next_orphaned_backlog() else {
             return NextStep::WhenWoken;
         };
@@ -79,7 +79,9 @@ impl Pager {
             });
         drop(journal);
         let has_passed_on = match next {
-            None if self.router.now().monotonic >= orphan.ended_at + ORPHAN_DELAY => {
+            None if self.router.now().monotonic
+                >= orphan.ended_at + ENDED_SESSION_REMOVAL_DELAY =>
+            {
                 self.store
                     .record(&[Change::SessionEnded { session }], Urgency::Later);
                 return NextStep::Now;

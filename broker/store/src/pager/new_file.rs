@@ -34,7 +34,7 @@ struct Replacement {
 
 impl NewFile {
     /// Adds a page with these messages, which replaces the one at the index `at` of a backlog.
-    pub(super) fn replace(
+    pub(super) fn add_replacement_page(
         &mut self,
         session: SessionId,
         at: usize,

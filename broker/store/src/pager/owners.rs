@@ -18,7 +18,7 @@ use crate::{BacklogSpace, DiskStore};
 
 /// Unit to which the disk budget is applied: the whole backlog of a session, or only the messages of certain tenants in
 /// the backlog of a declared queue or stream.
-pub(super) struct Owner {
+pub(super) struct BacklogOwner {
     pub session: Arc<Session>,
     /// Selects the tenants whose messages in the session's backlog this entry covers, or `None` if it covers the whole
     /// backlog.
@@ -34,7 +34,7 @@ pub(super) struct Owner {
 pub(super) struct Owners {
     /// The non-empty backlogs that the disk budget may limit, largest first. Excludes those of tenants within their
     /// quota, which are exempt from the budget.
-    pub list: Vec<Owner>,
+    pub list: Vec<BacklogOwner>,
     /// Disk space of each group.
     pub sizes: GroupSizes,
     /// Queues that the disk budget can mark as full, each with its budget category and its size in bytes. These are the
@@ -109,7 +109,7 @@ impl Owners {
         owners
     }
 
-    pub fn of(&self, group: OwnerGroup) -> impl Iterator<Item = &Owner> {
+    pub fn of(&self, group: OwnerGroup) -> impl Iterator<Item = &BacklogOwner> {
         self.list.iter().filter(move |owner| owner.group == group)
     }
 
@@ -122,7 +122,7 @@ impl Owners {
         bytes: u64,
     ) {
         if bytes > 0 {
-            self.list.push(Owner {
+            self.list.push(BacklogOwner {
                 when_full: router.queue_limits(session).when_full,
                 session: session.clone(),
                 part,
@@ -177,7 +177,11 @@ impl Owners {
             BTreeMap::from_iter(retentions.map(|(stream, retention)| (stream.id, retention)));
         let limit_of = |session: &Session| match retentions.get(&session.id) {
             Some(retention) => retention.max_bytes as u64,
-            None => router.own_limits(&queue_of(&session.client_id)).bytes as u64,
+            None => {
+                router
+                    .own_limits(&client_id_of_owning_queue(&session.client_id))
+                    .bytes as u64
+            }
         };
         let is_declared = |session: &&Arc<Session>| !is_dead_letters(session);
         let limits = feeds
@@ -196,7 +200,9 @@ impl Owners {
         };
         for session in feeds {
             let bytes = self.add_feed(store, router, session, group_of(session), quota_statuses);
-            *queue_bytes.entry(queue_of(&session.client_id)).or_default() += bytes;
+            *queue_bytes
+                .entry(client_id_of_owning_queue(&session.client_id))
+                .or_default() += bytes;
         }
         for session in feeds {
             if session.client_id.starts_with(QUEUE_CLIENT_ID_PREFIX) {
@@ -297,7 +303,7 @@ fn is_dead_letters(session: &Session) -> bool {
 }
 
 /// Returns the client ID of the queue that dead letters belong to. Other client IDs stay as they are.
-fn queue_of(client_id: &str) -> String {
+fn client_id_of_owning_queue(client_id: &str) -> String {
     match client_id.strip_prefix(DEAD_LETTERS_CLIENT_ID_PREFIX) {
         Some(name) => format!("{QUEUE_CLIENT_ID_PREFIX}{name}"),
         None => client_id.into(),

@@ -80,7 +80,7 @@ impl Pager {
         let mut journal = self.store.journal.lock();
         let progress = |change| Change::Progressed { session, change };
         let mut changes = vec![progress(ProgressChange::Consumed(ids))];
-        changes.extend(prepend::changes(session, &pages));
+        changes.extend(prepend::changes_to_prepend_pages(session, &pages));
         let record = journal.state.sessions.get(&session);
         if let Some(offsets) = record.and_then(|record| record.progress.as_ref()?.offsets) {
             changes.push(progress(ProgressChange::Numbered {
@@ -117,7 +117,7 @@ impl Pager {
     /// be read yet.
     fn search_at(&mut self, session: &Session, selector: &dyn Selector, position: u64) -> bool {
         let journal = self.store.journal.lock();
-        let found = find_part(
+        let found = find_page_or_tail_at_position(
             &journal.state,
             session.id,
             position,
@@ -231,7 +231,7 @@ impl Pager {
 }
 
 /// Returns the first part that ends after a position, with the range of its positions.
-fn find_part(
+fn find_page_or_tail_at_position(
     state: &StoreState,
     session: SessionId,
     position: u64,

@@ -13,7 +13,7 @@ use crate::page_reader::is_written;
 /// Minimum number of small pages at the end of a backlog for merging them into one page with newly written messages.
 /// With 3 old pages plus the new messages, all of similar size, a merge quadruples the page size, so a message is
 /// rewritten only a few times before its page is full.
-const MERGED_PAGES: usize = 3;
+const MIN_PAGES_TO_MERGE: usize = 3;
 
 impl Pager {
     /// Writes one backlog file if the backlog messages that are only in memory (the *tails*) have reached their memory
@@ -79,7 +79,7 @@ impl Pager {
             };
             let earlier = backlog.pages.iter().rev().skip(count).take_while(joins);
             let sizes: Vec<_> = earlier.map(|page| page.memory_bytes as usize).collect();
-            if sizes.len() < MERGED_PAGES {
+            if sizes.len() < MIN_PAGES_TO_MERGE {
                 let end = backlog.pages.len();
                 let merged = backlog.pages.range(end - count..end);
                 return merged.cloned().collect();

@@ -11,7 +11,7 @@ use dunlin_session::SessionId;
 use dunlin_time::Now;
 
 use super::new_file::NewFile;
-use super::{Pager, amount_of, has_offsets};
+use super::{Pager, amount_of, is_stream_with_offsets};
 
 /// Interval between sweeps. A file whose used bytes have changed within this time is probably being delivered, so it
 /// isn't rewritten.
@@ -26,7 +26,7 @@ const MAX_SPARSE_FILES: usize = 64;
 const FILE_OVERHEAD_BYTES: u64 = 256;
 /// Limit on the total size of old backlog files that are being rewritten or await deletion, while a follower is nearly
 /// out of disk space. The follower must store both the old files and their replacements for a while.
-const MAX_BYTES_WITH_FULL_FOLLOWER: u64 = 16 << 20;
+const MAX_REWRITE_BYTES_WHILE_FOLLOWER_DISK_IS_FULL: u64 = 16 << 20;
 
 impl Pager {
     /// Drops expired messages early, so that the disk budget needn't drop unexpired ones. Returns whether the sweep
@@ -73,7 +73,7 @@ impl Pager {
         self.store.page_cache.drop_unused();
         self.drop_expired_in_tails(now);
         self.store.reclaim_files();
-        let follower_room = self.follower_room();
+        let follower_room = self.rewrite_limit_bytes_for_full_followers();
         let has_expired = self.store.journal.lock().state.files.has_expired(now.wall);
         let used = self.used_files();
         let log = &self.store.log;
@@ -143,11 +143,11 @@ impl Pager {
     /// Returns how many bytes of mostly unused backlog files may be rewritten now. A follower that is nearly out of
     /// disk space must store the new files before the old ones are deleted. Returns `None`, meaning no limit, if no
     /// follower reports a full disk.
-    fn follower_room(&self) -> Option<u64> {
+    fn rewrite_limit_bytes_for_full_followers(&self) -> Option<u64> {
         let room = self
             .store
-            .follower_room()?
-            .min(MAX_BYTES_WITH_FULL_FOLLOWER);
+            .rewrite_limit_bytes_for_full_followers()?
+            .min(MAX_REWRITE_BYTES_WHILE_FOLLOWER_DISK_IS_FULL);
         // Subtract the backlog files that were rewritten earlier but aren't deleted yet, because they still take up
         // space on the nearly full follower.
         Some(room.saturating_sub(self.store.unused_file_bytes()))
@@ -160,7 +160,7 @@ impl Pager {
         let mut remaining = MAX_SEARCHED_ITEMS;
         'sessions: for (&id, session) in journal.state.sessions.range(first_session..) {
             // Expired messages keep their offsets in a stream.
-            let has_offsets = has_offsets(&journal.state, id);
+            let has_offsets = is_stream_with_offsets(&journal.state, id);
             let pages = session.backlog.as_ref().map(|backlog| &backlog.pages);
             // Resume the search at the page where the previous step stopped. `take` resets the index, so all later
             // sessions are searched from their first page.
@@ -220,7 +220,10 @@ impl Pager {
                 .take(MAX_STEP_ITEMS)
             {
                 last = Some(id);
-                let Some(backlog) = state.backlog(id).filter(|_| !has_offsets(state, id)) else {
+                let Some(backlog) = state
+                    .backlog(id)
+                    .filter(|_| !is_stream_with_offsets(state, id))
+                else {
                     continue;
                 };
                 let is_expired =

@@ -49,7 +49,13 @@ impl Numbering {
 
     /// Assigns offsets in the repaired stream to `count` messages that have survived the damage. `part` is the page or
     /// queue entry that contains them, and `index` is the position of the first one in it.
-    pub fn keep(&mut self, part: &Part, index: u64, count: u64, now_ms: u64) {
+    pub fn assign_offsets_to_surviving_messages(
+        &mut self,
+        part: &Part,
+        index: u64,
+        count: u64,
+        now_ms: u64,
+    ) {
         let number = self.numbers.get(&part.key()).map(|first| first + index);
         match number {
             Some(number) if !self.has_jumped && number >= self.old.first => {

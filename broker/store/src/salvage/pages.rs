@@ -62,7 +62,7 @@ pub(super) struct Output<'s, 'a> {
 }
 
 impl<'s, 'a> Output<'s, 'a> {
-    pub fn to(log: &'s mut Successor<'a>) -> Self {
+    pub fn writing_to_new_log(log: &'s mut Successor<'a>) -> Self {
         Output {
             log: Some(log),
             ..Output::default()

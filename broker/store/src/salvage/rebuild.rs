@@ -193,7 +193,7 @@ impl NewSession {
             self.lost += 1;
             return;
         };
-        self.keep(part, 0, 1);
+        self.record_surviving_messages(part, 0, 1);
         let has_backlog = !self.pages.is_empty() || !self.tail.is_empty();
         if is_sent {
             self.record.queue.push_back(content.entry);
@@ -208,7 +208,7 @@ impl NewSession {
 
     fn add_page(&mut self, part: &Part, page: Page, output: &mut Output<'_, '_>) -> io::Result<()> {
         self.write_tail(output)?;
-        self.keep(part, 0, part.messages());
+        self.record_surviving_messages(part, 0, part.messages());
         self.pages.push(NewPage::Kept(page));
         Ok(())
     }
@@ -222,7 +222,7 @@ impl NewSession {
         for (index, entry) in (0..).zip(content) {
             match entry {
                 Some(entry) => {
-                    self.keep(part, index, 1);
+                    self.record_surviving_messages(part, index, 1);
                     self.tail.push(entry);
                 }
                 None => self.lost += 1,
@@ -231,10 +231,10 @@ impl NewSession {
         self.write_tail(output)
     }
 
-    fn keep(&mut self, part: &Part, index: u64, count: u64) {
+    fn record_surviving_messages(&mut self, part: &Part, index: u64, count: u64) {
         self.kept += count as usize;
         if let Some(numbering) = &mut self.numbering {
-            numbering.keep(part, index, count, self.now_ms);
+            numbering.assign_offsets_to_surviving_messages(part, index, count, self.now_ms);
         }
     }
 

@@ -25,7 +25,7 @@ use super::uncertain::UncertainBacklog;
 /// Segment to which all records are attributed. The state is never compacted.
 const PLACEHOLDER_SEGMENT: u64 = 1;
 /// Cluster version that has introduced backlogs.
-const BACKLOG_VERSION: u16 = 4;
+const FIRST_CLUSTER_VERSION_WITH_BACKLOGS: u16 = 4;
 
 /// Result of replaying all readable records.
 #[derive(Default)]
@@ -82,7 +82,7 @@ impl<'a> Replay<'a> {
             for (id, record) in &self.result.state.sessions {
                 self.uncertain
                     .entry(*id)
-                    .or_insert_with(|| UncertainBacklog::of(record));
+                    .or_insert_with(|| UncertainBacklog::from_session_before_damage(record));
             }
             return Ok(());
         };
@@ -92,8 +92,8 @@ impl<'a> Replay<'a> {
             let (encoded, following) = rest.split_at(rest.len() - reader.0.len());
             rest = following;
             self.observe(&change);
-            if self.apply_to_uncertain(&change) {
-                self.allow_backlogs();
+            if self.try_apply_to_backlog_with_lost_records(&change) {
+                self.raise_format_to_support_backlogs();
             } else {
                 // The change is passed in encoded form, because the state derives its format version from the encoding.
                 let state = &mut self.result.state;
@@ -129,7 +129,7 @@ impl<'a> Replay<'a> {
                 page,
                 ..
             } => {
-                self.expect_session(*session);
+                self.create_session_if_unknown(*session);
                 if let Some(page) = page
                     && self.log.attachment_damage(page.file).is_some()
                 {
@@ -146,7 +146,7 @@ impl<'a> Replay<'a> {
             | Change::SessionDisconnected { session, .. }
             | Change::Identified { session, .. }
             | Change::Subscribed { session, .. }
-            | Change::Progressed { session, .. } => self.expect_session(*session),
+            | Change::Progressed { session, .. } => self.create_session_if_unknown(*session),
             _ => {}
         }
     }
@@ -161,7 +161,7 @@ impl<'a> Replay<'a> {
 
     fn observe_queued(&mut self, message: Option<MessageId>, queued: &[QueuedDelivery]) {
         for delivery in queued {
-            self.expect_session(delivery.session);
+            self.create_session_if_unknown(delivery.session);
             let Some(backlog) = self.uncertain.get_mut(&delivery.session) else {
                 continue;
             };
@@ -171,14 +171,14 @@ impl<'a> Replay<'a> {
                     ..delivery.entry.clone()
                 });
             } else if delivery.entry.qos as u8 > 0 {
-                backlog.bypass(message);
+                backlog.note_message_queued_directly(message);
             }
         }
     }
 
     /// Creates a placeholder for a session that a record refers to, but whose creation record was lost or removed by
     /// compaction. After a compaction, a later record either has a snapshot of the session or ends the session.
-    fn expect_session(&mut self, session: SessionId) {
+    fn create_session_if_unknown(&mut self, session: SessionId) {
         if self.result.state.sessions.contains_key(&session) || self.ended.contains(&session) {
             return;
         }
@@ -221,7 +221,7 @@ impl<'a> Replay<'a> {
     /// Applies a change to the session's [`UncertainBacklog`], which replaces the normal backlog once log records of
     /// the session may have been lost. Returns `true` if the change is fully handled, so that the caller must not apply
     /// it to the store's state as well.
-    fn apply_to_uncertain(&mut self, change: &Change<'_>) -> bool {
+    fn try_apply_to_backlog_with_lost_records(&mut self, change: &Change<'_>) -> bool {
         let (Change::PageStored { session, .. }
         | Change::PageLoaded { session, .. }
         | Change::TailLoaded { session, .. }
@@ -241,7 +241,7 @@ impl<'a> Replay<'a> {
                 ..
             } => match page {
                 Some(page) => backlog.store_page(replaced.clone(), from_tail, page.clone()),
-                None => backlog.discard(replaced.clone(), from_tail),
+                None => backlog.drop_pages_and_tail_messages(replaced.clone(), from_tail),
             },
             Change::TailLoaded { messages, .. } => {
                 let enqueue = |mut entry: QueueEntry| {
@@ -261,7 +261,7 @@ impl<'a> Replay<'a> {
                 }) {
                     backlog.take(messages)
                 } else {
-                    backlog.load_tail(messages)
+                    backlog.take_tail_entries_loaded_into_queue(messages)
                 };
                 let changes = entries.into_iter().filter_map(enqueue);
                 self.result.state.apply(changes, PLACEHOLDER_SEGMENT);
@@ -298,9 +298,10 @@ impl<'a> Replay<'a> {
         )
     }
 
-    fn allow_backlogs(&mut self) {
+    fn raise_format_to_support_backlogs(&mut self) {
         let format = &mut self.result.state.format;
-        *format = FormatVersion::for_cluster_version(BACKLOG_VERSION).max(*format);
+        *format =
+            FormatVersion::for_cluster_version(FIRST_CLUSTER_VERSION_WITH_BACKLOGS).max(*format);
     }
 
     /// Completes the sessions with the data in the `SessionCopy`. `recorded` has the pages that readable records refer
@@ -310,7 +311,7 @@ impl<'a> Replay<'a> {
         self.read_loaded_pages(&mut source)?;
         if self.result.has_gaps {
             for session in Vec::from_iter(self.copy.keys().copied()) {
-                self.expect_session(session);
+                self.create_session_if_unknown(session);
             }
         }
         for (id, record) in std::mem::take(&mut self.result.state.sessions) {
@@ -322,12 +323,18 @@ impl<'a> Replay<'a> {
             match self.uncertain.remove(&id) {
                 // If the log has no gap, the session is unknown only because it has ended and late changes refer to it.
                 Some(_) if !self.result.has_gaps => continue,
-                Some(backlog) => self.complete(id, &mut session, backlog, recorded, &mut source)?,
+                Some(backlog) => self.reconstruct_session_after_lost_records(
+                    id,
+                    &mut session,
+                    backlog,
+                    recorded,
+                    &mut source,
+                )?,
                 None => {}
             }
             let has_pages = session.parts.iter().any(|part| part.page().is_some());
             if has_pages || session.numbering.is_some() || session.record.progress.is_some() {
-                self.allow_backlogs();
+                self.raise_format_to_support_backlogs();
             }
             session.record.queue.clear();
             session.record.backlog = None;
@@ -349,7 +356,7 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
-    fn complete(
+    fn reconstruct_session_after_lost_records(
         &self,
         id: SessionId,
         session: &mut ReplayedSession,

@@ -34,7 +34,7 @@ pub(super) struct UncertainBacklog {
 impl UncertainBacklog {
     /// Starts to track a session's backlog when the replay reaches a damaged part of the log. `record` is the state of
     /// the session just before the damage.
-    pub fn of(record: &SessionRecord) -> Self {
+    pub fn from_session_before_damage(record: &SessionRecord) -> Self {
         let backlog = record.backlog.as_deref().cloned().unwrap_or_default();
         UncertainBacklog {
             body: backlog.pages.iter().cloned().map(Part::Page).collect(),
@@ -111,7 +111,7 @@ impl UncertainBacklog {
     }
 
     /// Applies a change that drops pages or entries of the tail.
-    pub fn discard(&mut self, pages: Range<usize>, from_tail: &[MessageId]) {
+    pub fn drop_pages_and_tail_messages(&mut self, pages: Range<usize>, from_tail: &[MessageId]) {
         self.take(from_tail);
         if pages.is_empty() {
             return;
@@ -132,7 +132,7 @@ impl UncertainBacklog {
     pub fn load_page(&mut self, page: &Page, first: MessageId) {
         match self.body.iter().position(|part| part.page() == Some(page)) {
             Some(index) => {
-                self.mark_overtaken(index, Some(first));
+                self.move_oldest_parts_before_message(index, Some(first));
                 self.body.pop_front();
             }
             None => self.is_aligned = false,
@@ -141,9 +141,12 @@ impl UncertainBacklog {
 
     /// Replays the loading of messages from the backlog's tail (its newest messages, not yet in pages) into the
     /// session's queue. Removes their entries from the tail, and returns them.
-    pub fn load_tail(&mut self, messages: &[MessageId]) -> Vec<QueueEntry> {
+    pub fn take_tail_entries_loaded_into_queue(
+        &mut self,
+        messages: &[MessageId],
+    ) -> Vec<QueueEntry> {
         let entries = self.take_front(messages);
-        self.mark_overtaken(
+        self.move_oldest_parts_before_message(
             self.body.len(),
             entries.first().and_then(|entry| entry.message),
         );
@@ -152,12 +155,12 @@ impl UncertainBacklog {
 
     /// Notes that a new message went straight into the session's queue. That only happens when the backlog is empty, so
     /// everything still listed in the backlog is older, and is ordered before this message.
-    pub fn bypass(&mut self, message: Option<MessageId>) {
+    pub fn note_message_queued_directly(&mut self, message: Option<MessageId>) {
         self.body.extend(self.tail.drain(..).map(Part::Entry));
-        self.mark_overtaken(self.body.len(), message);
+        self.move_oldest_parts_before_message(self.body.len(), message);
     }
 
-    fn mark_overtaken(&mut self, parts: usize, next: Option<MessageId>) {
+    fn move_oldest_parts_before_message(&mut self, parts: usize, next: Option<MessageId>) {
         if parts > 0 {
             self.overtaken
                 .push((next, self.body.drain(..parts).collect()));

@@ -105,7 +105,7 @@ fn may_have_lost(
     } else {
         message.active_at
     };
-    let from = incidents.unsettled_since(chosen_at);
+    let from = incidents.start_of_disruption_lasting_until(chosen_at);
     if end.noticed_at < from || end.at > incidents.settled_after(message.active_at) {
         return false;
     }

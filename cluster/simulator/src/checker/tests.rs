@@ -21,7 +21,7 @@ fn subscribed_to(filter: &'static str) -> Checker {
 }
 
 fn publish(checker: &mut Checker) -> u64 {
-    checker.publishing(PUBLISHER, "a", Qos::ExactlyOnce, Retain::No, NOW)
+    checker.record_publish(PUBLISHER, "a", Qos::ExactlyOnce, Retain::No, NOW)
 }
 
 fn may_receive(checker: &mut Checker, number: u64) -> bool {
@@ -63,7 +63,7 @@ fn only_the_backlog_of_a_fault_extends_the_time_for_a_delivery() {
         checker.finish_delivery_check(SimTime::ZERO, NOW / 2);
         let older = publish(&mut checker);
         checker.finish_delivery_check(repaired_at, NOW);
-        let missing = checker.publishing(PUBLISHER, "a", Qos::AtLeastOnce, Retain::No, NOW);
+        let missing = checker.record_publish(PUBLISHER, "a", Qos::AtLeastOnce, Retain::No, NOW);
         checker.acknowledged(missing, NOW);
         let reported_at = (11..30).find(|second| {
             let now = SimTime::from_secs(*second);
@@ -91,7 +91,7 @@ fn a_full_disk_excuses_only_the_order_of_messages_that_are_sent_again() {
         checker.disk_full(&[client.into()].into());
         let newer = publish(&mut checker);
         if is_interrupted {
-            checker.interrupted(PUBLISHER);
+            checker.record_connection_lost(PUBLISHER);
         }
         assert!(may_receive(&mut checker, newer));
         assert_eq!(may_receive(&mut checker, older), is_excused);
@@ -110,7 +110,7 @@ fn a_leaving_member_excuses_only_qos_2_and_the_failure_of_its_node() {
         let mut checker = subscribed_to(SHARED_FILTER);
         let member = checker.connected("member", false);
         checker.subscribing(member, SHARED_FILTER, qos);
-        let number = checker.publishing(PUBLISHER, SHARED_TOPIC, qos, Retain::No, NOW);
+        let number = checker.record_publish(PUBLISHER, SHARED_TOPIC, qos, Retain::No, NOW);
         checker.acknowledged(number, NOW);
         checker.closed(member, 0, left_at);
         let mut incidents = Incidents::default();
@@ -129,7 +129,7 @@ fn with_clean_member(qos: Qos) -> (Checker, SessionIndex) {
 }
 
 fn publish_shared(checker: &mut Checker) {
-    let number = checker.publishing(PUBLISHER, SHARED_TOPIC, Qos::ExactlyOnce, Retain::No, NOW);
+    let number = checker.record_publish(PUBLISHER, SHARED_TOPIC, Qos::ExactlyOnce, Retain::No, NOW);
     checker.acknowledged(number, NOW);
 }
 
@@ -137,8 +137,8 @@ fn publish_shared(checker: &mut Checker) {
 fn only_a_repeated_qos_2_message_keeps_the_member_of_its_first_attempt() {
     for (qos, is_excused) in [(Qos::ExactlyOnce, true), (Qos::AtLeastOnce, false)] {
         let (mut checker, member) = with_clean_member(Qos::AtLeastOnce);
-        let number = checker.publishing(PUBLISHER, SHARED_TOPIC, qos, Retain::No, NOW);
-        checker.interrupted(PUBLISHER);
+        let number = checker.record_publish(PUBLISHER, SHARED_TOPIC, qos, Retain::No, NOW);
+        checker.record_connection_lost(PUBLISHER);
         checker.closed(member, 0, NOW);
         checker.acknowledged(number, 2 * NOW);
         let mut incidents = Incidents::default();

@@ -41,7 +41,7 @@ pub enum MachineLossEffect {
 
 impl Copies {
     /// Records a new state of the cluster.
-    pub fn update(&mut self, state: &ClusterState, now: SimTime) {
+    pub fn record_current_store_copies(&mut self, state: &ClusterState, now: SimTime) {
         self.by_store.retain(|id, _| state.store(*id).is_some());
         for (id, store) in state.stores() {
             let holder = state.failover_parent(store.owner).unwrap_or(store.owner);
@@ -66,7 +66,7 @@ impl Copies {
     }
 
     /// Returns the last time at which a store had fewer than `count` current copies, as far as its latest changes show.
-    pub fn last_time_with_fewer_copies(
+    pub fn last_time_store_had_copies_below(
         &self,
         store: StoreId,
         count: usize,

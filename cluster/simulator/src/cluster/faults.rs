@@ -163,7 +163,7 @@ impl Cluster {
     pub fn set_free_space(&mut self, index: MachineIndex, free_bytes: Option<u64>) {
         let machine = &mut self.machines[index];
         machine.capacity = free_bytes.map(|free| machine.used_bytes() + free);
-        machine.apply_capacity();
+        machine.apply_size_limit_to_store_disk();
         machine.update_health(self.now);
         if free_bytes.is_some() {
             self.record_fault(index);

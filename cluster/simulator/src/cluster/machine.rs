@@ -111,13 +111,13 @@ impl MachineState {
         self.machine.data.borrow().own.store.used_bytes()
     }
 
-    pub(super) fn apply_capacity(&self) {
+    pub(super) fn apply_size_limit_to_store_disk(&self) {
         let store = &self.machine.data.borrow().own.store;
         store.set_capacity(self.capacity.unwrap_or(u64::MAX));
     }
 
     /// Returns whether an injected fault explains the error with which the process of the machine's node ends.
-    pub(super) fn has_fault_explaining(&self, error: &io::Error) -> bool {
+    pub(super) fn is_error_caused_by_injected_fault(&self, error: &io::Error) -> bool {
         let free = self.capacity.map(|it| it.saturating_sub(self.used_bytes()));
         is_simulated_fault(error) || free.is_some_and(|free| free < NEARLY_FULL_BYTES)
     }

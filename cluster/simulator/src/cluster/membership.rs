@@ -91,7 +91,7 @@ impl Cluster {
     }
 
     /// Starts the processes of the machines that have just become members of the cluster.
-    pub(super) fn start_admitted(&mut self) {
+    pub(super) fn start_machines_that_have_joined(&mut self) {
         for index in 0..self.machines.len() {
             let state = &mut self.machines[index];
             let Membership::Joining(via, request) = &mut state.membership else {
@@ -169,12 +169,12 @@ impl Cluster {
     }
 
     /// Lets a new machine with empty disks join in the place of a lost one.
-    pub fn provide_machine(&mut self, index: MachineIndex) {
+    pub fn replace_lost_machine_with_empty_one(&mut self, index: MachineIndex) {
         self.machines[index].membership = Membership::NotMember;
     }
 
     /// Asks node `via` to promote an outdated replica of each store that has no other copy. Returns how many there are.
-    pub fn promote(&self, via: MachineIndex) -> usize {
+    pub fn promote_outdated_replicas_and_count(&self, via: MachineIndex) -> usize {
         let Some(process) = &self.nodes[via].process else {
             return 0;
         };

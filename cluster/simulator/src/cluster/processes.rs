@@ -77,7 +77,10 @@ impl Cluster {
                     self.nodes[index].loader = loader;
                 }
             }
-            Err(error) if !is_instance && self.machines[machine].has_fault_explaining(&error) => {
+            Err(error)
+                if !is_instance
+                    && self.machines[machine].is_error_caused_by_injected_fault(&error) =>
+            {
                 let power_lost = self.environment.rng.borrow_mut().one_in(2);
                 self.record_fault(machine);
                 self.end_processes(machine, power_lost);
@@ -135,7 +138,7 @@ impl Cluster {
             _ => {}
         }
         let state = &mut self.machines[node.machine];
-        state.apply_capacity();
+        state.apply_size_limit_to_store_disk();
         state.update_health(self.now);
         if environment.has_bug(Bug::ShorterLogTrusted)
             && inspect(&loader.disk, &mut |_, _| Ok(()), &mut |_| ()).is_ok()

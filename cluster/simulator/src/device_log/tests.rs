@@ -13,14 +13,14 @@ fn at(second: u64) -> SimTime {
 }
 
 fn connect(log: &mut DeviceLog, now: SimTime) -> (ConnectionIndex, u64) {
-    log.connecting(Connection::new(0, false, 0, now), Qos::AtLeastOnce)
+    log.record_connection_attempt_and_will(Connection::new(0, false, 0, now), Qos::AtLeastOnce)
 }
 
 /// Connects a device, and delivers its "online" message to the first watcher.
 fn go_online(log: &mut DeviceLog, now: SimTime) -> u64 {
     let (connection, _) = connect(log, now);
     log.accepted(connection, Some(0), now);
-    let number = log.publishing(connection, Content::Online, Qos::ExactlyOnce, now);
+    let number = log.record_publish(connection, Content::Online, Qos::ExactlyOnce, now);
     log.acknowledged(number, now);
     assert!(log.received(0, number, now).is_ok());
     number
@@ -66,7 +66,8 @@ fn a_will_may_repeat_if_its_node_stops_while_it_waits_for_a_failed_node() {
         incidents.begin(0, IncidentKind::Outage, at(38));
         let mut log = DeviceLog::default();
         let connection = Connection::new(0, false, 0, at(1));
-        let (connection, will) = log.connecting(connection, Qos::ExactlyOnce);
+        let (connection, will) =
+            log.record_connection_attempt_and_will(connection, Qos::ExactlyOnce);
         log.accepted(connection, Some(0), at(1));
         log.ended(connection, Ending::Closed, at(31), true);
         assert!(log.received(0, will, at(50)).is_ok());
@@ -94,7 +95,7 @@ fn an_acknowledged_message_may_repeat_if_it_was_on_its_way_to_an_outdated_replic
         incidents.begin(1, IncidentKind::Fault, at(fault_at));
         let rollback = Rollback {
             loss: Loss::PacketIds,
-            since: incidents.unsettled_since(at(47)),
+            since: incidents.start_of_disruption_lasting_until(at(47)),
             clients: [client.into()].into(),
         };
         log.roll_back(&rollback, 2, &incidents);

@@ -30,8 +30,8 @@ pub fn check(
         message.content == Content::Will && !message.rolled_back_for.contains(&received.watcher)
     }) {
         let (connection, all_times) = (records.connection_of(number), &received.times[number]);
-        let times =
-            &all_times[duplicates_from_failed_relays(records, received, incidents, number)..];
+        let times = &all_times
+            [count_will_duplicates_from_retried_connects(records, received, incidents, number)..];
         let mut report = |kind: ViolationKind, detail: &str| {
             let (will, watcher) = (records.describe_message(number), received.watcher);
             let description =
@@ -62,20 +62,23 @@ pub fn check(
         }
         if let [first, _, ..] = times[..]
             && !will.may_be_published_twice(first)
-            && !will.may_be_adopted_after(end.at)
-            && !will.may_be_adopted_before_commit()
-            && !will.may_be_adopted_after_stop()
-            && !will.may_be_adopted_after(will.published_by())
+            && !will.may_be_republished_by_backup_node_after(end.at)
+            && !will.may_be_republished_due_to_slow_disk()
+            && !will.may_be_republished_after_planned_stop()
+            && !will.may_be_republished_by_backup_node_after(will.published_by())
             && !records
                 .first_delivery(number)
-                .is_some_and(|at| will.may_be_adopted_after(at))
+                .is_some_and(|at| will.may_be_republished_by_backup_node_after(at))
             && message.qos == Qos::ExactlyOnce
             && !message.repeatable_for.contains(&received.watcher)
         {
             report(ViolationKind::WillTwice, "");
         }
-        if let Some(online) = online_message_before_will(records, received, number)
-            && !will.may_be_late(records.first_delivery(number), received.times[online][0])
+        if let Some(online) = find_online_message_that_overtook_will(records, received, number)
+            && !will.may_arrive_after_next_online_message(
+                records.first_delivery(number),
+                received.times[online][0],
+            )
         {
             let kind = if connection.is_accepted() {
                 ViolationKind::WillAfterReconnect
@@ -116,7 +119,7 @@ pub fn check_retained(records: &Records, node: NodeIndex, number: usize) -> Resu
 /// a forwarded CONNECT but before CONNACK, the will may be published, and the forwarding node sends the CONNECT again.
 /// Such a duplicate must arrive before the "online" message that the device publishes after CONNACK, unless the
 /// duplicate was queued on a node that was down.
-fn duplicates_from_failed_relays(
+fn count_will_duplicates_from_retried_connects(
     records: &Records,
     received: &Received,
     incidents: &Incidents,
@@ -147,7 +150,7 @@ fn duplicates_from_failed_relays(
 
 /// Looks for a will that arrived too late: returns the number of the first "online" message that the watcher received
 /// before `will`, although the device published it on a newer connection than the will's.
-fn online_message_before_will(
+fn find_online_message_that_overtook_will(
     records: &Records,
     received: &Received,
     will: usize,
@@ -232,13 +235,13 @@ impl EndedConnection<'_> {
             incident.kind == IncidentKind::Fault
                 && self.end.may_have_published_by(incident.start)
                 && (self.connection.may_be_owned_by(incident.node)
-                    || self.has_lost_owner_by(known_at))
+                    || self.session_node_had_outage_by(known_at))
         })
     }
 
     /// Returns whether a second node may have published the will again after `published_at`. That happens if the
     /// client's node is marked as down while it still waits for an unreachable node to confirm the first publication.
-    fn may_be_adopted_after(&self, published_at: SimTime) -> bool {
+    fn may_be_republished_by_backup_node_after(&self, published_at: SimTime) -> bool {
         let mut outages = self
             .incidents
             .outages(published_at, published_at + GRACE_TIME);
@@ -247,7 +250,7 @@ impl EndedConnection<'_> {
 
     /// Returns whether a second node may have taken over the will and published it again. That happens if the client's
     /// node is marked as down while its slow disk is still committing the first publication.
-    fn may_be_adopted_before_commit(&self) -> bool {
+    fn may_be_republished_due_to_slow_disk(&self) -> bool {
         // A node only notices an abandoned connection when its client connects again.
         let published_by = if self.connection.is_left_open {
             SimTime::MAX
@@ -272,7 +275,7 @@ impl EndedConnection<'_> {
     /// Returns whether a second node may have taken over the will and published it again after a planned stop of the
     /// client's node. That happens if the stop ends while the first publication still waits for a node that has just
     /// failed, such as a replica that `cluster.min_copies` requires, so that the backup of the will is never removed.
-    fn may_be_adopted_after_stop(&self) -> bool {
+    fn may_be_republished_after_planned_stop(&self) -> bool {
         let incidents = self.incidents.during(self.end.at, self.end.at);
         let mut stops = incidents.filter(|incident| {
             incident.kind == IncidentKind::Stopping
@@ -289,7 +292,11 @@ impl EndedConnection<'_> {
     }
 
     /// A will may arrive late if the node that has published it has an outage before it can deliver it.
-    fn may_be_late(&self, first_delivery: Option<SimTime>, online_delivery: SimTime) -> bool {
+    fn may_arrive_after_next_online_message(
+        &self,
+        first_delivery: Option<SimTime>,
+        online_delivery: SimTime,
+    ) -> bool {
         // A stopping node closes its connections only after it has published their wills and moved its store.
         let mut stops = self
             .incidents
@@ -311,13 +318,13 @@ impl EndedConnection<'_> {
                         || self.end.may_have_published_by(outage.start)
                         || published_at.is_some_and(|at| at <= outage.start)
                 } else {
-                    self.has_lost_owner_by(online_delivery)
+                    self.session_node_had_outage_by(online_delivery)
                 }
             })
     }
 
     /// Returns whether the node with the session had an outage by `time`, so that another node may publish the will.
-    fn has_lost_owner_by(&self, time: SimTime) -> bool {
+    fn session_node_had_outage_by(&self, time: SimTime) -> bool {
         let mut outages = self.incidents.outages(self.connection.opened_at, time);
         outages.any(|outage| outage.node == self.connection.owner)
     }

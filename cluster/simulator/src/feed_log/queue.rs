@@ -34,7 +34,7 @@ impl FeedLog {
     /// Checks the queue after the workers have had time for all jobs.
     pub fn check_queue(&self, report: &QueueReport, has_faults: bool) -> Result<(), Violation> {
         self.check_order(report)?;
-        for (number, job) in self.guaranteed_jobs() {
+        for (number, job) in self.jobs_that_must_be_delivered() {
             let letters = report.dead_letters.iter().filter(|it| **it == number);
             let letters = letters.count();
             if letters == 0 && job.finished_in.is_none() && !job.is_poison {
@@ -66,7 +66,7 @@ impl FeedLog {
     /// Checks that each job was first delivered after the previous one with its key was finished.
     fn check_order(&self, report: &QueueReport) -> Result<(), Violation> {
         let mut finished = BTreeMap::<u64, Vec<(u64, u64)>>::new();
-        for (number, job) in self.guaranteed_jobs() {
+        for (number, job) in self.jobs_that_must_be_delivered() {
             let earlier = finished.entry(job.key).or_default();
             let mut ahead = (earlier.iter())
                 .filter(|(before, _)| number >= self.jobs[*before as usize].overtaken_below);
@@ -104,10 +104,10 @@ mod tests {
             ("publisher", "other", false),
         ] {
             let mut log = FeedLog::default();
-            let first = log.publishing("publisher", 0, Qos::AtLeastOnce, false);
+            let first = log.record_publish("publisher", 0, Qos::AtLeastOnce, false);
             log.disk_full(&[full.into()].into());
-            let second = log.publishing("publisher", 0, Qos::AtLeastOnce, false);
-            log.interrupted(interrupted);
+            let second = log.record_publish("publisher", 0, Qos::AtLeastOnce, false);
+            log.record_connection_lost(interrupted);
             for job in [second, first] {
                 log.acknowledged(job, SimTime::ZERO);
                 assert!(log.record_delivery_to_worker(job, SimTime::ZERO).is_ok());

@@ -5,7 +5,7 @@ use crate::violation::{Violation, ViolationKind};
 
 /// Minimum number of offsets that a stream skips when it falls back to an outdated replica, to avoid reusing offsets of
 /// lost messages. No run publishes this many messages, so a jump this large can't be mistaken for missed messages.
-const MIN_GAP: u64 = 100_000;
+const MIN_OFFSETS_SKIPPED_AFTER_ROLLBACK: u64 = 100_000;
 
 impl FeedLog {
     /// Records that a reader has a new connection.
@@ -15,7 +15,7 @@ impl FeedLog {
 
     /// Records that a reader received the stream message at `offset` while its node had an outage. The node may never
     /// get the acknowledgement, so the message may be delivered again.
-    pub fn read_after_stop(&mut self, reader: &'static str, offset: u64) {
+    pub fn record_read_during_node_outage(&mut self, reader: &'static str, offset: u64) {
         let log = self.readers.entry(reader).or_default();
         log.unconfirmed.get_or_insert(offset);
     }
@@ -49,7 +49,8 @@ impl FeedLog {
         let may_be_repeated = job.may_be_repeated || job.is_rolled_back;
         // Accept a large jump in the offsets, which a fallback to an outdated replica causes on purpose. If the jump
         // also hides missed messages, `check_stream` reports them at the end of the run.
-        let follows_gap = self.may_have_gaps && offset >= expected + MIN_GAP;
+        let follows_gap =
+            self.may_have_gaps && offset >= expected + MIN_OFFSETS_SKIPPED_AFTER_ROLLBACK;
         let (kind, cause) = if offset > expected && !follows_gap {
             (ViolationKind::StreamGap, format!("{expected} is next"))
         } else if offset < expected {
@@ -69,7 +70,7 @@ impl FeedLog {
     /// Checks the stream after the readers have had time for all jobs.
     pub fn check_stream(&self) -> Result<(), Violation> {
         for (reader, log) in &self.readers {
-            let mut numbers = self.guaranteed_jobs().map(|(number, _)| number);
+            let mut numbers = self.jobs_that_must_be_delivered().map(|(number, _)| number);
             if let Some(number) = numbers.find(|number| !log.jobs.contains(number)) {
                 return Err(ViolationKind::StreamGap.because(format!(
                     "job {number} was acknowledged, but {reader} did not get it"
@@ -92,10 +93,11 @@ mod tests {
     fn only_jobs_that_arrived_after_a_stop_may_repeat_without_faults() {
         for (first_again, is_excused) in [(0, false), (1, true)] {
             let mut log = FeedLog::default();
-            let jobs = [(); 2].map(|()| log.publishing("publisher", 0, Qos::ExactlyOnce, false));
+            let jobs =
+                [(); 2].map(|()| log.record_publish("publisher", 0, Qos::ExactlyOnce, false));
             assert!(log.read("reader", jobs[0], 0, false).is_ok());
             assert!(log.read("reader", jobs[1], 1, false).is_ok());
-            log.read_after_stop("reader", 1);
+            log.record_read_during_node_outage("reader", 1);
             for is_excused in [is_excused, false] {
                 log.reader_connected("reader");
                 let read = log.read("reader", jobs[first_again], first_again as u64, false);
@@ -112,7 +114,7 @@ mod tests {
             ("publisher", 10, false),
         ] {
             let mut log = FeedLog::default();
-            let job = log.publishing("publisher", 0, Qos::ExactlyOnce, false);
+            let job = log.record_publish("publisher", 0, Qos::ExactlyOnce, false);
             log.acknowledged(job, SimTime::from_secs(10));
             assert!(log.read("reader", job, 0, true).is_ok());
             log.roll_back(&Rollback {

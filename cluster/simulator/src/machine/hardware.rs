@@ -24,7 +24,7 @@ pub struct ClockError {
 
 impl ClockError {
     /// Returns by how many milliseconds the clock is ahead.
-    pub fn ms_at(self, now: SimTime) -> i64 {
+    pub fn clock_offset_ms_at(self, now: SimTime) -> i64 {
         let elapsed_ms = (now - self.since).as_millis() as i64;
         self.step_ms + elapsed_ms * self.drift_ms_per_second / 1_000
     }

@@ -36,7 +36,7 @@ pub struct ReplicaDisk {
 }
 
 impl ReplicaDisk {
-    fn file(&self, name: &str, file: Box<dyn DiskFile>) -> Box<dyn DiskFile> {
+    fn wrap_file_to_count_writes(&self, name: &str, file: Box<dyn DiskFile>) -> Box<dyn DiskFile> {
         // Only count writes to log segments. The replica writes other files, such as the one that marks the end of the
         // log, by itself, and doesn't receive them from the store's owner.
         if !is_segment(name) {
@@ -67,7 +67,7 @@ impl ReplicaDisk {
 
     /// Saves the content of a file that is about to be truncated or deleted, to detect if the same bytes are sent to
     /// the replica again.
-    fn discard(&self, name: &str) {
+    fn remember_content_before_removal(&self, name: &str) {
         let content = self.disk.content(name).unwrap_or_default();
         self.transfer
             .lock()
@@ -83,15 +83,15 @@ impl Disk for ReplicaDisk {
     }
 
     fn create(&self, name: &str) -> io::Result<Box<dyn DiskFile>> {
-        Ok(self.file(name, self.disk.create(name)?))
+        Ok(self.wrap_file_to_count_writes(name, self.disk.create(name)?))
     }
 
     fn open(&self, name: &str) -> io::Result<Box<dyn DiskFile>> {
-        Ok(self.file(name, self.disk.open(name)?))
+        Ok(self.wrap_file_to_count_writes(name, self.disk.open(name)?))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        self.discard(name);
+        self.remember_content_before_removal(name);
         self.disk.remove(name)
     }
 
@@ -116,7 +116,7 @@ struct ReplicaFile {
 
 impl ReplicaFile {
     /// Counts a write, and returns its number.
-    fn count(&self, offset: u64, bytes: &[u8]) -> io::Result<u64> {
+    fn record_write_and_get_its_number(&self, offset: u64, bytes: &[u8]) -> io::Result<u64> {
         let transfer = &mut *self.replica.transfer.lock();
         let mut overwritten = Vec::new();
         let before = match transfer.discarded.get(&self.name) {
@@ -151,7 +151,7 @@ impl DiskFile for ReplicaFile {
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        let is_twentieth = self.count(offset, bytes)? % 20 == 0;
+        let is_twentieth = self.record_write_and_get_its_number(offset, bytes)? % 20 == 0;
         match self.replica.bug.filter(|_| is_twentieth) {
             Some(Bug::ReplicaWriteLost) => Ok(()),
             Some(Bug::ReplicaWriteShifted) => self.file.write_at(offset + 1, bytes),
@@ -161,7 +161,7 @@ impl DiskFile for ReplicaFile {
     }
 
     fn set_len(&self, bytes: u64) -> io::Result<()> {
-        self.replica.discard(&self.name);
+        self.replica.remember_content_before_removal(&self.name);
         self.file.set_len(bytes)
     }
 

@@ -3,7 +3,7 @@
 use dunlin_meta::NodeId;
 use dunlin_peer::Channel;
 
-use crate::bug::{batch_lane, confirmed_lane};
+use crate::bug::{batch_sequence_id_of_batch, batch_sequence_id_of_confirmation};
 use crate::network::links::IDLE_TIMEOUT;
 use crate::network::pipe::Side;
 use crate::network::state::{Direction, Event, NetworkState, Notification};
@@ -38,8 +38,8 @@ impl NetworkState {
                 let reverse = self.direction_state((to, from));
                 if reverse.is_up && reverse.link == link {
                     if channel == Channel::Messages
-                        && let Some(lane) = confirmed_lane(&frame)
-                        && self.has_batch_in_flight((to, from), lane)
+                        && let Some(batch_sequence_id) = batch_sequence_id_of_confirmation(&frame)
+                        && self.has_batch_in_flight((to, from), batch_sequence_id)
                     {
                         self.partly_confirmed = Some((to, from));
                     }
@@ -125,10 +125,10 @@ impl NetworkState {
         }
     }
 
-    fn has_batch_in_flight(&self, between: Direction, lane: u64) -> bool {
+    fn has_batch_in_flight(&self, between: Direction, batch_sequence_id: u64) -> bool {
         self.events.values().any(|event| {
             matches!(event, Event::Frame { direction, channel: Channel::Messages, frame, .. }
-                if *direction == between && batch_lane(frame) == Some(lane))
+                if *direction == between && batch_sequence_id_of_batch(frame) == Some(batch_sequence_id))
         })
     }
 }

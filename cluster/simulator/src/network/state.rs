@@ -10,7 +10,7 @@ use dunlin_peer::exit_notice::ExitSecret;
 use dunlin_peer::{Channel, LinkHandler, SendError};
 
 use crate::bug::Bug;
-use crate::counts::Trace;
+use crate::counts::EventHash;
 use crate::incidents::MachineIndex;
 use crate::network::pipe::{Pipe, Side};
 use crate::rng::Rng;
@@ -60,7 +60,7 @@ pub struct NetworkState {
     /// Time at which a link last refused a frame, because too many were in flight.
     pub congested_at: Option<SimTime>,
     /// Hash of all data that was sent over the network.
-    pub trace: Trace,
+    pub trace: EventHash,
 }
 
 /// A node process that is connected to the simulated network.
@@ -167,7 +167,7 @@ impl NetworkState {
             events_scheduled: 0,
             congested_at: None,
             partly_confirmed: None,
-            trace: Trace::default(),
+            trace: EventHash::default(),
         }
     }
 
@@ -205,7 +205,7 @@ impl NetworkState {
         };
         let (at, link) = (*last, from.link);
         self.trace.add(&at.as_micros().to_le_bytes());
-        self.trace.add_length_and_prefix(&frame);
+        self.trace.hash_length_and_first_bytes(&frame);
         let start = &frame[..frame.len().min(LOGGED_FRAME_BYTES)];
         tracing::trace!(?now, to = %direction.1, ?channel, stream, "frame {}", start.escape_ascii());
         let event = Event::Frame {
@@ -281,7 +281,7 @@ impl NetworkState {
         bytes: Bytes,
     ) {
         if self.direction_state(direction).link == link {
-            self.trace.add_length_and_prefix(&bytes);
+            self.trace.hash_length_and_first_bytes(&bytes);
             let pipe = pipe.clone();
             let bulk_bytes = pipe.is_bulk.then_some(bytes.len());
             self.schedule_in_order(direction, bulk_bytes, |direction| Event::Bytes {

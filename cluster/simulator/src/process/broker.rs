@@ -179,7 +179,7 @@ impl Broker {
         let mut paging = match process as usize / LEASES.len() % 2 {
             0 if features.has_quotas => small_pages(MESSAGE_BYTES),
             0 => small_pages(MESSAGE_BYTES + environment.settings.padding_bytes),
-            _ if features.fills_budgets() => MEDIUM_PAGES,
+            _ if features.exhausts_disk_or_memory_limits() => MEDIUM_PAGES,
             _ => PagerOptions::for_memory(None),
         };
         if features.has_quotas {

@@ -25,7 +25,7 @@ impl ProcessClock {
     /// Starts clocks that continue after the last reading in a store.
     pub fn resume(machine: &Machine, store: Option<&DiskStore>) -> Self {
         let now = machine.environment.now.get();
-        let error_ms = machine.hardware.clock_error.get().ms_at(now);
+        let error_ms = machine.hardware.clock_error.get().clock_offset_ms_at(now);
         let system_ms = (START_TIME + now).0.saturating_add_signed(error_ms);
         let manual = match store.and_then(DiskStore::clock) {
             Some(last) => ManualClock::resume(last, system_ms),
@@ -46,7 +46,7 @@ impl ProcessClock {
     pub fn advance(&self, machine: &Machine, duration: Duration) {
         self.manual.advance(duration);
         let now = machine.environment.now.get();
-        let error_ms = machine.hardware.clock_error.get().ms_at(now);
+        let error_ms = machine.hardware.clock_error.get().clock_offset_ms_at(now);
         self.step_system_clock(error_ms - self.error_ms.replace(error_ms));
     }
 

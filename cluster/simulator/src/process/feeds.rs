@@ -27,7 +27,7 @@ pub async fn start(broker: &Broker) {
     let (feeds, environment) = (&broker.feeds, &broker.machine.environment);
     let features = environment.settings.features;
     if features.has_quotas {
-        feeds.declare(catalog_with_quotas());
+        feeds.declare(feed_definitions_for_quota_runs());
     } else if features.has_feeds {
         feeds.declare(catalog(environment.settings.max_age(), environment.bug));
     } else {
@@ -36,7 +36,7 @@ pub async fn start(broker: &Broker) {
     if broker.has_bug(Bug::SystemClockTrusted)
         && let Some(max_age) = environment.settings.max_age()
     {
-        spawn_local(age_by_system_clock(
+        spawn_local(expire_messages_on_system_clock_jumps(
             feeds.clone(),
             broker.clocks.get(),
             max_age,
@@ -52,7 +52,7 @@ pub async fn start(broker: &Broker) {
 
 /// Simulates the bug that the queue and the stream measure the age of messages with the system clock. Whenever that
 /// clock jumps forward, shortens `max_age` by the size of the jump for two seconds, so that messages expire early.
-async fn age_by_system_clock(feeds: Feeds, clock: Clock, max_age: Duration) {
+async fn expire_messages_on_system_clock_jumps(feeds: Feeds, clock: Clock, max_age: Duration) {
     loop {
         let before = clock.read();
         sleep(Duration::from_secs(2)).await;
@@ -104,7 +104,7 @@ fn catalog(max_age: Option<Duration>, bug: Option<Bug>) -> Catalog {
 
 /// Returns the queue and stream definitions for runs with tenant quotas: a queue and a stream that the tenants share,
 /// and a queue that never has a consumer.
-fn catalog_with_quotas() -> Catalog {
+fn feed_definitions_for_quota_runs() -> Catalog {
     let queue = || Settings::Queue(QueueSettings::default());
     let stream = Settings::Stream(Settings::DEFAULT_RETENTION);
     let log = ["$tenant/+/task", "$tenant/+/log", "$hog/log"];

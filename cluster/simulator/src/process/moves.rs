@@ -25,14 +25,14 @@ pub async fn take_sessions(broker: Rc<Broker>) {
             .then(|| Duration::from_millis(MOVE_AFTER_CHOICES_MS[pick]))
     };
     move_sessions_here(node, dispatch, stay, move |session| {
-        prepare(&broker, session)
+        record_move_step_and_inject_bug(&broker, session)
     })
     .await;
 }
 
 /// Runs after the copy of a moving session was created. Records this step for the fault injection, and injects a bug if the
 /// run has it.
-fn prepare(broker: &Broker, session: &Arc<Session>) {
+fn record_move_step_and_inject_bug(broker: &Broker, session: &Arc<Session>) {
     if let Some(store) = broker.node.store_id() {
         let step = if is_feed_client_id(&session.client_id) {
             "copies a moving queue or stream"

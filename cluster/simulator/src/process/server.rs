@@ -65,7 +65,7 @@ impl Server {
         }
     }
 
-    pub fn connection_of_node(&self, stream: Box<dyn ByteStream>) -> NewConnection {
+    pub fn new_connection_from_peer_node(&self, stream: Box<dyn ByteStream>) -> NewConnection {
         NewConnection {
             listener: self.nodes.clone(),
             ..self.connection(stream, None)

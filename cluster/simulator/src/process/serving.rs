@@ -181,7 +181,7 @@ fn serve_other_nodes(broker: &Rc<Broker>) {
     let own = broker.clone();
     let connect = move || {
         let (near, far) = tokio::io::duplex(PIPE_BYTES);
-        let connection = own.server.connection_of_node(Box::new(near));
+        let connection = own.server.new_connection_from_peer_node(Box::new(near));
         spawn_local(serve(own.server.worker.clone(), connection));
         Ok(far)
     };
@@ -205,7 +205,7 @@ fn accept(
     } = &**broker;
     let serve = |connection| spawn_local(serve(server.worker.clone(), connection));
     match &*client.listener {
-        NODE_LISTENER => serve(server.connection_of_node(stream)),
+        NODE_LISTENER => serve(server.new_connection_from_peer_node(stream)),
         REPLICATION_LISTENER => {
             spawn_local(receive_replica(machine.clone(), node.clone(), stream, None))
         }

@@ -22,10 +22,10 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// Longest time for which a tenant's usage counter, such as its queued bytes, may be off from the measured usage by an
 /// unchanging amount before that is a violation. Brief errors are normal: a message is counted before it is stored, and
 /// the copy of a moving session is counted before it is listed.
-const MAX_DIFFERENCE_TIME: Duration = Duration::from_secs(5);
+const MAX_USAGE_MISMATCH_DURATION: Duration = Duration::from_secs(5);
 
 /// Part of the queue of a clean session that its tenant isn't charged for.
-const UNCHARGED_QUEUE_BYTES: usize = 64 << 10;
+const QUEUE_BYTES_EXEMPT_FROM_TENANT_QUOTA: usize = 64 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum UsageMetric {
@@ -53,17 +53,17 @@ struct Difference {
 }
 
 #[derive(Default)]
-pub struct Accounts {
+pub struct TenantUsageChecker {
     next_at: SimTime,
     /// Mismatches between tenants' usage counters and their measured usage in the last sample, each with the time since
     /// which it has persisted.
     differences: BTreeMap<Difference, SimTime>,
 }
 
-impl Accounts {
+impl TenantUsageChecker {
     /// Once per `INTERVAL`, compares each tenant's usage counters with the usage measured from the stored data, and
     /// reports mismatches that persist as violations.
-    pub fn sample(&mut self, world: &mut World) {
+    pub fn check_usage_counters_if_due(&mut self, world: &mut World) {
         let cluster = &world.cluster;
         if cluster.now < self.next_at {
             return;
@@ -74,9 +74,9 @@ impl Accounts {
         if !cluster.is_settled() {
             return;
         }
-        for difference in differences(cluster, &mut world.checker.counts) {
+        for difference in find_usage_counter_mismatches(cluster, &mut world.checker.counts) {
             let since = before.get(&difference).copied().unwrap_or(cluster.now);
-            if cluster.now - since > MAX_DIFFERENCE_TIME {
+            if cluster.now - since > MAX_USAGE_MISMATCH_DURATION {
                 world.violations.add(difference.violation(since));
             }
             self.differences.insert(difference, since);
@@ -89,7 +89,7 @@ impl Accounts {
 /// # Errors
 /// Describes the first difference.
 pub fn check_all(cluster: &Cluster) -> Result<(), Violation> {
-    match differences(cluster, &mut EventCounts::default()).first() {
+    match find_usage_counter_mismatches(cluster, &mut EventCounts::default()).first() {
         Some(difference) => Err(difference.violation(cluster.now)),
         None => Ok(()),
     }
@@ -145,7 +145,7 @@ impl UsageMetric {
     }
 }
 
-fn differences(cluster: &Cluster, counts: &mut EventCounts) -> Vec<Difference> {
+fn find_usage_counter_mismatches(cluster: &Cluster, counts: &mut EventCounts) -> Vec<Difference> {
     let mut differences = Vec::new();
     if !cluster.environment.settings.features.has_tenants {
         return differences;
@@ -206,7 +206,9 @@ fn measure(process: &Process) -> Option<UsageMetrics> {
                 add(message.topic(), figure, message.memory_bytes());
             }
         } else if !session.is_stored() {
-            let bytes = session.queued_bytes().saturating_sub(UNCHARGED_QUEUE_BYTES);
+            let bytes = session
+                .queued_bytes()
+                .saturating_sub(QUEUE_BYTES_EXEMPT_FROM_TENANT_QUOTA);
             add(client_id, UsageMetric::BufferedBytes, bytes);
         } else if tenant::of(client_id).is_some() {
             add(client_id, UsageMetric::Sessions, 1);

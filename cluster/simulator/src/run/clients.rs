@@ -76,7 +76,7 @@ impl Clients {
             has_progress |= world.poll_client(connected.node, &mut connected.client, &mut events);
             let (node, session) = (connected.node, connected.session);
             for event in &events {
-                world.observe(
+                world.record_and_check_client_event(
                     format_args!("session {session}"),
                     &connected.client_id,
                     connected.is_persistent,
@@ -114,7 +114,7 @@ impl Clients {
         } = connected;
         let (saved, stream) = client.disconnect();
         if is_persistent {
-            world.checker.interrupted(session)
+            world.checker.record_connection_lost(session)
         } else {
             let owner = world.cluster.node_with_session(&client_id, false);
             world
@@ -298,12 +298,17 @@ impl Clients {
                 for _ in 0..=world.rng.below(3) {
                     let topic = world.rng.pick(&TOPICS);
                     let retain = world.rng.pick(&RETAIN);
-                    let number =
-                        world
-                            .checker
-                            .publishing(session, topic, qos, retain, world.cluster.now);
+                    let number = world.checker.record_publish(
+                        session,
+                        topic,
+                        qos,
+                        retain,
+                        world.cluster.now,
+                    );
                     if process.serves(client_id) {
-                        world.full_disks.publishing(&world.cluster, node, number);
+                        world
+                            .full_disks
+                            .record_publish(&world.cluster, node, number);
                     }
                     client.publish(now, topic, qos, retain, number);
                     world.cluster.log(|| {
@@ -417,13 +422,13 @@ impl Clients {
         self.abandoned.retain_mut(|connection| {
             world
                 .checker
-                .record_possibly_still_open(connection.session, world.cluster.now);
+                .record_broker_may_still_hold_connection(connection.session, world.cluster.now);
             read_available(&mut connection.stream, &mut Vec::new(), Waker::noop())
         });
     }
 
     /// Returns which client still waits for the cluster after a recovery, or `None` if there is none.
-    pub fn recovery_problem(&self) -> Option<String> {
+    pub fn reason_not_yet_recovered(&self) -> Option<String> {
         if let Some(OfflineClient { client_id, .. }) = self.offline.first() {
             return Some(format!("{client_id} is not connected"));
         }

@@ -79,7 +79,7 @@ impl Device {
                 }
                 8 | 9 => drop(self.end(world, Ending::Vanished)),
                 10 => {
-                    world.devices.left_open(*index);
+                    world.devices.record_abandoned_without_close(*index);
                     let stream = self.end(world, Ending::Vanished);
                     self.unclosed.extend(stream);
                 }
@@ -133,7 +133,9 @@ impl Device {
             return;
         };
         let connection = Connection::new(self.index, self.is_persistent, node, now);
-        let (index, number) = world.devices.connecting(connection, self.status_qos);
+        let (index, number) = world
+            .devices
+            .record_connection_attempt_and_will(connection, self.status_qos);
         let will = Will {
             qos: self.status_qos,
             retain: true,
@@ -168,7 +170,7 @@ impl Device {
             Content::Online | Content::Will => (self.status_topic.clone(), Retain::Set),
         };
         let now = world.cluster.now;
-        let number = world.devices.publishing(*index, content, qos, now);
+        let number = world.devices.record_publish(*index, content, qos, now);
         client.publish(process.now(), &topic, qos, retain, number);
         client.write();
         world.checker.counts.add("messages published by devices");
@@ -231,7 +233,7 @@ impl Device {
                 }
                 let has_progress = world.poll_client(node, client, &mut events);
                 for event in events {
-                    world.observe(
+                    world.record_and_check_client_event(
                         format_args!("{}", self.client_id),
                         &self.client_id,
                         self.is_persistent,
@@ -270,7 +272,7 @@ impl Device {
     }
 
     /// Returns what the device still waits for after a recovery, or `None` if it is connected and idle.
-    pub fn recovery_problem(&self) -> Option<String> {
+    pub fn reason_not_yet_recovered(&self) -> Option<String> {
         let problem = match &self.state {
             State::Open(_, client) if !client.is_connected() => "waits for CONNACK",
             State::Open(_, client) if !client.is_idle() => "waits for an acknowledgement",

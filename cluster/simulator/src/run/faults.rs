@@ -15,7 +15,7 @@ use crate::session_stores::Loss;
 use crate::time::SimTime;
 
 /// Steps after which a store continues from an outdated copy.
-const STEPS_USING_OUTDATED_COPY: [&str; 2] = [
+const FAILOVER_STEPS_THAT_USE_OUTDATED_REPLICA: [&str; 2] = [
     "outdated replicas trimmed",
     "stores returned without catching up",
 ];
@@ -176,8 +176,12 @@ impl Faults {
 
     /// Sometimes breaks a link on which a batch of messages was just confirmed while a later one is in flight, because
     /// the later one must be sent again. This state lasts only for a network delay, so random faults rarely meet it.
-    pub fn break_partly_confirmed_link(&mut self, world: &mut World) {
-        let Some((sender, receiver)) = world.cluster.network.take_partly_confirmed() else {
+    pub fn maybe_break_link_between_batch_confirmations(&mut self, world: &mut World) {
+        let Some((sender, receiver)) = world
+            .cluster
+            .network
+            .take_link_with_unconfirmed_later_batch()
+        else {
             return;
         };
         world
@@ -210,8 +214,11 @@ impl Faults {
         } in world.cluster.environment.steps.take()
         {
             world.checker.counts.add(name);
-            if STEPS_USING_OUTDATED_COPY.contains(&name) {
-                let since = world.cluster.incidents.unsettled_since(now);
+            if FAILOVER_STEPS_THAT_USE_OUTDATED_REPLICA.contains(&name) {
+                let since = world
+                    .cluster
+                    .incidents
+                    .start_of_disruption_lasting_until(now);
                 world.roll_back(Loss::PacketIds, &[store], since);
             }
             world
@@ -438,10 +445,12 @@ impl Faults {
             Repair::Crash(node) if self.are_enabled => self.crash(world, node),
             Repair::Lose(node) if self.are_enabled => self.lose_machine(world, node),
             Repair::Crash(_) | Repair::Lose(_) => {}
-            Repair::Provide(node) => world.cluster.provide_machine(node),
+            Repair::Provide(node) => world.cluster.replace_lost_machine_with_empty_one(node),
             Repair::Promote => {
                 let via = world.random_ready_machine();
-                let count = via.map_or(0, |via| world.cluster.promote(via));
+                let count = via.map_or(0, |via| {
+                    world.cluster.promote_outdated_replicas_and_count(via)
+                });
                 world
                     .checker
                     .counts

@@ -74,9 +74,9 @@ impl Workloads {
         Ok(has_progress)
     }
 
-    pub fn recovery_problem(&self, world: &World) -> Option<String> {
+    pub fn reason_not_yet_recovered(&self, world: &World) -> Option<String> {
         let mut all = self.all.iter();
-        all.find_map(|workload| workload.recovery_problem(world))
+        all.find_map(|workload| workload.reason_not_yet_recovered(world))
     }
 
     pub fn check(&mut self, world: &World) -> Result<(), Violation> {

@@ -137,7 +137,7 @@ impl FeedClient {
         let has_progress = world.poll_client(*node, client, &mut events);
         for event in &events {
             let is_persistent = self.saved_session.is_some();
-            world.observe(
+            world.record_and_check_client_event(
                 format_args!("{client_id}"),
                 client_id,
                 is_persistent,
@@ -165,7 +165,9 @@ impl FeedClient {
                     world.checker.counts.add("jobs read from the stream");
                     world.feeds.read(client_id, number, offset, has_faults)?;
                     if world.cluster.nodes[*node].has_outage {
-                        world.feeds.read_after_stop(client_id, offset);
+                        world
+                            .feeds
+                            .record_read_during_node_outage(client_id, offset);
                     }
                 }
                 _ => {}
@@ -188,7 +190,7 @@ impl FeedClient {
     }
 
     /// Returns why the client still waits for the cluster after a recovery, or `None` if it doesn't.
-    pub fn recovery_problem(&self) -> Option<String> {
+    pub fn reason_not_yet_recovered(&self) -> Option<String> {
         let is_idle = self.connection.as_ref().is_some_and(|it| it.1.is_idle());
         (!self.is_connected() || !is_idle)
             .then(|| format!("{} waits for CONNACK or an acknowledgement", self.client_id))
@@ -208,7 +210,9 @@ impl FeedClient {
         for _ in 0..=world.rng.below(3) {
             let key = qos as u64 * KEYS_PER_PUBLISHER + world.rng.below(KEYS_PER_PUBLISHER);
             let is_poison = world.rng.one_in(12);
-            let number = world.feeds.publishing(self.client_id, key, qos, is_poison);
+            let number = world
+                .feeds
+                .record_publish(self.client_id, key, qos, is_poison);
             let features = world.cluster.environment.settings.features;
             if let Some(feed_bytes) = features.small_feed_bytes {
                 client.padding_bytes = world.rng.pick(&PADDING_BYTES);
@@ -234,7 +238,7 @@ impl FeedClient {
     fn close(&mut self, world: &mut World) {
         if let Some((_, client)) = self.connection.take() {
             (world.cluster).log(|| format!("{} is offline", self.client_id));
-            world.feeds.interrupted(self.client_id);
+            world.feeds.record_connection_lost(self.client_id);
             let (saved, _) = client.disconnect();
             self.saved_session = self.saved_session.take().and(Some(saved));
             self.unanswered.clear();

@@ -22,7 +22,7 @@ pub struct FullDisks {
 
 impl FullDisks {
     /// Records that a client publishes a message on a connection that `node` serves itself.
-    pub fn publishing(&mut self, cluster: &Cluster, node: MachineIndex, number: u64) {
+    pub fn record_publish(&mut self, cluster: &Cluster, node: MachineIndex, number: u64) {
         if is_full_since(cluster, node, cluster.now) {
             self.published.insert(number, (node, cluster.now));
         }

@@ -88,7 +88,7 @@ fn compare_copies(cluster: &Cluster, store: StoreId) -> Result<(), String> {
         return Err(format!("store {store} is not served"));
     };
     // The newest file is the most likely one to differ.
-    for (segment, bytes) in owner.extents().into_iter().rev() {
+    for (segment, bytes) in owner.store_file_lengths().into_iter().rev() {
         let name = segment_name(segment);
         let mut previous = None;
         for machine in cluster.machines_with(store) {

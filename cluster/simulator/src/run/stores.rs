@@ -52,7 +52,7 @@ impl Stores {
 }
 
 /// Returns which store has not returned to its node or lacks a replica after a recovery, or `None` if there is none.
-pub fn recovery_problem(world: &World) -> Option<String> {
+pub fn reason_not_yet_recovered(world: &World) -> Option<String> {
     let (cluster, state) = (&world.cluster, world.cluster.state()?);
     let processes = cluster
         .nodes

@@ -63,7 +63,13 @@ impl Watchers {
             has_progress |= world.poll_client(*node, client, &mut events);
             for event in &events {
                 let client_id = format!("watcher-{index}");
-                world.observe(format_args!("{client_id}"), &client_id, true, *node, event)?;
+                world.record_and_check_client_event(
+                    format_args!("{client_id}"),
+                    &client_id,
+                    true,
+                    *node,
+                    event,
+                )?;
                 match *event {
                     ClientEvent::Connected if !watcher.is_subscribed => {
                         if let Some(process) = &world.cluster.nodes[*node].process {
@@ -95,7 +101,7 @@ impl Watchers {
     }
 
     /// Returns which watcher still waits for the cluster after a recovery, or `None` if there is none.
-    pub fn recovery_problem(&self) -> Option<String> {
+    pub fn reason_not_yet_recovered(&self) -> Option<String> {
         let index = self.0.iter().position(|watcher| {
             let connection = watcher.connection.as_ref();
             !watcher.is_subscribed || connection.is_none_or(|(_, client)| !client.is_connected())

@@ -8,7 +8,7 @@ use dunlin_meta::StoreId;
 use crate::checker::Checker;
 use crate::client::{Client, ClientEvent};
 use crate::cluster::{Cluster, MachineLossEffect};
-use crate::counts::Trace;
+use crate::counts::EventHash;
 use crate::device_log::DeviceLog;
 use crate::feed_log::FeedLog;
 use crate::incidents::{IncidentKind, MachineIndex};
@@ -30,7 +30,7 @@ pub struct World {
     /// Violations after which the run can continue.
     pub violations: Violations,
     /// Hash of all events that clients reported.
-    pub trace: Trace,
+    pub trace: EventHash,
     /// Number of machines that may join the cluster. The other machines join later or never.
     pub max_members: usize,
     /// When each watcher received its SUBACK. `SimTime::MAX` before.
@@ -71,7 +71,7 @@ impl World {
     ///
     /// # Errors
     /// The node has violated the protocol, or has served the client without a valid lease.
-    pub fn observe(
+    pub fn record_and_check_client_event(
         &mut self,
         client: fmt::Arguments<'_>,
         client_id: &str,
@@ -133,7 +133,7 @@ impl World {
         let cluster = &self.cluster;
         let min_copies = cluster.environment.settings.replication.min_copies;
         let held_at = |node| {
-            cluster.copies.last_time_with_fewer_copies(
+            cluster.copies.last_time_store_had_copies_below(
                 cluster.store_of(node)?,
                 min_copies,
                 cluster.now,
@@ -169,7 +169,10 @@ impl World {
                 // The loss can include messages published before the replica became outdated, because incidents may
                 // have kept them queued on other nodes until then. So go back to the time since which messages may have
                 // been delayed.
-                let since = self.cluster.incidents.unsettled_since(degraded_at);
+                let since = self
+                    .cluster
+                    .incidents
+                    .start_of_disruption_lasting_until(degraded_at);
                 if self.watchers_subscribed_at.iter().any(|at| *at >= since) {
                     return false;
                 }

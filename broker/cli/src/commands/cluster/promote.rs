@@ -32,7 +32,7 @@ pub fn promote(api: &ApiClient, name: &str, is_confirmed: bool) -> Result<String
     let loss = format!(
         "The replica may lack {}: messages, subscriptions and new sessions. Messages that were delivered in this time \
          can be delivered again, also with QoS 2.",
-        missing_changes(replica)
+        describe_changes_replica_may_lack(replica)
     );
     if !is_confirmed {
         return Ok(format!(
@@ -47,7 +47,7 @@ pub fn promote(api: &ApiClient, name: &str, is_confirmed: bool) -> Result<String
 }
 
 /// Describes the changes that an outdated replica may lack.
-pub fn missing_changes(replica: &OutdatedReplica) -> String {
+pub fn describe_changes_replica_may_lack(replica: &OutdatedReplica) -> String {
     match replica.since {
         Some(since) => format!(
             "changes that were acknowledged since {}",

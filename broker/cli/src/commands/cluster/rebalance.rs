@@ -17,7 +17,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 const TOLERANCE_PERCENT: usize = 5;
 /// Average number of clients per node from which the command relies on a load balancer to spread reconnecting clients
 /// evenly. With fewer clients, chance dominates, so each node only redirects the clients that it has above the average.
-const MIN_PREDICTABLE_CLIENTS: usize = 10;
+const MIN_CLIENTS_PER_NODE_FOR_EVEN_RECONNECTS: usize = 10;
 
 /// Moves sessions to the nodes that their clients are connected to, and then makes nodes with too many clients redirect
 /// some of them.
@@ -53,7 +53,7 @@ pub fn rebalance(api: &ApiClient) -> Result<String> {
 fn clients_to_keep(clients: &[usize]) -> Option<usize> {
     let (fewest, most) = (*clients.iter().min()?, *clients.iter().max()?);
     let average = clients.iter().sum::<usize>().div_ceil(clients.len());
-    if average < MIN_PREDICTABLE_CLIENTS {
+    if average < MIN_CLIENTS_PER_NODE_FOR_EVEN_RECONNECTS {
         return (most > average).then_some(average);
     }
     // A load balancer spreads the redirected clients evenly over all nodes, including their old ones. So if any node is

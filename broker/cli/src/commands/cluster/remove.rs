@@ -45,7 +45,7 @@ pub fn remove(
         timeout = REPLICATION_TIMEOUT;
         let path = format!("cluster/remove/{}", encode(name));
         let is_starting = is_starting(api)?;
-        if can_copy_first(&node) {
+        if can_copy_data_before_removal(&node) {
             copy_and_remove(api, &path, &node.id, with_sessions)?;
         } else {
             api.post(&path)?;
@@ -101,7 +101,7 @@ fn is_starting(api: &ApiClient) -> Result<bool> {
 }
 
 /// Returns whether the cluster can copy the data of a node before it removes the node.
-fn can_copy_first(node: &Member) -> bool {
+fn can_copy_data_before_removal(node: &Member) -> bool {
     let is_reachable = node.status != "down" && node.status != "unreachable";
     is_reachable && !node.failover_instance && node.wanted_copies.is_some()
 }
@@ -187,7 +187,7 @@ fn check_removal(status: &Cluster, node: &Member, with_sessions: bool) -> Result
             )
         });
     }
-    if can_copy_first(node) {
+    if can_copy_data_before_removal(node) {
         return Ok(());
     }
     // The node may also serve the sessions of failed nodes, in failover instances with names such as "node-2 beside

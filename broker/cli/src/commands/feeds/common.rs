@@ -26,8 +26,8 @@ pub fn delete(kind: &str, deletion: &Deletion) -> Result<()> {
         confirmation,
     } = deletion;
     let name = &target.name;
-    if confirmation.is_needed() {
-        let contents = contents(kind, target)?;
+    if confirmation.should_prompt_user() {
+        let contents = fetch_and_describe_message_count(kind, target)?;
         confirmation.ask(&format!("{contents} Delete it with all messages?"))?;
     }
     let answer = ApiClient::new(&target.api)?.request("DELETE", &path(kind, target), None)?;
@@ -47,7 +47,7 @@ pub fn delete(kind: &str, deletion: &Deletion) -> Result<()> {
 }
 
 /// Returns a sentence with the number of messages in a queue or stream.
-pub fn contents(kind: &str, target: &FeedTarget) -> Result<String> {
+pub fn fetch_and_describe_message_count(kind: &str, target: &FeedTarget) -> Result<String> {
     // The API response for a stream also parses as a `Queue`, with no dead letters.
     let found: Queue = parse(&ApiClient::new(&target.api)?.get(&path(kind, target))?)?;
     let messages = count(found.summary.messages as usize, "message");

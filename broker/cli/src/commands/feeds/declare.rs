@@ -103,7 +103,7 @@ impl Request<'_> {
                 &[("replace", self.replace), ("confirm", confirm)],
             )
         };
-        let ask = confirmation.is_needed().then_some("ask");
+        let ask = confirmation.should_prompt_user().then_some("ask");
         let (status, answer) = api.fetch(self.method, &url(ask), Some(&self.body))?;
         if status.contains(" 405") {
             bail!(

@@ -90,8 +90,8 @@ pub fn queues(command: &QueuesCommand) -> Result<()> {
             target: queue,
             confirmation,
         }) => {
-            if confirmation.is_needed() {
-                let contents = common::contents(KIND, queue)?;
+            if confirmation.should_prompt_user() {
+                let contents = common::fetch_and_describe_message_count(KIND, queue)?;
                 confirmation.ask(&format!("{contents} Delete the waiting messages?"))?;
             }
             operator::purge(&queue.api, &format!("{}/purge", path(KIND, queue)))

@@ -73,7 +73,7 @@ pub fn install(file: Option<&Path>, root: Option<&Path>) -> Result<String> {
         None => migrate_files(&plan, &layout, &mut record),
     };
     match migrated {
-        Ok(imported) => Ok(summary::migrated(
+        Ok(imported) => Ok(summary::format_migration_summary(
             &plan,
             &layout,
             &record,
@@ -159,14 +159,14 @@ fn import_data(
     layout.check_data_dir_is_unused()?;
     record.back_up_data(layout)?;
     let Some(file) = &plan.state.database else {
-        return Ok(Imported::nothing(
+        return Ok(Imported::empty_with_warning(
             "sessions and retained messages, because Mosquitto ran without `persistence true`"
                 .into(),
         ));
     };
     let bytes = match fs::read(file) {
         Err(error) if error.kind() == ErrorKind::NotFound => {
-            return Ok(Imported::nothing(format!(
+            return Ok(Imported::empty_with_warning(format!(
                 "sessions and retained messages, because {} does not exist",
                 file.display()
             )));

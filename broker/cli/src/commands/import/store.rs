@@ -48,7 +48,7 @@ pub struct Imported {
 
 impl Imported {
     /// Creates the result for a Mosquitto without a database.
-    pub fn nothing(warning: String) -> Imported {
+    pub fn empty_with_warning(warning: String) -> Imported {
         Imported {
             warnings: vec![warning],
             ..Imported::default()

@@ -54,14 +54,18 @@ pub fn send(
     is_confirmed: bool,
     body: Option<Value>,
 ) -> Result<Value> {
-    let path = change_path(options, path, is_confirmed.then_some("confirm"));
+    let path = url_path_for_access_change(options, path, is_confirmed.then_some("confirm"));
     ApiClient::new(&options.api)?.request(method, &path, body.as_ref())
 }
 
 /// Returns the URL path for an API request that changes users or rules. Adds the query parameter `version` from
 /// `--if-version`, which makes the request fail if someone else has made a change, and the parameter named `flag` with
 /// the value `true`.
-pub fn change_path(options: &ChangeOptions, path: &str, flag: Option<&str>) -> String {
+pub fn url_path_for_access_change(
+    options: &ChangeOptions,
+    path: &str,
+    flag: Option<&str>,
+) -> String {
     let version = options.if_version.map(|version| version.to_string());
     let mut parameters = vec![("version", version.as_deref())];
     parameters.extend(flag.map(|name| (name, Some("true"))));

@@ -25,7 +25,7 @@ pub fn write(out: &mut impl Write, contents: &StoreContents, payloads: bool) -> 
     let state = &contents.state;
     let clock = state.clock().unwrap_or_default();
     for record in state.sessions.values() {
-        writeln!(out, "{}", session(state, record, clock, payloads))?;
+        writeln!(out, "{}", session_to_json(state, record, clock, payloads))?;
     }
     let mut retained: Vec<_> = state.retained.iter().collect();
     retained.sort_unstable();
@@ -41,7 +41,7 @@ pub fn write(out: &mut impl Write, contents: &StoreContents, payloads: bool) -> 
     Ok(())
 }
 
-fn session(
+fn session_to_json(
     state: &StoreState,
     session: &SessionRecord,
     clock: ClockReading,

@@ -18,12 +18,16 @@ pub fn webhook(config: Option<&Path>, name: &str, sample: &Sample<'_>) -> Result
     let systems = load(config)?;
     let webhook = find_by_name(&systems.webhooks, "webhook", name, |it| &it.name)?;
     warn_about_route(&webhook.topics, webhook.map.as_deref(), sample);
-    let message = sample.in_transit(webhook.qos)?;
+    let message = sample.to_webhook_message(webhook.qos)?;
     print_line(webhook.preview(&message).map_err(Error::new)?)
 }
 
 /// Prints the result of each setting of a connector that contains placeholders.
-pub fn connector(config: Option<&Path>, name: &str, sample: &Sample<'_>) -> Result<()> {
+pub fn print_rendered_connector_templates(
+    config: Option<&Path>,
+    name: &str,
+    sample: &Sample<'_>,
+) -> Result<()> {
     let systems = load(config)?;
     let connector = find_by_name(&systems.connectors, "connector", name, |it| &it.name)?;
     warn_about_route(&connector.topics, connector.map.as_deref(), sample);

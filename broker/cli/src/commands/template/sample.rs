@@ -76,7 +76,7 @@ impl<'a> Sample<'a> {
     }
 
     /// Returns the sample message as it is delivered to a webhook that subscribes with the QoS `max_qos`.
-    pub fn in_transit(&self, max_qos: u8) -> Result<TransitMessage> {
+    pub fn to_webhook_message(&self, max_qos: u8) -> Result<TransitMessage> {
         let options = self.options;
         let mut message = TransitMessage::new(options.topic.clone(), self.payload.clone());
         message.qos = Qos::from_u8(options.qos.min(max_qos)).unwrap_or(Qos::ExactlyOnce);

@@ -18,7 +18,7 @@ use super::secrets::SecretOutput;
 use super::sheet::{Row, Secret, Sheet};
 use crate::arguments::UserImportOptions;
 use crate::commands::api_client::ApiClient;
-use crate::commands::operator::access::{change_path, describe_change};
+use crate::commands::operator::access::{describe_change, url_path_for_access_change};
 use crate::commands::output::{cell, count, parse, print};
 use crate::commands::progress::ProgressBar;
 use crate::error::{Context, Result, bail};
@@ -55,14 +55,14 @@ pub fn import(options: &UserImportOptions) -> Result<()> {
     }
     hash_passwords(&mut sheet.rows)?;
     let (body, generated) = request_body(&sheet.rows)?;
-    let path = change_path(
+    let path = url_path_for_access_change(
         change,
         "access/users/import",
         options.replace.then_some("replace"),
     );
     let commit = || api.change(&path, &body);
     let mut answer = match generated {
-        Some(passwords) => output.write_before(&passwords, commit)?,
+        Some(passwords) => output.save_passwords_then_apply_change(&passwords, commit)?,
         None => commit()?,
     };
     let done = describe_counts(&parse(&answer)?, skipped, "created");
@@ -124,7 +124,7 @@ fn compare_with_broker(
         tenants.retain(|tenant| tenant.configured);
         sheet.check_tenants(&tenants.into_iter().map(|tenant| tenant.name).collect());
     }
-    let path = change_path(&options.change, "access/users/check", None);
+    let path = url_path_for_access_change(&options.change, "access/users/check", None);
     let ask = |rows: &[Row]| {
         parse::<ImportPlan>(&api.request("POST", &path, Some(&request_body(rows)?.0))?)
     };

@@ -57,7 +57,7 @@ impl<'a> SecretOutput<'a> {
     ///
     /// # Errors
     /// Writing or the change has failed. The error says whether the passwords may be valid.
-    pub fn write_before<T>(
+    pub fn save_passwords_then_apply_change<T>(
         &self,
         passwords: &str,
         change: impl FnOnce() -> Result<T, ChangeError>,

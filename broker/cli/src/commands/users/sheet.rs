@@ -79,7 +79,7 @@ impl Sheet {
             count += 1;
             if !sheet.check_cells(&record)
                 || record.line == header_line
-                || sheet.header.is_repeated_by(&record)
+                || sheet.header.is_duplicate_header_row(&record)
             {
                 continue;
             }
@@ -201,7 +201,10 @@ impl Sheet {
             {
                 (column, Err(Error::new(SALTED_HASH)))
             }
-            (Some((column, cell)), None) => (column, password(cell, header.is_padded(column))),
+            (Some((column, cell)), None) => (
+                column,
+                password(cell, header.has_spaces_around_heading(column)),
+            ),
             (None, Some((column, cell))) => (column, hash(cell.text.trim())),
             (Some(_), Some((column, _))) => (
                 column,

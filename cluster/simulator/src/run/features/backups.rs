@@ -120,8 +120,8 @@ impl Workload for Backups {
         Ok(has_progress)
     }
 
-    fn recovery_problem(&self, world: &World) -> Option<String> {
-        self.pair.recovery_problem(world)
+    fn reason_not_yet_recovered(&self, world: &World) -> Option<String> {
+        self.pair.reason_not_yet_recovered(world)
     }
 
     fn check(&mut self, world: &World) -> Result<(), Violation> {

@@ -67,7 +67,7 @@ impl BudgetFillingClients {
                 publisher(of_tenant("hog"), &TENANT_TOPICS),
             ],
             leaving,
-            hanging: RoamingClient::slow(of_tenant("hanging"), "live"),
+            hanging: RoamingClient::with_small_receive_maximum(of_tenant("hanging"), "live"),
             dissolved: BTreeSet::new(),
         }
     }
@@ -164,9 +164,9 @@ impl Workload for BudgetFillingClients {
         Ok(has_progress)
     }
 
-    fn recovery_problem(&self, _: &World) -> Option<String> {
+    fn reason_not_yet_recovered(&self, _: &World) -> Option<String> {
         let mut publishers = self.publishers.iter();
-        publishers.find_map(|(publisher, _)| publisher.recovery_problem())
+        publishers.find_map(|(publisher, _)| publisher.reason_not_yet_recovered())
     }
 }
 

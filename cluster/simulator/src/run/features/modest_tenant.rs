@@ -163,12 +163,12 @@ impl Workload for TenantWithinQuota {
         Ok(has_progress)
     }
 
-    fn recovery_problem(&self, world: &World) -> Option<String> {
+    fn reason_not_yet_recovered(&self, world: &World) -> Option<String> {
         let consumers = self.consumers.iter().map(|(consumer, _)| consumer);
         let mut clients = consumers.chain([&self.publisher]);
         let may_wait =
             (self.consuming_since).is_none_or(|since| world.cluster.now < since + DELIVERY_TIMEOUT);
-        let problem = clients.find_map(RoamingClient::recovery_problem);
+        let problem = clients.find_map(RoamingClient::reason_not_yet_recovered);
         problem.or_else(|| self.describe_missing_task().filter(|_| may_wait))
     }
 

@@ -68,7 +68,7 @@ impl PublisherSubscriberPair {
             let number = self.first_number
                 + self
                     .checker
-                    .publishing(PUBLISHER, self.topic, qos, retain, sent_at);
+                    .record_publish(PUBLISHER, self.topic, qos, retain, sent_at);
             client.publish(now, self.topic, qos, retain, number);
             let client_id = &self.publisher.client_id;
             world
@@ -85,7 +85,7 @@ impl PublisherSubscriberPair {
     ) -> Result<(), Violation> {
         let now = world.cluster.now;
         match *event {
-            ClientEvent::Closed => self.checker.interrupted(session),
+            ClientEvent::Closed => self.checker.record_connection_lost(session),
             ClientEvent::Subscribed { filter, granted }
                 if granted && !self.checker.subscribes_to(session, filter) =>
             {
@@ -135,7 +135,7 @@ impl Workload for PublisherSubscriberPair {
             0..8 => self.publish(world, rng),
             8 => {
                 self.publisher.close(world);
-                self.checker.interrupted(PUBLISHER);
+                self.checker.record_connection_lost(PUBLISHER);
             }
             9..12 => self.subscriber.close(world),
             12..15 => self.subscriber.reconnect(world, rng),
@@ -165,9 +165,9 @@ impl Workload for PublisherSubscriberPair {
         Ok(has_published || has_received)
     }
 
-    fn recovery_problem(&self, _: &World) -> Option<String> {
-        let problem = self.publisher.recovery_problem();
-        problem.or_else(|| self.subscriber.recovery_problem())
+    fn reason_not_yet_recovered(&self, _: &World) -> Option<String> {
+        let problem = self.publisher.reason_not_yet_recovered();
+        problem.or_else(|| self.subscriber.reason_not_yet_recovered())
     }
 
     fn check(&mut self, _: &World) -> Result<(), Violation> {

@@ -80,14 +80,14 @@ impl Presence {
         if let Some((at, previous)) = events.iter().max_by_key(|(_, known)| known.seq)
             && (event.seq <= previous.seq || event.is_connected == previous.is_connected)
         {
-            let mut since = queued_since(&self.offline, *at);
+            let mut since = earliest_time_event_was_queued(&self.offline, *at);
             let mut missed = self.missed.get(&event.client_id).into_iter().flatten();
             let older = event.seq.min(previous.seq);
             if let Some((_, offline_since)) = missed.find(|(seq, _)| *seq >= older) {
                 since = since.min(*offline_since);
             }
-            let mut absences =
-                incidents.outages_and_planned_stops(incidents.unsettled_since(since), now);
+            let mut absences = incidents
+                .outages_and_planned_stops(incidents.start_of_disruption_lasting_until(since), now);
             if absences.next().is_none() {
                 let description = format!("{event:?} follows {previous:?}");
                 return Err(ViolationKind::PresenceWrong.because(description));
@@ -158,11 +158,11 @@ impl Workload for Presence {
         Ok(has_progress)
     }
 
-    fn recovery_problem(&self, world: &World) -> Option<String> {
+    fn reason_not_yet_recovered(&self, world: &World) -> Option<String> {
         // The cluster has only recovered once the retained state message of every client is right. That can take long:
         // if all nodes that knew a client's connection have failed, only a periodic scan of the state messages corrects
         // it.
-        let problem = self.observer.recovery_problem();
+        let problem = self.observer.reason_not_yet_recovered();
         problem.or_else(|| client_ids(world).find_map(|client_id| wrong_state(world, client_id)))
     }
 
@@ -187,7 +187,7 @@ impl Workload for Presence {
 }
 
 /// Returns the time since which an event that arrived at time `at` may have been queued in the session of the observer.
-fn queued_since(offline: &[Range<SimTime>], at: SimTime) -> SimTime {
+fn earliest_time_event_was_queued(offline: &[Range<SimTime>], at: SimTime) -> SimTime {
     let recent = offline
         .iter()
         .find(|offline| offline.end.saturating_add(GRACE_TIME) >= at);

@@ -94,7 +94,7 @@ impl Workload for Removals {
             Removals::Stopping if world.cluster.nodes[machine].process.is_none() => {
                 world.checker.counts.add("running nodes removed");
                 world.cluster.lose_machine(machine, true);
-                world.cluster.provide_machine(machine);
+                world.cluster.replace_lost_machine_with_empty_one(machine);
                 world.leaving = None;
                 *self = Removals::Idle;
             }
@@ -103,7 +103,7 @@ impl Workload for Removals {
         Ok(false)
     }
 
-    fn recovery_problem(&self, world: &World) -> Option<String> {
+    fn reason_not_yet_recovered(&self, world: &World) -> Option<String> {
         let machine = world.leaving?;
         Some(format!("the removal of node {machine} is not complete"))
     }

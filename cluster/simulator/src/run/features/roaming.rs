@@ -32,7 +32,7 @@ impl RoamingClient {
     }
 
     /// Creates a client with a clean session and a small Receive Maximum.
-    pub fn slow(client_id: String, filter: &'static str) -> Self {
+    pub fn with_small_receive_maximum(client_id: String, filter: &'static str) -> Self {
         RoamingClient {
             saved_session: None,
             ..Self::new(client_id, Some(filter))
@@ -87,7 +87,7 @@ impl RoamingClient {
         let client_id = &self.client_id;
         let is_persistent = self.saved_session.is_some();
         for event in &events {
-            world.observe(
+            world.record_and_check_client_event(
                 format_args!("{client_id}"),
                 client_id,
                 is_persistent,
@@ -106,7 +106,7 @@ impl RoamingClient {
         Ok((has_progress, events))
     }
 
-    pub fn recovery_problem(&self) -> Option<String> {
+    pub fn reason_not_yet_recovered(&self) -> Option<String> {
         match &self.connection {
             Some((_, client)) if client.is_connected() && client.is_idle() => None,
             _ => Some(format!(

@@ -16,7 +16,7 @@ pub trait Workload {
     fn poll(&mut self, world: &mut World, rng: &mut Rng) -> Result<bool, Violation>;
 
     /// Returns what is still missing after all faults were repaired.
-    fn recovery_problem(&self, world: &World) -> Option<String>;
+    fn reason_not_yet_recovered(&self, world: &World) -> Option<String>;
 
     /// Checks the result after the cluster has recovered.
     fn check(&mut self, _world: &World) -> Result<(), Violation> {

@@ -20,7 +20,7 @@ const SCRIPT: &str = "refresh-certificates";
 /// Certbot runs the files in this directory in alphabetical order after each renewal.
 const CERTBOT_HOOKS: &str = "/etc/letsencrypt/renewal-hooks/deploy";
 /// Name of Dunlin's certbot hook. It sorts last, so that it runs after hooks that copy certificates for Mosquitto.
-const HOOK: &str = "zz-dunlin";
+const CERTBOT_HOOK_FILE_NAME: &str = "zz-dunlin";
 /// Directories with certificate authorities that the operating system updates. These are not copied.
 const SYSTEM_AUTHORITIES: [&str; 3] = [
     "/etc/ssl/certs",
@@ -97,12 +97,13 @@ impl Copies {
             }
         }
         let hooks = layout.path(CERTBOT_HOOKS);
-        copies.hook = (copies.script().is_some() && hooks.is_dir()).then(|| hooks.join(HOOK));
+        copies.hook = (copies.certificate_refresh_script_path().is_some() && hooks.is_dir())
+            .then(|| hooks.join(CERTBOT_HOOK_FILE_NAME));
         Ok(copies)
     }
 
     /// Returns the script that copies renewed TLS files, if there are any.
-    pub fn script(&self) -> Option<PathBuf> {
+    pub fn certificate_refresh_script_path(&self) -> Option<PathBuf> {
         (!self.refresh_commands.is_empty()).then(|| self.directory().join(SCRIPT))
     }
 
@@ -131,7 +132,7 @@ impl Copies {
         for (path, bytes) in &self.files {
             layout.write_file(path, bytes, FILE_MODE)?;
         }
-        let Some(script) = self.script() else {
+        let Some(script) = self.certificate_refresh_script_path() else {
             return Ok(());
         };
         let head = SCRIPT_HEAD.replace("GROUP", &layout.group.to_string());

@@ -68,7 +68,7 @@ impl Layout {
 
     /// Returns whether the migration targets the Dunlin installation of the running system, at `/`, and not one below
     /// another root directory.
-    pub fn is_system(&self) -> bool {
+    pub fn targets_running_system(&self) -> bool {
         self.root == Path::new("/")
     }
 

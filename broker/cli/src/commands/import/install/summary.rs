@@ -31,7 +31,7 @@ pub fn already_migrated(record: &Record) -> String {
 }
 
 /// Returns the output of a migration. `imported` is `None` if Mosquitto still has to be stopped.
-pub fn migrated(
+pub fn format_migration_summary(
     plan: &Plan,
     layout: &Layout,
     record: &Record,
@@ -100,7 +100,7 @@ fn describe_configuration(plan: &Plan, layout: &Layout) -> String {
 }
 
 fn describe_certificates(plan: &Plan) -> Option<String> {
-    let script = plan.copies.script()?;
+    let script = plan.copies.certificate_refresh_script_path()?;
     let script = script.display();
     Some(match plan.copies.hook {
         Some(_) => {

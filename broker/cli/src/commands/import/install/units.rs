@@ -31,7 +31,7 @@ pub struct Systemd {
 impl Systemd {
     /// Returns `None` if the machine was not booted with systemd.
     pub fn find(layout: &Layout) -> Option<Systemd> {
-        let systemctl = if layout.is_system() {
+        let systemctl = if layout.targets_running_system() {
             "systemctl".into()
         } else {
             layout.path("/usr/bin/systemctl")

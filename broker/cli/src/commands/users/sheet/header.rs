@@ -110,14 +110,14 @@ impl Header {
     }
 
     /// Returns whether spaces surround the heading of a column. Spaces around its cells are then padding, not content.
-    pub fn is_padded(&self, column: Column) -> bool {
+    pub fn has_spaces_around_heading(&self, column: Column) -> bool {
         let heading = &self.record.cells[column.index].text;
         heading.trim() != heading
     }
 
     /// Returns whether a row repeats the header, as in concatenated files. Always `false` for a file with one column,
     /// in which the heading could also be a user name.
-    pub fn is_repeated_by(&self, row: &Record) -> bool {
+    pub fn is_duplicate_header_row(&self, row: &Record) -> bool {
         let [own, other] = [&self.record, row].map(|it| it.cells.iter().map(|cell| &cell.text));
         own.len() > 1 && own.eq(other)
     }
