@@ -16,7 +16,7 @@ pub(crate) struct Batch {
     pub kind: SegmentKind,
     /// If this is the first batch of a new segment: whether the segment's header forbids appending more records after
     /// the log is reopened.
-    pub has_one_writer: bool,
+    pub ends_on_reopen: bool,
     pub records: u32,
     /// Whether all queued records had [`Urgency::Later`](crate::Urgency) when the batch was taken.
     pub can_wait: bool,
@@ -61,7 +61,7 @@ impl Batch {
             position,
             segment,
             kind: SegmentKind::Records,
-            has_one_writer: false,
+            ends_on_reopen: false,
             records: 0,
             can_wait: false,
             bytes,
@@ -77,7 +77,7 @@ impl Batch {
     }
 
     /// Returns by how much records with this encoded size extend the segment.
-    pub fn growth(&self, bytes: u64) -> u64 {
+    pub fn segment_growth_bytes(&self, bytes: u64) -> u64 {
         if self.records == 0 || self.needs_next_frame(bytes) {
             HEADER_BYTES + bytes
         } else {
@@ -121,22 +121,22 @@ impl Batch {
 
     /// Encodes the headers of all frames. All headers record the same synced length, so recovery treats a gap between
     /// these frames as a torn write.
-    pub fn fill_headers(&mut self, tag: u64, synced: u64, oldest: u64) {
-        self.insert_pieces();
+    pub fn fill_headers(&mut self, segment_tag: u64, synced_bytes: u64, oldest_segment: u64) {
+        self.copy_large_records_into_buffer();
         let positions = self.first_position()..=self.position;
         let sizes = self.full_frames.iter().chain([&self.last_frame]);
         let mut start = 0;
         for (position, size) in positions.zip(sizes) {
             let end = start + HEADER_LEN + size.body_bytes as usize;
             let (header, body) = self.bytes[start..end].split_at_mut(HEADER_LEN);
-            let frame = Frame::new(body, size.records, position, synced, oldest);
-            header.copy_from_slice(&frame.encode(tag));
+            let frame = Frame::new(body, size.records, position, synced_bytes, oldest_segment);
+            header.copy_from_slice(&frame.encode(segment_tag));
             start = end;
         }
         debug_assert_eq!(start, self.bytes.len(), "bytes belong to no frame");
     }
 
-    fn insert_pieces(&mut self) {
+    fn copy_large_records_into_buffer(&mut self) {
         if self.pieces.is_empty() {
             return;
         }

@@ -26,7 +26,7 @@ impl LogCursor {
     /// cursor, and discard the replayed records.
     pub fn advance(&mut self, disk: &dyn Disk, replay: ReplayFn<'_>) -> Result<(), OpenError> {
         let existing = list_segments(disk)?;
-        let first = match self.replayed()? {
+        let first = match self.replayed_part()? {
             Some(part) => part.segment,
             None => match oldest_segment(disk)? {
                 Some(oldest) => oldest,
@@ -65,7 +65,7 @@ impl LogCursor {
     /// Returns whether the log can be opened from this cursor's position without losing records. The segments that the
     /// cursor has already read are not verified again, except for their headers and the whole newest segment.
     pub fn can_open(&self, disk: &dyn Disk) -> bool {
-        let Ok(replayed) = self.replayed() else {
+        let Ok(replayed) = self.replayed_part() else {
             return false;
         };
         let has_end = LogEnd::examine(disk).is_ok_and(|end| match end.state {
@@ -82,7 +82,7 @@ impl LogCursor {
     }
 
     /// Returns the part of the log that was replayed, or `None` if nothing was read yet.
-    pub(crate) fn replayed(&self) -> Result<Option<ReplayedPart>, OpenError> {
+    pub(crate) fn replayed_part(&self) -> Result<Option<ReplayedPart>, OpenError> {
         if self.is_broken {
             let number = self.at.map_or(0, |(number, _)| number);
             return Err(damaged(number, 0, "an earlier read has failed"));

@@ -16,7 +16,7 @@ use rustix::io::Errno;
 use crate::disk::{Disk, DiskFile, SyncPoint};
 use crate::latency::timed;
 use crate::mapped_tail::{MappedTail, allocate_in_one_piece};
-use crate::reserve::{held_back_bytes, with_reserve};
+use crate::reserve::{held_back_bytes, retry_freeing_disk_reserve};
 
 /// Name of the file that is locked while a process uses the directory.
 const LOCK: &str = "lock";
@@ -69,7 +69,8 @@ impl Directory {
             .create(true)
             .truncate(false)
             .mode(0o600);
-        let lock = with_reserve(path, || options.open(path.join(LOCK))).map_err(Cause::Open)?;
+        let lock = retry_freeing_disk_reserve(path, || options.open(path.join(LOCK)))
+            .map_err(Cause::Open)?;
         match lock.try_lock() {
             Ok(()) => Ok((names, lock)),
             Err(TryLockError::WouldBlock) => Err(Cause::InUse),
@@ -90,7 +91,7 @@ impl Directory {
             .create_new(create)
             .mode(0o600);
         let path = self.path.join(name);
-        let file = with_reserve(&path, || options.open(&path))?;
+        let file = retry_freeing_disk_reserve(&path, || options.open(&path))?;
         // Each read of a changed file would write its access time to the disk. Only the file's owner may turn that off.
         let _ = rustix::fs::fcntl_setfl(&file, OFlags::NOATIME);
         Ok(Box::new(OpenFile {
@@ -108,7 +109,7 @@ impl Directory {
 /// The path or one of its parents is a file, or a directory cannot be created or synced.
 pub fn create_private_directory(path: &Path) -> io::Result<()> {
     let missing: Vec<_> = path.ancestors().take_while(|path| !path.exists()).collect();
-    with_reserve(path, || {
+    retry_freeing_disk_reserve(path, || {
         DirBuilder::new().recursive(true).mode(0o700).create(path)
     })?;
     for created in missing.into_iter().filter(|path| *path != Path::new("")) {
@@ -173,7 +174,9 @@ struct OpenFile {
 impl OpenFile {
     /// Runs an operation that may need disk space, and measures its duration.
     fn run_write(&self, operation: impl FnMut() -> io::Result<()>) -> io::Result<()> {
-        timed(&self.path, || with_reserve(&self.path, operation))
+        timed(&self.path, || {
+            retry_freeing_disk_reserve(&self.path, operation)
+        })
     }
 }
 
@@ -247,7 +250,7 @@ impl DiskFile for OpenFile {
         metadata.ino() ^ created.as_nanos() as u64
     }
 
-    fn announce_size(&self, bytes: u64) {
+    fn preallocate_final_file_size(&self, bytes: u64) {
         timed(&self.path, || allocate_in_one_piece(&self.file, bytes));
     }
 

@@ -79,7 +79,7 @@ pub trait DiskFile: Send + Sync {
 
     /// Hints that a new file will grow to `bytes` through [`DiskFile::write_deferred`], so that the file system can
     /// allocate its blocks in one piece. Doesn't change the length of the file.
-    fn announce_size(&self, _bytes: u64) {}
+    fn preallocate_final_file_size(&self, _bytes: u64) {}
 
     /// Drops the cached content of the file, so that the next reads reach the device.
     fn evict(&self) {}

@@ -105,13 +105,13 @@ impl LogEnd {
         end_mark::set(disk, end)
     }
 
-    /// Records that another copy of the log reaches `end`. The log on `disk` counts as [`EndState::Lost`] until it also
-    /// reaches `end`.
+    /// Records that another copy of the log reaches the given offset. The log on `disk` counts as [`EndState::Lost`]
+    /// until it also reaches that offset.
     ///
     /// # Errors
     /// The disk failed.
-    pub fn expect(disk: &dyn Disk, end: LogOffset) -> io::Result<()> {
-        end_mark::set(disk, end)
+    pub fn expect(disk: &dyn Disk, end_to_record_as_required: LogOffset) -> io::Result<()> {
+        end_mark::set(disk, end_to_record_as_required)
     }
 }
 

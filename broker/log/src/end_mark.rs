@@ -19,9 +19,9 @@ use crate::replicator::LogOffset;
 pub const END_MARK: &str = "end";
 
 const MAGIC_AND_VERSION: &[u8; 9] = b"dunlnend\x01";
-const CHECKED_BYTES: usize = 42;
-const SLOT_BYTES: usize = CHECKED_BYTES + 4;
-const LATEST_SLOT: usize = 512;
+const SLOT_BYTES_BEFORE_CHECKSUM: usize = 42;
+const SLOT_BYTES: usize = SLOT_BYTES_BEFORE_CHECKSUM + 4;
+const LATEST_SLOT_FILE_OFFSET: usize = 512;
 
 /// Decoded content of a log's end mark.
 #[derive(Clone, Copy)]
@@ -42,11 +42,11 @@ impl EndMark {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             file => file?,
         };
-        let mut bytes = [0; LATEST_SLOT + SLOT_BYTES];
+        let mut bytes = [0; LATEST_SLOT_FILE_OFFSET + SLOT_BYTES];
         if !read_readable(&*file, 0, &mut bytes)?.is_empty() {
             return Ok(None);
         }
-        let latest = Slot::decode(&bytes[LATEST_SLOT..]);
+        let latest = Slot::decode(&bytes[LATEST_SLOT_FILE_OFFSET..]);
         let Some(slot) = latest.or_else(|| Slot::decode(&bytes)) else {
             return Ok(None);
         };
@@ -83,7 +83,7 @@ impl EndMarkWriter {
             Some((file, slot)) if slot.end.segment == end.segment => {
                 slot.end = end;
                 slot.is_durable = is_durable;
-                file.write_at(LATEST_SLOT as u64, &slot.encode())
+                file.write_at(LATEST_SLOT_FILE_OFFSET as u64, &slot.encode())
             }
             _ => write_synced(&*self.disk, end, is_durable).map(|open| self.open = Some(open)),
         };
@@ -118,7 +118,7 @@ fn write_synced(
         file: file.identity(),
     };
     let mut bytes = slot.encode().to_vec();
-    bytes.resize(LATEST_SLOT, 0);
+    bytes.resize(LATEST_SLOT_FILE_OFFSET, 0);
     bytes.extend(slot.encode());
     file.write_at(0, &bytes)?;
     file.sync(SyncPoint::EndMark)?;
@@ -142,14 +142,16 @@ impl Slot {
         bytes[..9].copy_from_slice(MAGIC_AND_VERSION);
         bytes[9] = self.is_durable.into();
         let numbers = [self.end.segment, self.end.offset, self.boot, self.file];
-        bytes[10..CHECKED_BYTES].copy_from_slice(numbers.map(u64::to_le_bytes).as_flattened());
-        let checksum = crc32fast::hash(&bytes[..CHECKED_BYTES]);
-        bytes[CHECKED_BYTES..].copy_from_slice(&checksum.to_le_bytes());
+        bytes[10..SLOT_BYTES_BEFORE_CHECKSUM]
+            .copy_from_slice(numbers.map(u64::to_le_bytes).as_flattened());
+        let checksum = crc32fast::hash(&bytes[..SLOT_BYTES_BEFORE_CHECKSUM]);
+        bytes[SLOT_BYTES_BEFORE_CHECKSUM..].copy_from_slice(&checksum.to_le_bytes());
         bytes
     }
 
     fn decode(bytes: &[u8]) -> Option<Self> {
-        let is_valid = u32_at(bytes, CHECKED_BYTES) == crc32fast::hash(&bytes[..CHECKED_BYTES]);
+        let is_valid = u32_at(bytes, SLOT_BYTES_BEFORE_CHECKSUM)
+            == crc32fast::hash(&bytes[..SLOT_BYTES_BEFORE_CHECKSUM]);
         (is_valid && bytes.starts_with(MAGIC_AND_VERSION)).then(|| Slot {
             is_durable: bytes[9] == 1,
             end: LogOffset {

@@ -79,14 +79,14 @@ impl FaultyDisk {
         let content = state.after_power_loss();
         FaultyDisk::with_state(DiskState {
             boot: state.boot + 1,
-            ..state.successor(&content, seed)
+            ..state.next_disk_with_content(&content, seed)
         })
     }
 
     /// Returns an independent disk that reads like this one, and has no scheduled faults.
     pub fn snapshot(&self) -> Self {
         let state = self.state.lock();
-        FaultyDisk::with_state(state.successor(&state.content(), 0))
+        FaultyDisk::with_state(state.next_disk_with_content(&state.content(), 0))
     }
 
     /// Copies all files to a new disk, on which they have another [identity](DiskFile::identity).
@@ -249,7 +249,7 @@ impl DiskFile for Handle {
             return result;
         }
         if result.is_err() {
-            let part = state.rng.below(bytes.len() as u64 + 1);
+            let part = state.rng.random_below(bytes.len() as u64 + 1);
             bytes = &bytes[..part as usize];
         }
         let room = state.max_file_bytes(self.file);

@@ -34,13 +34,14 @@ pub(crate) const MAX_BATCH_BYTES: u64 = MAX_RECORD_BYTES as u64 + 4;
 pub(crate) const FRAME_BODY_BYTES: u64 = 4096;
 
 const MAGIC: [u8; 8] = *b"dunlnlog";
-/// Bit of the version for [`SegmentHeader::has_one_writer`].
-const ONE_WRITER_BIT: u32 = 256;
-const ONE_WRITER_VERSION: u32 = SegmentKind::Records as u32 | ONE_WRITER_BIT;
+/// Bit of the version for [`SegmentHeader::ends_on_reopen`].
+const NO_APPEND_AFTER_REOPEN_BIT: u32 = 256;
+const NO_APPEND_AFTER_REOPEN_VERSION: u32 =
+    SegmentKind::Records as u32 | NO_APPEND_AFTER_REOPEN_BIT;
 pub(crate) const LENGTH_BYTES: usize = 4;
 
 /// Range of valid segment numbers and batch positions.
-pub(crate) const VALID_NUMBERS: RangeInclusive<u64> = 1..=u64::MAX / 2;
+pub(crate) const VALID_SEGMENT_AND_BATCH_NUMBERS: RangeInclusive<u64> = 1..=u64::MAX / 2;
 
 /// Returns the file name of a segment.
 pub fn file_name(segment: u64) -> String {
@@ -50,7 +51,8 @@ pub fn file_name(segment: u64) -> String {
 /// Returns the segment number of a file, or `None` if the file is not a segment.
 pub(crate) fn segment_of(name: &str) -> Option<u64> {
     let segment = u64::from_str_radix(name.strip_suffix(".log")?, 16).ok()?;
-    (VALID_NUMBERS.contains(&segment) && file_name(segment) == name).then_some(segment)
+    (VALID_SEGMENT_AND_BATCH_NUMBERS.contains(&segment) && file_name(segment) == name)
+        .then_some(segment)
 }
 
 /// Whether a file name is that of a segment.
@@ -83,7 +85,7 @@ pub(crate) struct SegmentHeader {
     pub kind: SegmentKind,
     /// Whether this is a segment with records to which no more records are appended once the log is reopened. Copies of
     /// such a segment can't diverge: they only differ in length, and in frames without records after their last batch.
-    pub has_one_writer: bool,
+    pub ends_on_reopen: bool,
     pub segment: u64,
     pub first: u64,
     pub oldest: u64,
@@ -102,8 +104,8 @@ impl SegmentHeader {
         let mut bytes = [0; HEADER_BYTES as usize];
         bytes[0..8].copy_from_slice(&MAGIC);
         let version = self.kind as u32
-            | if self.has_one_writer {
-                ONE_WRITER_BIT
+            | if self.ends_on_reopen {
+                NO_APPEND_AFTER_REOPEN_BIT
             } else {
                 0
             };
@@ -124,7 +126,7 @@ impl SegmentHeader {
         // The version is checked before the checksum, because newer versions may have another header layout.
         let kind = match u32_at(bytes, 8) {
             0 => return Err(HeaderError::Invalid),
-            1 | ONE_WRITER_VERSION => SegmentKind::Records,
+            1 | NO_APPEND_AFTER_REOPEN_VERSION => SegmentKind::Records,
             2 => SegmentKind::Attachment,
             _ if has_damaged_version(bytes) => return Err(HeaderError::Invalid),
             version => return Err(HeaderError::Newer(version)),
@@ -134,7 +136,7 @@ impl SegmentHeader {
         }
         Ok(SegmentHeader {
             kind,
-            has_one_writer: u32_at(bytes, 8) == ONE_WRITER_VERSION,
+            ends_on_reopen: u32_at(bytes, 8) == NO_APPEND_AFTER_REOPEN_VERSION,
             segment: u64_at(bytes, 16),
             first: u64_at(bytes, 24),
             oldest: u64_at(bytes, 32),
@@ -153,7 +155,7 @@ fn has_damaged_version(bytes: &[u8; HEADER_BYTES as usize]) -> bool {
     };
     fits(SegmentKind::Records as u32)
         || fits(SegmentKind::Attachment as u32)
-        || fits(ONE_WRITER_VERSION)
+        || fits(NO_APPEND_AFTER_REOPEN_VERSION)
 }
 
 /// Returns the checksum of all fields of a segment header except the checksum itself.
@@ -195,18 +197,18 @@ impl Frame {
     }
 
     /// Returns whether this frame can be the next one after the batch with this position.
-    pub fn follows(&self, position: u64) -> bool {
+    pub fn directly_follows_batch(&self, position: u64) -> bool {
         self.position == position + u64::from(self.records > 0)
     }
 
     /// Returns whether these bytes are the intact body of this frame.
-    pub fn has_body(&self, body: &[u8]) -> bool {
+    pub fn matches_body_checksum(&self, body: &[u8]) -> bool {
         body.len() as u64 == u64::from(self.length) && crc32fast::hash(body) == self.body_crc
     }
 
     /// Returns whether the checksum field in the encoded frame header `header` equals the checksum of this frame. The
     /// rest of `header` may be damaged or cut off.
-    pub fn has_checksum_in(&self, header: &[u8]) -> bool {
+    pub fn checksum_matches_encoded_header(&self, header: &[u8]) -> bool {
         header.get(8..12) == Some(&self.encode(0)[8..12])
     }
 
@@ -306,7 +308,7 @@ mod tests {
     fn version_257_has_fixed_bytes_and_no_flipped_bit_makes_it_another() {
         let header = SegmentHeader {
             kind: SegmentKind::Records,
-            has_one_writer: true,
+            ends_on_reopen: true,
             segment: 2,
             first: 3,
             oldest: 1,

@@ -1,6 +1,6 @@
 //! Finds the valid frames in the bytes of a segment, also those behind damage.
 
-use crate::format::{Frame, HEADER_BYTES, VALID_NUMBERS, split_records};
+use crate::format::{Frame, HEADER_BYTES, VALID_SEGMENT_AND_BATCH_NUMBERS, split_records};
 
 pub(crate) const HEADER_LEN: usize = HEADER_BYTES as usize;
 
@@ -19,7 +19,8 @@ impl<'a> ValidFrame<'a> {
         let tag = tag.unwrap_or(u64::from_le_bytes(*header.first_chunk()?));
         let frame = Frame::decode(header, tag)?;
         let body = rest.get(..frame.length as usize)?;
-        let is_valid = frame.position <= *VALID_NUMBERS.end() && frame.has_body(body);
+        let is_valid = frame.position <= *VALID_SEGMENT_AND_BATCH_NUMBERS.end()
+            && frame.matches_body_checksum(body);
         is_valid.then_some(ValidFrame {
             offset,
             frame,

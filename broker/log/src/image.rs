@@ -8,13 +8,14 @@ use crate::disk::{
     BLOCK_BYTES, Disk, SECTOR_BYTES, SyncPoint, default_if_lost, open_or_create, read_readable,
 };
 use crate::format::{
-    Frame, HEADER_BYTES, SegmentHeader, SegmentKind, VALID_NUMBERS, file_name, segment_of,
+    Frame, HEADER_BYTES, SegmentHeader, SegmentKind, VALID_SEGMENT_AND_BATCH_NUMBERS, file_name,
+    segment_of,
 };
 use crate::frames::{ValidFrame, find_frames};
 use crate::withheld;
 
 /// Replaces unreadable bytes in a file. Zeros would look like preallocated space, and hide the loss of a log's end.
-const LOST_BYTE: u8 = 0xff;
+const UNREADABLE_SECTOR_FILLER: u8 = 0xff;
 
 /// Content of a segment's file.
 pub struct SegmentImage {
@@ -82,7 +83,7 @@ impl SegmentImage {
         for &sector in &image.unreadable {
             let end = image.len().min(sector + SECTOR_BYTES);
             let start = valid.clamp(sector, end);
-            image.bytes[start as usize..end as usize].fill(LOST_BYTE);
+            image.bytes[start as usize..end as usize].fill(UNREADABLE_SECTOR_FILLER);
         }
         Ok(image)
     }
@@ -103,7 +104,7 @@ impl SegmentImage {
         for &sector in &image.unreadable {
             let end = image.len().min(sector + SECTOR_BYTES);
             let place = &mut image.bytes[sector as usize..end as usize];
-            place.fill(LOST_BYTE);
+            place.fill(UNREADABLE_SECTOR_FILLER);
             read_readable(&*fetched, sector, place)?;
         }
         Ok(image)
@@ -147,7 +148,8 @@ impl SegmentImage {
 
     pub(crate) fn header(&self) -> Option<SegmentHeader> {
         let header = SegmentHeader::decode(self.bytes.first_chunk()?).ok()?;
-        let is_valid = header.segment == self.number && VALID_NUMBERS.contains(&header.first);
+        let is_valid = header.segment == self.number
+            && VALID_SEGMENT_AND_BATCH_NUMBERS.contains(&header.first);
         is_valid.then_some(header)
     }
 
@@ -180,7 +182,7 @@ impl SegmentImage {
         };
         while let Some(ValidFrame { frame, .. }) =
             ValidFrame::at(&self.bytes, valid.bytes as usize, Some(header.tag))
-            && frame.follows(valid.position)
+            && frame.directly_follows_batch(valid.position)
         {
             valid.bytes += frame.total_bytes();
             valid.position = frame.position;
@@ -225,14 +227,14 @@ impl SegmentImage {
     }
 
     /// Returns whether the file has unreadable sectors, and [`SegmentImage::save`] will overwrite them all.
-    pub(crate) fn replaces_unreadable(&self) -> bool {
+    pub(crate) fn will_overwrite_all_unreadable_sectors(&self) -> bool {
         let is_replaced = |sector: &u64| self.changed.contains(&(sector - sector % BLOCK_BYTES));
         !self.unreadable.is_empty() && self.unreadable.iter().all(is_replaced)
     }
 
     /// Accepts the loss of all unreadable sectors: [`SegmentImage::save`] will overwrite them with the filler bytes in
     /// this image, which makes them readable again.
-    pub(crate) fn give_up_unreadable(&mut self) {
+    pub(crate) fn mark_unreadable_sectors_for_overwrite(&mut self) {
         for sector in &self.unreadable {
             self.changed.insert(sector - sector % BLOCK_BYTES);
         }
@@ -241,7 +243,10 @@ impl SegmentImage {
     /// Keeps [`SegmentImage::save`] from writing any 4 KiB block that has an unreadable sector before `end` for which
     /// no other copy has supplied the data. Such a block may also contain bytes that were restored. Returns these bytes
     /// with their offsets, because they won't be saved.
-    pub(crate) fn keep_unreadable(&mut self, end: u64) -> Vec<(u64, &[u8])> {
+    pub(crate) fn skip_unreadable_blocks_and_return_unsaved_bytes(
+        &mut self,
+        end: u64,
+    ) -> Vec<(u64, &[u8])> {
         let (end, mut kept_blocks) = (end.min(self.len()), Vec::new());
         for &sector in self.unreadable.range(..end) {
             let sector_end = end.min(sector + SECTOR_BYTES);

@@ -34,7 +34,7 @@ impl KeptHeaders {
     /// # Errors
     /// The disk failed.
     pub fn read(disk: &dyn Disk) -> io::Result<Self> {
-        let bytes = default_if_lost(content(disk))?;
+        let bytes = default_if_lost(read_headers_file(disk))?;
         let (entries, _) = bytes.as_chunks::<{ HEADER_BYTES as usize }>();
         let headers = entries.iter().flat_map(SegmentHeader::decode);
         let kept: BTreeMap<_, _> = headers.map(|header| (header.segment, header)).collect();
@@ -90,7 +90,7 @@ impl KeptHeaders {
     }
 }
 
-fn content(disk: &dyn Disk) -> io::Result<Vec<u8>> {
+fn read_headers_file(disk: &dyn Disk) -> io::Result<Vec<u8>> {
     let file = disk.open(FILE)?;
     let mut bytes = vec![0; file.len()? as usize];
     read_readable(&*file, 0, &mut bytes)?;

@@ -94,13 +94,13 @@ impl Log {
         if options.segment_bytes > MAX_SEGMENT_BYTES {
             return Err(OpenError::SegmentBytes(options.segment_bytes));
         }
-        let recovered = recovery::read(&*disk, cursor.replayed()?, replay, progress)?;
+        let recovered = recovery::read(&*disk, cursor.replayed_part()?, replay, progress)?;
         let found = recovered.found.clone();
         let counters = Arc::new(Counters::default());
         let writer = Writer::resume(disk.clone(), &options, recovered, counters.clone())?;
         let position = writer.position();
         let mut queue = Queue::new(position + 1, writer.end(), &options);
-        if writer.has_one_writer() || writer.kind() == SegmentKind::Attachment {
+        if writer.ends_on_reopen() || writer.kind() == SegmentKind::Attachment {
             queue.end_segment();
         }
         let repairs = Repairs::new(disk.clone(), writer.segments().clone());
@@ -197,7 +197,7 @@ impl Log {
     /// copy. Release 0.3.0 can't read flagged segments.
     pub fn allow_one_writer_segments(&self) {
         if self.has_copies {
-            self.queue.lock().enable_one_writer_segments();
+            self.queue.lock().end_new_segments_on_reopen();
         }
     }
 
@@ -205,9 +205,12 @@ impl Log {
     /// [forbids appending records after a reopen](Log::allow_one_writer_segments). Reads the headers of all segments
     /// with records.
     pub fn has_one_writer_segments(&self) -> bool {
-        let segments = self.segments.with_records().into_iter();
+        let segments = self
+            .segments
+            .replayed_segment_numbers_and_lengths()
+            .into_iter();
         let mut headers = segments.filter_map(|(number, _)| header_of(&*self.disk, number).ok()?);
-        headers.any(|header| header.has_one_writer)
+        headers.any(|header| header.ends_on_reopen)
     }
 
     /// Makes the result of an append visible to other threads.
@@ -346,12 +349,12 @@ impl Log {
     ///
     /// Appended records stay in memory, and [`Log::run`] writes them within a second after space becomes available.
     pub fn low_space_reason(&self) -> Option<String> {
-        self.space.reason()
+        self.space.low_space_reason()
     }
 
     /// Returns why nothing can be committed at the moment because the disk is full, or `None` if it isn't full.
     pub fn out_of_space_reason(&self) -> Option<String> {
-        self.space.write_failure()
+        self.space.write_failure_reason()
     }
 
     /// Returns whether commits depend on a replica whose disk is full. The log should then get no new messages.
@@ -386,7 +389,7 @@ impl Log {
 
     /// Returns the first of [`Log::extents`] with at least this number.
     pub fn extent_from(&self, segment: u64) -> Option<(u64, u64)> {
-        self.segments.first_from(segment)
+        self.segments.first_number_and_length_from(segment)
     }
 
     /// Returns the length of a segment, or `None` if it doesn't exist.
@@ -431,7 +434,7 @@ impl Log {
     /// Returns the number and the total size of the segments that are replayed when the log is opened, without those
     /// before `from`.
     pub fn replayed_segments(&self, from: u64) -> (u64, u64) {
-        let mut segments = self.segments.with_records();
+        let mut segments = self.segments.replayed_segment_numbers_and_lengths();
         segments.retain(|(number, _)| *number >= from);
         let bytes = segments.iter().map(|(_, bytes)| bytes).sum();
         (segments.len() as u64, bytes)

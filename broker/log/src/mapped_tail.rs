@@ -24,7 +24,7 @@ const MAPPING_BYTES: u64 = 256 << 10;
 /// Longest time for which a changed page stays unwritten with the default settings of Linux.
 const WRITEBACK_INTERVAL: Duration = Duration::from_secs(35);
 /// Maximum size of the pages that are made writable in advance. The next sync has to write all of them.
-const MAX_PREPARED_BYTES: usize = 64 << 10;
+const MAX_PREFAULTED_BYTES: usize = 64 << 10;
 /// Number of writes since the last sync after which the file is written through a memory mapping. With fewer writes,
 /// the mapping wouldn't pay off: it dirties pages in advance, and the next sync writes them even if they are unused.
 const MIN_WRITES: u32 = 16;
@@ -64,7 +64,7 @@ impl MappedTail {
             None if is_ext4(file) => Mapping::new(file, offset),
             None => return false,
         };
-        let expected = expected_bytes(offset.abs_diff(first_offset), now - since);
+        let expected = estimate_bytes_until_writeback(offset.abs_diff(first_offset), now - since);
         self.mapping = mapping
             .and_then(|mapping| mapping.write(offset, bytes))
             .and_then(|mapping| mapping.prepare(file, offset, bytes.len() + expected))
@@ -106,9 +106,9 @@ fn is_ext4(file: &File) -> bool {
 
 /// Estimates how many bytes will be written until the next writeback, given that `written` bytes took the `elapsed`
 /// time.
-fn expected_bytes(written: u64, elapsed: Duration) -> usize {
+fn estimate_bytes_until_writeback(written: u64, elapsed: Duration) -> usize {
     let expected = written as f64 * WRITEBACK_INTERVAL.div_duration_f64(elapsed);
-    MAX_PREPARED_BYTES.min(expected as usize)
+    MAX_PREFAULTED_BYTES.min(expected as usize)
 }
 
 /// A part of a file in memory. Only the kernel accesses it, so a failing disk causes errors instead of `SIGBUS`.
@@ -248,9 +248,18 @@ mod tests {
 
     #[test]
     fn the_prepared_bytes_follow_the_rate_of_writes() {
-        assert_eq!(expected_bytes(7_000, Duration::from_secs(10)), 24_500);
-        assert_eq!(expected_bytes(7_000, Duration::from_secs(70)), 3_500);
-        assert_eq!(expected_bytes(7_000, Duration::ZERO), MAX_PREPARED_BYTES);
+        assert_eq!(
+            estimate_bytes_until_writeback(7_000, Duration::from_secs(10)),
+            24_500
+        );
+        assert_eq!(
+            estimate_bytes_until_writeback(7_000, Duration::from_secs(70)),
+            3_500
+        );
+        assert_eq!(
+            estimate_bytes_until_writeback(7_000, Duration::ZERO),
+            MAX_PREFAULTED_BYTES
+        );
     }
 
     #[test]

@@ -7,7 +7,7 @@ use crate::format::{Frame, HEADER_BYTES, SegmentHeader, SegmentKind};
 use crate::image::SegmentImage;
 
 /// Maximum number of places in which two damaged copies of a batch may differ. Each one doubles the attempts.
-const MAX_DIFFERENCES: usize = 8;
+const MAX_DIFFERING_RANGES_TO_COMBINE: usize = 8;
 
 /// The frames of a segment, as far as two images of it agree.
 pub(crate) struct Comparison {
@@ -51,7 +51,7 @@ impl Comparison {
         while images.iter().any(|image| offset < image.len()) {
             // Checking the position rejects frames in a block that the disk has written to the wrong place.
             let fits = |frame: &Frame| {
-                frame.follows(position) || is_after_gap && frame.position > position
+                frame.directly_follows_batch(position) || is_after_gap && frame.position > position
             };
             let [own, other] = images.map(|image| image.frame_at(offset, header.tag).filter(fits));
             let mut found = own.or(other);
@@ -72,7 +72,7 @@ impl Comparison {
             }
             let is_shared = images
                 .iter()
-                .all(|image| has_trace_of_frame(image, offset, &frame));
+                .all(|image| matches_frame_header_or_body(image, offset, &frame));
             self.frames.push((offset, frame));
             offset += frame.total_bytes();
             position = frame.position;
@@ -87,7 +87,7 @@ impl Comparison {
 
     /// Returns whether each batch before the position `next` is in at least one of the images, and the images don't
     /// contradict each other in these batches.
-    pub fn is_complete_before(&self, next: u64) -> bool {
+    pub fn has_all_batches_before_position(&self, next: u64) -> bool {
         let is_before = |frame: &Frame| frame.records > 0 && frame.position < next;
         let batches = self.frames.iter().filter(|(_, frame)| is_before(frame));
         let first = self.header.map(|header| header.first);
@@ -95,15 +95,21 @@ impl Comparison {
     }
 
     /// Repairs `own` with data from `other`: restores the segment header, and each batch that is intact in the two
-    /// images together. Stops at the first batch that ends after the byte offset `limit`, or whose position (its
-    /// sequence number in the log) is `before` or higher.
-    pub fn merge(&self, own: &mut SegmentImage, other: &SegmentImage, limit: u64, before: u64) {
-        let Some(header) = self.header.filter(|_| limit >= HEADER_BYTES) else {
+    /// images together. Stops at the first batch that ends after the byte offset `limit_bytes`, or whose position (its
+    /// sequence number in the log) is `before_position` or higher.
+    pub fn restore_batches(
+        &self,
+        own: &mut SegmentImage,
+        other: &SegmentImage,
+        limit_bytes: u64,
+        before_position: u64,
+    ) {
+        let Some(header) = self.header.filter(|_| limit_bytes >= HEADER_BYTES) else {
             return;
         };
         own.put(0, &header.encode());
         for (offset, frame) in &self.frames {
-            if offset + frame.total_bytes() > limit || frame.position >= before {
+            if offset + frame.total_bytes() > limit_bytes || frame.position >= before_position {
                 return;
             }
             if let Some(body) = find_body(
@@ -121,9 +127,9 @@ impl Comparison {
 
 /// Returns whether a possibly damaged image had this frame at `offset`. A matching header checksum or a matching body
 /// is enough.
-fn has_trace_of_frame(image: &SegmentImage, offset: u64, frame: &Frame) -> bool {
-    frame.has_checksum_in(image.part(offset, HEADER_BYTES))
-        || frame.has_body(image.body(offset, frame))
+fn matches_frame_header_or_body(image: &SegmentImage, offset: u64, frame: &Frame) -> bool {
+    frame.checksum_matches_encoded_header(image.part(offset, HEADER_BYTES))
+        || frame.matches_body_checksum(image.body(offset, frame))
 }
 
 /// Returns the header of a frame that spans two sectors, if each is intact in one of the images.
@@ -140,7 +146,10 @@ fn join_header([one, other]: [&SegmentImage; 2], offset: u64, tag: u64) -> Optio
 
 /// Returns the valid body of the frame at `offset`, if each of its sectors is intact in one of two copies.
 fn find_body(offset: u64, frame: &Frame, one: &[u8], other: &[u8]) -> Option<Vec<u8>> {
-    if let Some(valid) = [one, other].into_iter().find(|body| frame.has_body(body)) {
+    if let Some(valid) = [one, other]
+        .into_iter()
+        .find(|body| frame.matches_body_checksum(body))
+    {
         return Some(valid.to_vec());
     }
     let (longer, shorter) = if one.len() < other.len() {
@@ -150,11 +159,11 @@ fn find_body(offset: u64, frame: &Frame, one: &[u8], other: &[u8]) -> Option<Vec
     };
     // Each byte range in which the copies differ is tried from both copies. A range may be damaged partly in one copy
     // and partly in the other, so ranges are split as finely as possible: by sector, by block, or not at all, whichever
-    // first gives at most `MAX_DIFFERENCES` ranges.
+    // first gives at most `MAX_DIFFERING_RANGES_TO_COMBINE` ranges.
     let places = [SECTOR_BYTES, BLOCK_BYTES, u64::MAX]
         .into_iter()
         .map(|unit| differences(offset + HEADER_BYTES, unit, longer, shorter))
-        .find(|places| places.len() <= MAX_DIFFERENCES)?;
+        .find(|places| places.len() <= MAX_DIFFERING_RANGES_TO_COMBINE)?;
     let mut body = longer.to_vec();
     for choice in 1..1_usize << places.len() {
         for (bit, place) in places.iter().enumerate() {
@@ -165,7 +174,7 @@ fn find_body(offset: u64, frame: &Frame, one: &[u8], other: &[u8]) -> Option<Vec
             };
             body[place.clone()].copy_from_slice(&source[place.clone()]);
         }
-        if frame.has_body(&body) {
+        if frame.matches_body_checksum(&body) {
             return Some(body);
         }
     }

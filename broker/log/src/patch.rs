@@ -35,20 +35,22 @@ impl LogPatcher<'_> {
         let next = header_of(self.0, other.number + 1)?.map(|header| header.first);
         let comparison = Comparison::new(&own, other);
         let is_same_segment = own.has_header_of(other) || comparison.shared_bytes > 0;
-        let cannot_fork = is_same_segment && other.header().is_some_and(|it| it.has_one_writer);
-        let closes_gaps = next.is_some_and(|next| comparison.is_complete_before(next));
+        let cannot_fork = is_same_segment && other.header().is_some_and(|it| it.ends_on_reopen);
+        let closes_gaps = next.is_some_and(|next| comparison.has_all_batches_before_position(next));
         let trusted = if is_same_history || cannot_fork && closes_gaps {
             limit
         } else {
             limit.min(comparison.shared_bytes)
         };
-        comparison.merge(&mut own, other, trusted, next.unwrap_or(u64::MAX));
+        comparison.restore_batches(&mut own, other, trusted, next.unwrap_or(u64::MAX));
         clear_unused_space(&mut own, next);
-        let withheld = own.keep_unreadable(match other.number.cmp(&kept_until.segment) {
-            Ordering::Less => u64::MAX,
-            Ordering::Equal => kept_until.offset,
-            Ordering::Greater => 0,
-        });
+        let withheld = own.skip_unreadable_blocks_and_return_unsaved_bytes(
+            match other.number.cmp(&kept_until.segment) {
+                Ordering::Less => u64::MAX,
+                Ordering::Equal => kept_until.offset,
+                Ordering::Greater => 0,
+            },
+        );
         withheld::save(self.0, other.number, &withheld)?;
         self.save(own)
     }
@@ -57,12 +59,13 @@ impl LogPatcher<'_> {
     /// must not be in use.
     pub fn give_up_unreadable(&self, segment: u64) -> io::Result<bool> {
         let mut own = SegmentImage::read_for_repair(self.0, segment, u64::MAX)?;
-        own.give_up_unreadable();
+        own.mark_unreadable_sectors_for_overwrite();
         self.save(own)
     }
 
     fn save(&self, image: SegmentImage) -> io::Result<bool> {
-        let (segment, replaces_unreadable) = (image.number, image.replaces_unreadable());
+        let (segment, replaces_unreadable) =
+            (image.number, image.will_overwrite_all_unreadable_sectors());
         let has_changed = image.save(self.0)?;
         if replaces_unreadable {
             withheld::remove(self.0, segment)?;

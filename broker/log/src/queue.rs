@@ -58,7 +58,7 @@ pub(crate) struct Queue {
     /// Whether the next record starts a new segment, even if it would fit into the current one.
     is_segment_ended: bool,
     /// Whether new segments get the header flag that forbids appending records to them after the log is reopened.
-    has_one_writer: bool,
+    ends_on_reopen: bool,
     max_segment_bytes: u64,
     /// Size in bytes of all batches in memory, including the one that is being written.
     bytes: usize,
@@ -90,7 +90,7 @@ impl Queue {
             open: Batch::open(next, segment, Vec::new()),
             segment_end,
             is_segment_ended: false,
-            has_one_writer: false,
+            ends_on_reopen: false,
             max_segment_bytes: options.segment_bytes,
             bytes: 0,
             max_bytes: options.buffer_bytes,
@@ -106,7 +106,7 @@ impl Queue {
     }
 
     /// Whether the uncommitted bytes have reached the limit at which they are committed immediately.
-    fn is_behind(&self) -> bool {
+    fn is_buffer_limit_reached(&self) -> bool {
         self.bytes >= self.max_bytes
     }
 
@@ -117,8 +117,10 @@ impl Queue {
             self.add(records);
         }
         let wakes = match urgency {
-            Urgency::Later if !self.is_behind() => self.wait_state == WaitState::UntilAppend,
-            Urgency::Soon if !self.is_behind() => {
+            Urgency::Later if !self.is_buffer_limit_reached() => {
+                self.wait_state == WaitState::UntilAppend
+            }
+            Urgency::Soon if !self.is_buffer_limit_reached() => {
                 self.soon_position = self.open.position;
                 matches!(
                     self.wait_state,
@@ -130,7 +132,7 @@ impl Queue {
                 self.wait_state != WaitState::Running
             }
         };
-        self.open.has_one_writer = self.has_one_writer;
+        self.open.ends_on_reopen = self.ends_on_reopen;
         let position = Position(self.open.position);
         let segment = self.open.segment;
         (Appended { position, segment }, wakes)
@@ -149,8 +151,8 @@ impl Queue {
 
     /// Gives all new segments the header flag that forbids appending records to them after the log is reopened. The
     /// first call ends the current segment, which lacks that flag.
-    pub fn enable_one_writer_segments(&mut self) {
-        if !std::mem::replace(&mut self.has_one_writer, true) {
+    pub fn end_new_segments_on_reopen(&mut self) {
+        if !std::mem::replace(&mut self.ends_on_reopen, true) {
             self.end_segment();
         }
     }
@@ -178,7 +180,7 @@ impl Queue {
 
     /// Tries to defer the sync of the written batch that starts at `position`. Returns `false`, and defers nothing, if
     /// a task waits for the commit of any batch that is not synced yet.
-    pub fn defer(&mut self, position: u64) -> bool {
+    pub fn try_defer_sync(&mut self, position: u64) -> bool {
         let first = self.first_deferred.unwrap_or(position);
         let awaited = self
             .urgent_position
@@ -192,13 +194,13 @@ impl Queue {
     }
 
     /// Notes that all written batches are synced, so that no deferred sync is outstanding any more.
-    pub fn clear_deferred(&mut self) {
+    pub fn clear_deferred_sync(&mut self) {
         self.first_deferred = None;
     }
 
     /// Returns the size of the next batch to write if that batch completes its segment. Returns `None` if the next
     /// batch is still open for more records.
-    pub fn next_closed_bytes(&self) -> Option<usize> {
+    pub fn next_batch_bytes_if_segment_complete(&self) -> Option<usize> {
         self.closed_batches.front().map(Batch::size)
     }
 
@@ -208,7 +210,7 @@ impl Queue {
 
     fn add(&mut self, records: Records<'_>) {
         let bytes = records.bytes();
-        let end = self.segment_end + self.open.growth(bytes);
+        let end = self.segment_end + self.open.segment_growth_bytes(bytes);
         let is_full = end > self.max_segment_bytes && self.segment_end > HEADER_BYTES;
         if std::mem::take(&mut self.is_segment_ended) || is_full {
             if self.open.records > 0 {
@@ -218,7 +220,7 @@ impl Queue {
             self.open.segment += 1;
             self.segment_end = HEADER_BYTES;
         }
-        let growth = self.open.growth(bytes);
+        let growth = self.open.segment_growth_bytes(bytes);
         self.segment_end += growth;
         self.bytes += growth as usize;
         self.open.push(records, bytes);

@@ -191,7 +191,7 @@ fn find_tail(
     let Some(&last) = numbers.last() else {
         return Ok(None);
     };
-    if let Some(tail) = end_of(disk, last, found)? {
+    if let Some(tail) = find_end_of_last_segment(disk, last, found)? {
         return Ok(Some(tail));
     }
     // If the first segment is incomplete, the log is empty, and the writer reuses the file. Any other incomplete
@@ -206,14 +206,14 @@ fn find_tail(
         let file = file_name(previous);
         return Err(OpenError::Missing { file });
     }
-    match end_of(disk, previous, found)? {
+    match find_end_of_last_segment(disk, previous, found)? {
         Some(tail) => Ok(Some(tail)),
         None => Err(damaged(previous, 0, "the segment header is invalid")),
     }
 }
 
 /// Finds the end of the last segment. Returns `None` if a crash interrupted the creation of this segment.
-fn end_of(
+fn find_end_of_last_segment(
     disk: &dyn Disk,
     number: u64,
     found: &mut RecoveryReport,
@@ -361,7 +361,7 @@ mod tests {
             kind in prop_oneof![4 => Just(SegmentKind::Records), 1 => Just(SegmentKind::Attachment)],
             [segment, first, oldest] in [number(), number(), number()],
         ) -> SegmentHeader {
-            SegmentHeader { kind, has_one_writer: false, segment, first, oldest, tag: 7 }
+            SegmentHeader { kind, ends_on_reopen: false, segment, first, oldest, tag: 7 }
         }
     }
 

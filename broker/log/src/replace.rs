@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use crate::reserve::with_reserve;
+use crate::reserve::retry_freeing_disk_reserve;
 
 /// Creates or replaces a file atomically, with mode 0600.
 ///
@@ -16,8 +16,8 @@ pub fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut new = path.as_os_str().to_owned();
     new.push(".new");
     let new = PathBuf::from(new);
-    with_reserve(path, || write(&new, bytes))?;
-    with_reserve(path, || fs::rename(&new, path))?;
+    retry_freeing_disk_reserve(path, || write(&new, bytes))?;
+    retry_freeing_disk_reserve(path, || fs::rename(&new, path))?;
     let directory = path.parent().filter(|path| !path.as_os_str().is_empty());
     File::open(directory.unwrap_or(Path::new(".")))?.sync_all()
 }

@@ -20,7 +20,7 @@ const FILE_COUNT: u64 = 8;
 /// writes.
 const MAX_BYTES: u64 = 32 << 20;
 /// On a small disk, the reserve takes this fraction of the size.
-const DISK_DIVISOR: u64 = 8;
+const DISK_SIZE_TO_RESERVE_RATIO: u64 = 8;
 /// Unit of [`MetadataExt::blocks`].
 const BLOCK_BYTES: u64 = 512;
 
@@ -32,7 +32,7 @@ pub fn fill_reserve(data: &Path, min_free_bytes: u64) -> io::Result<()> {
     let space = statvfs(data)?;
     let disk_bytes = space.f_blocks.saturating_mul(space.f_frsize);
     let free_bytes = space.f_bavail.saturating_mul(space.f_frsize);
-    let reserve_bytes = MAX_BYTES.min(disk_bytes / DISK_DIVISOR);
+    let reserve_bytes = MAX_BYTES.min(disk_bytes / DISK_SIZE_TO_RESERVE_RATIO);
     if free_bytes < min_free_bytes.saturating_add(reserve_bytes) {
         return Ok(());
     }
@@ -60,7 +60,7 @@ pub fn is_reserve(name: &str) -> bool {
 }
 
 /// Calls `write` until the disk has room for it, or the reserve of the data directory that contains `path` is used up.
-pub(crate) fn with_reserve<T>(
+pub(crate) fn retry_freeing_disk_reserve<T>(
     path: &Path,
     mut write: impl FnMut() -> io::Result<T>,
 ) -> io::Result<T> {
@@ -108,7 +108,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let data = directory.path();
         let write_leaving = |left, error: io::ErrorKind| {
-            with_reserve(&data.join("cluster/log"), || {
+            retry_freeing_disk_reserve(&data.join("cluster/log"), || {
                 if count(data) == left {
                     Ok(())
                 } else {

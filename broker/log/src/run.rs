@@ -42,7 +42,7 @@ impl Log {
                         sync_deadline.get_or_insert(start + self.sync_delay);
                     }
                     match outcome {
-                        CommitOutcome::NoSpace => self.wait_for_space(),
+                        CommitOutcome::NoSpace => self.sleep_on_full_disk_then_choose_action(),
                         CommitOutcome::Written
                         | CommitOutcome::Deferred
                         | CommitOutcome::Nothing => {
@@ -89,7 +89,7 @@ impl Log {
         }
     }
 
-    fn wait_for_space(&self) -> Action {
+    fn sleep_on_full_disk_then_choose_action(&self) -> Action {
         self.check_space();
         let mut queue = self.queue.lock();
         if !queue.closed {

@@ -1,13 +1,13 @@
 //! Reads what remains of a damaged log, and replaces it with a new one.
 
 mod remains;
-mod successor;
+mod replacement;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::{fmt, io};
 
 use self::remains::ValidParts;
-pub use self::successor::{Precedence, Successor};
+pub use self::replacement::{Precedence, Successor};
 use crate::disk::Disk;
 use crate::end::{EndState, LogEnd};
 use crate::format::{HEADER_BYTES, SegmentKind, file_name};
@@ -93,7 +93,7 @@ impl<'a> LogSalvage<'a> {
 
     fn scan_file(&mut self, number: u64, is_last: bool) -> io::Result<()> {
         let image = SegmentImage::read_for_salvage(self.disk, number)?;
-        let remains = ValidParts::of(number, image.bytes())?;
+        let remains = ValidParts::find_in_segment(number, image.bytes())?;
         let may_be_torn = is_last && self.end.state == EndState::Complete;
         let is_unfinished = remains.header.is_none() && image.bytes().len() as u64 <= HEADER_BYTES;
         let invalid = remains.invalid_bytes(may_be_torn);
@@ -194,7 +194,9 @@ impl<'a> LogSalvage<'a> {
             };
         }
         if is_end_lost {
-            if damaged.get(&self.newest) != Some(&DamagedPart::Header) || !self.reaches_mark()? {
+            if damaged.get(&self.newest) != Some(&DamagedPart::Header)
+                || !self.newest_segment_reaches_synced_offset()?
+            {
                 visit(Salvaged::Gap)?;
             }
             damaged.entry(self.newest).or_insert(DamagedPart::Truncated);
@@ -204,9 +206,9 @@ impl<'a> LogSalvage<'a> {
 
     /// Returns whether the valid batches of the newest segment reach the offset that the end mark file records as
     /// synced. The segment's header may be invalid.
-    fn reaches_mark(&self) -> io::Result<bool> {
+    fn newest_segment_reaches_synced_offset(&self) -> io::Result<bool> {
         let image = SegmentImage::read_for_salvage(self.disk, self.newest)?;
-        let end = ValidParts::of(self.newest, image.bytes())?.end() as u64;
+        let end = ValidParts::find_in_segment(self.newest, image.bytes())?.end() as u64;
         Ok(self.end.marked.is_some_and(|marked| marked.offset <= end))
     }
 
@@ -219,7 +221,7 @@ impl<'a> LogSalvage<'a> {
         visit: &mut dyn FnMut(Salvaged<'_>) -> io::Result<()>,
     ) -> io::Result<Option<u64>> {
         let image = SegmentImage::read_for_salvage(self.disk, number)?;
-        let remains = ValidParts::of(number, image.bytes())?;
+        let remains = ValidParts::find_in_segment(number, image.bytes())?;
         if file.damage.is_some() && remains.may_be_attachment() {
             visit(Salvaged::Gap)?;
             return Ok(None);

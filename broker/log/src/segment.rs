@@ -5,8 +5,8 @@ use std::io;
 use crate::disk::DiskFile;
 use crate::error::OpenError;
 use crate::format::{
-    Frame, HEADER_BYTES, HeaderError, MAX_BATCH_BYTES, SegmentHeader, SegmentKind, VALID_NUMBERS,
-    file_name, split_records,
+    Frame, HEADER_BYTES, HeaderError, MAX_BATCH_BYTES, SegmentHeader, SegmentKind,
+    VALID_SEGMENT_AND_BATCH_NUMBERS, file_name, split_records,
 };
 use crate::frames::written_bytes;
 use crate::window::ReadWindow;
@@ -56,7 +56,7 @@ impl<'a> Segment<'a> {
             Ok(header)
                 if header.segment == number
                     && (1..=number).contains(&header.oldest)
-                    && VALID_NUMBERS.contains(&header.first) =>
+                    && VALID_SEGMENT_AND_BATCH_NUMBERS.contains(&header.first) =>
             {
                 Ok(Some(Segment { header, window }))
             }
@@ -102,7 +102,7 @@ impl<'a> Segment<'a> {
         let number = self.header.segment;
         end.invalid = None;
         while end.offset < self.file_bytes() {
-            let frame = match self.frame(end.offset)? {
+            let frame = match self.read_and_verify_frame(end.offset)? {
                 Ok(frame) => frame,
                 Err(invalid) => {
                     end.invalid = (!self.is_blank(end.offset)?).then_some(invalid);
@@ -111,7 +111,7 @@ impl<'a> Segment<'a> {
             };
             // A frame with a valid checksum but an unexpected position is not a torn write, so it is reported as
             // damage.
-            let follows = frame.follows(end.position);
+            let follows = frame.directly_follows_batch(end.position);
             if !follows || !(end.oldest..=number).contains(&frame.oldest) {
                 return Err(damaged(
                     number,
@@ -131,7 +131,10 @@ impl<'a> Segment<'a> {
     }
 
     /// Returns the header of the batch at `offset`, or why the batch is invalid.
-    fn frame(&mut self, offset: u64) -> Result<Result<Frame, &'static str>, OpenError> {
+    fn read_and_verify_frame(
+        &mut self,
+        offset: u64,
+    ) -> Result<Result<Frame, &'static str>, OpenError> {
         let (number, tag) = (self.header.segment, self.header.tag);
         let failed = |error| read_error(number, error);
         let header = self

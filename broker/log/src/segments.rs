@@ -81,7 +81,7 @@ impl Segments {
 
     /// Returns the number and length of each segment that is replayed when the log is opened, oldest first. Omits
     /// dropped segments and attachments.
-    pub fn with_records(&self) -> Vec<(u64, u64)> {
+    pub fn replayed_segment_numbers_and_lengths(&self) -> Vec<(u64, u64)> {
         let files = self.files.lock();
         let all = files.by_number.range(files.oldest..);
         all.filter(|(_, file)| file.kind == SegmentKind::Records)
@@ -105,7 +105,7 @@ impl Segments {
     }
 
     /// Returns the number and length of the first segment from `segment` on.
-    pub fn first_from(&self, segment: u64) -> Option<(u64, u64)> {
+    pub fn first_number_and_length_from(&self, segment: u64) -> Option<(u64, u64)> {
         let files = self.files.lock();
         files.by_number.range(segment..).next().map(extent)
     }

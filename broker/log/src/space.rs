@@ -43,14 +43,14 @@ impl SpaceStatus {
     }
 
     /// Returns why the last write didn't fit on the disk, or `None` if it did.
-    pub fn write_failure(&self) -> Option<String> {
+    pub fn write_failure_reason(&self) -> Option<String> {
         if !self.is_full() {
             return None;
         }
         self.reasons.lock().write.clone()
     }
 
-    pub fn reason(&self) -> Option<String> {
+    pub fn low_space_reason(&self) -> Option<String> {
         if !self.is_full() {
             return None;
         }

@@ -92,7 +92,7 @@ impl Writer {
                 let tag = tag(options.seed, 1);
                 let header = SegmentHeader {
                     kind: SegmentKind::Records,
-                    has_one_writer: false,
+                    ends_on_reopen: false,
                     segment: 1,
                     first: 1,
                     oldest: 1,
@@ -122,8 +122,8 @@ impl Writer {
 
     /// Returns whether the header of the current segment has the flag that forbids appending records after the log is
     /// reopened. The flag guarantees that copies of the segment can't diverge.
-    pub fn has_one_writer(&self) -> bool {
-        self.current.header.has_one_writer
+    pub fn ends_on_reopen(&self) -> bool {
+        self.current.header.ends_on_reopen
     }
 
     pub fn segments(&self) -> &Arc<Segments> {
@@ -289,7 +289,7 @@ impl Writer {
         }
         let header = SegmentHeader {
             kind,
-            has_one_writer: kind == SegmentKind::Records && batch.has_one_writer,
+            ends_on_reopen: kind == SegmentKind::Records && batch.ends_on_reopen,
             segment,
             first: self.position + 1,
             oldest: self.oldest,
@@ -356,7 +356,7 @@ fn sync_recovered(
         .map_err(|error| write_error("writing", &current.name(), error))?;
     current.truncate_to_end()?;
     current.sync(SyncPoint::Recovered, counters)?;
-    sync_names(disk, SyncPoint::RecoveredNames, counters)?;
+    sync_directory_entries(disk, SyncPoint::RecoveredNames, counters)?;
     Ok(current)
 }
 
@@ -379,7 +379,7 @@ fn create(
         result => result.map_err(creating)?,
     };
     if let Some(bytes) = final_bytes {
-        file.announce_size(bytes);
+        file.preallocate_final_file_size(bytes);
     }
     file.write_at(0, &header.encode()).map_err(creating)?;
     let mut current = CurrentSegment {
@@ -390,13 +390,17 @@ fn create(
         reserved: 0,
     };
     current.sync(SyncPoint::Header, counters)?;
-    sync_names(disk, SyncPoint::Created, counters)?;
+    sync_directory_entries(disk, SyncPoint::Created, counters)?;
     segments.add_bytes(header.segment, header.kind, HEADER_BYTES);
     counters.wrote(HEADER_BYTES);
     Ok(current)
 }
 
-fn sync_names(disk: &dyn Disk, point: SyncPoint, counters: &Counters) -> Result<(), WriteError> {
+fn sync_directory_entries(
+    disk: &dyn Disk,
+    point: SyncPoint,
+    counters: &Counters,
+) -> Result<(), WriteError> {
     disk.sync_names(point)
         .map_err(|error| sync_failed("the directory", error))?;
     counters.synced();

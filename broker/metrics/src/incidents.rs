@@ -22,8 +22,9 @@ pub use source::{Recipient, Source};
 /// many are tracked. Its repetitions are counted, and their number is logged once a minute, until the incident does not
 /// occur for a minute.
 ///
-/// Up to `WAYS` different incidents are tracked per client, and `SETS * WAYS` in total; further incidents only increase
-/// a common counter. Counting a frequent tracked incident takes two hashes and two atomic additions, without locks.
+/// Up to `SLOTS_PER_BUCKET` different incidents are tracked per client, and `INCIDENT_TABLE_BUCKETS * SLOTS_PER_BUCKET`
+/// in total; further incidents only increase a common counter. Counting a frequent tracked incident takes two hashes
+/// and two atomic additions, without locks.
 ///
 /// Independently of these limits, up to [`MAX_RECENT_INCIDENTS`] incidents are kept for the API and the dashboard.
 pub struct IncidentLog {
@@ -33,8 +34,8 @@ pub struct IncidentLog {
     history: History,
 }
 
-const SETS: usize = 128;
-const WAYS: usize = 8;
+const INCIDENT_TABLE_BUCKETS: usize = 128;
+const SLOTS_PER_BUCKET: usize = 8;
 /// Number of repetitions of a tracked incident that are added to the history immediately, between two calls of
 /// [`IncidentLog::recent`]. Further repetitions are only counted, so that a flood needs no clock and no lock.
 const MAX_TIMED_REPETITIONS: u64 = 16;
@@ -67,7 +68,9 @@ impl Default for IncidentLog {
     fn default() -> Self {
         IncidentLog {
             hasher: RandomState::default(),
-            slots: (0..SETS * WAYS).map(|_| Slot::default()).collect(),
+            slots: (0..INCIDENT_TABLE_BUCKETS * SLOTS_PER_BUCKET)
+                .map(|_| Slot::default())
+                .collect(),
             untracked: AtomicU64::new(0),
             history: History::default(),
         }
@@ -133,7 +136,7 @@ impl IncidentLog {
     pub fn recent(&self, after: u64) -> Vec<IncidentRecord> {
         for slot in &self.slots {
             if slot.burst.load(Relaxed) > 0 {
-                self.end_burst(slot, &slot.logged.lock());
+                self.flush_counted_repetitions_to_history(slot, &slot.logged.lock());
             }
         }
         self.history.records(after)
@@ -141,12 +144,12 @@ impl IncidentLog {
 
     /// Returns the entry of [`recent`](Self::recent) that `who` and `what` identify. Its count may be a second old.
     pub fn find(&self, who: impl Source, what: impl Hash) -> Option<IncidentRecord> {
-        self.history.record(self.key(who, what))
+        self.history.find_record(self.key(who, what))
     }
 
     /// Returns the number of occurrences that [`recent`](Self::recent) lacks because the history was full.
     pub fn omitted(&self) -> u64 {
-        self.history.omitted()
+        self.history.omitted_occurrence_count()
     }
 
     fn key<S: Source>(&self, who: S, what: impl Hash) -> IncidentKey {
@@ -154,12 +157,13 @@ impl IncidentLog {
         IncidentKey {
             source,
             incident: self.hasher.hash_one((source, what)).max(1),
-            is_recipient: S::IS_RECIPIENT,
+            is_recipient: S::IS_RECIPIENT_OF_DROPPED_MESSAGE,
         }
     }
 
     fn slots_of(&self, key: IncidentKey) -> &[Slot] {
-        &self.slots[key.source as usize % SETS * WAYS..][..WAYS]
+        &self.slots[key.source as usize % INCIDENT_TABLE_BUCKETS * SLOTS_PER_BUCKET..]
+            [..SLOTS_PER_BUCKET]
     }
 
     /// Counts an incident and returns its slot, if it is tracked.
@@ -216,7 +220,7 @@ impl IncidentLog {
     }
 
     /// Adds the slot's repetitions beyond [`MAX_TIMED_REPETITIONS`] to the history. So far, they were only counted.
-    fn end_burst(&self, slot: &Slot, logged: &LoggedIncident) {
+    fn flush_counted_repetitions_to_history(&self, slot: &Slot, logged: &LoggedIncident) {
         let burst = slot.burst.swap(0, Relaxed);
         if burst > MAX_TIMED_REPETITIONS {
             let count = burst - MAX_TIMED_REPETITIONS;
@@ -240,7 +244,7 @@ impl IncidentLog {
         let is_taken = |slot: &&Slot| slot.key.load(Relaxed) != 0;
         for slot in self.slots.iter().filter(is_taken) {
             let mut logged = slot.logged.lock();
-            self.end_burst(slot, &logged);
+            self.flush_counted_repetitions_to_history(slot, &logged);
             let count = slot.count.swap(0, Relaxed);
             if forget_all || count == 0 && !logged.is_new {
                 slot.key.store(0, Relaxed);
@@ -364,7 +368,7 @@ mod tests {
     fn incidents_that_the_log_omits_are_listed() {
         let incidents = IncidentLog::default();
         let many = || (0..50).for_each(|n| note(&incidents, "pump", &n.to_string()));
-        assert_eq!(logged(many).len(), WAYS);
+        assert_eq!(logged(many).len(), SLOTS_PER_BUCKET);
         let variants = || {
             for client_id in ["a", "b"] {
                 incidents.record_variant("network", "", client_id, || denied(client_id, ""));
@@ -378,7 +382,7 @@ mod tests {
     fn a_flooding_client_does_not_hide_incidents_of_others() {
         let incidents = IncidentLog::default();
         let flood = || (0..10_000).for_each(|n| note(&incidents, "mad", &n.to_string()));
-        assert_eq!(logged(flood).len(), WAYS);
+        assert_eq!(logged(flood).len(), SLOTS_PER_BUCKET);
         let others = || (0..20).for_each(|n| note(&incidents, &n.to_string(), "a"));
         // About one client in a hundred shares a set of slots with the flooding client. Its incident is then not
         // logged.

@@ -85,7 +85,7 @@ impl Transport {
         }
     }
 
-    fn has_layers(&self) -> bool {
+    fn uses_proxy_tls_or_websocket(&self) -> bool {
         self.proxy.is_some() || self.tls.is_some() || self.websocket.is_some()
     }
 }
@@ -165,7 +165,7 @@ pub async fn handshake(
         return Box::pin(accept_quic(attempt, transport)).await;
     }
     let (stream, peer) = into_stream(accepted).map_err(HandshakeError::Socket)?;
-    if !transport.has_layers() {
+    if !transport.uses_proxy_tls_or_websocket() {
         return Ok((stream, peer));
     }
     // The future is boxed, so that tasks of plain connections don't reserve memory for a TLS handshake.

@@ -151,7 +151,7 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
                 let node_or_store = store_name(view, store);
                 tracing::warn!(node_or_store, %error, "cannot take over the sessions of a down or removed node, retrying");
                 self.host.kill_standby(store);
-                takeover.failed(store, Instant::now());
+                takeover.schedule_retry(store, Instant::now());
             }
         }
         outcome
@@ -334,7 +334,9 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
             node = store_name(&view, store),
             "this node now serves the sessions of a node that has stopped"
         );
-        handover.confirm(&self.node, store).await;
+        handover
+            .notify_owner_that_store_moved(&self.node, store)
+            .await;
         Ok(())
     }
 

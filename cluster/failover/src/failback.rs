@@ -82,7 +82,7 @@ pub(crate) async fn can_fail_back(view: &ClusterView, router: &Router) -> bool {
                 return false;
             }
             for (store, _) in state.stores() {
-                if !has_delivered(router, store).await {
+                if !has_store_acknowledged_all_forwarded_messages(router, store).await {
                     return false;
                 }
             }
@@ -92,7 +92,7 @@ pub(crate) async fn can_fail_back(view: &ClusterView, router: &Router) -> bool {
 }
 
 /// Returns whether the queue for a store is empty, and its owner has acknowledged all messages that were sent from it.
-async fn has_delivered(router: &Router, store: StoreId) -> bool {
+async fn has_store_acknowledged_all_forwarded_messages(router: &Router, store: StoreId) -> bool {
     let queue = router.node_queue(store.get());
     if !queue.is_some_and(|queue| queue.is_connected()) {
         return !router.has_messages_for(store.get());

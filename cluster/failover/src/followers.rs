@@ -20,7 +20,7 @@ use crate::placement::shared_risk;
 const STORE_BYTES_PER_WAIT_SECOND: u64 = 4 << 20;
 /// Maximum time to wait for an unreachable node that has a replica, before a new replica is built on another node.
 /// Applies while clients get no acknowledgements because the store has fewer than `min_copies` copies.
-const MAX_WAIT_WHILE_HELD: Duration = Duration::from_secs(3);
+const MAX_REPLICA_WAIT_WHILE_ACKS_ARE_BLOCKED: Duration = Duration::from_secs(3);
 /// Pause before replication to a node is tried again after the second failure in a row. Doubles with each further one.
 const MIN_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(60);
@@ -77,7 +77,7 @@ pub(crate) struct Plan {
     pub needed: usize,
     /// Whether a node with a full disk has to serve as a follower, because too few other nodes have room. The owner
     /// then accepts no new messages, and uses that node's remaining space only to record deliveries.
-    pub needs_full_disk: bool,
+    pub needs_follower_with_full_disk: bool,
 }
 
 /// State of the replication to one other node.
@@ -259,7 +259,7 @@ impl Followers {
             .take(wanted)
             .collect();
         streams.extend(&self.chosen);
-        let followers = self.followers(store, wanted, needed);
+        let followers = self.followers_to_list(store, wanted, needed);
         // Ends the stream to a failed follower that is being dropped, because commits wait for a follower as long as
         // the metadata log lists it or it has a replication stream.
         let is_dropped =
@@ -275,20 +275,25 @@ impl Followers {
             "a replica is on the disk of its owner"
         );
         let mut used = streams.iter().chain(&followers);
-        let needs_full_disk = lacks_room && used.any(|node| view.is_disk_full(*node));
+        let needs_follower_with_full_disk = lacks_room && used.any(|node| view.is_disk_full(*node));
         Plan {
             streams,
             followers,
             wanted,
             needed,
-            needs_full_disk,
+            needs_follower_with_full_disk,
         }
     }
 
     /// Returns the followers that the metadata log should list. A follower stays until a chosen node has caught up in
     /// its place. A failed follower stays only while `min_copies` requires it. Commits then wait for that follower, so
     /// its replica misses no committed change.
-    fn followers(&self, store: &SessionStore, wanted: usize, needed: usize) -> Vec<NodeId> {
+    fn followers_to_list(
+        &self,
+        store: &SessionStore,
+        target_count: usize,
+        min_count: usize,
+    ) -> Vec<NodeId> {
         let peer = |node: &NodeId| self.peers.get(node);
         let is_working = |node: &&NodeId| {
             store.followers.contains(node) && peer(node).is_some_and(|peer| !peer.has_failed)
@@ -304,8 +309,8 @@ impl Followers {
             .followers
             .iter()
             .filter(is_working)
-            .map(|node| (node, wanted));
-        for (node, limit) in working.chain(store.followers.iter().map(|node| (node, needed))) {
+            .map(|node| (node, target_count));
+        for (node, limit) in working.chain(store.followers.iter().map(|node| (node, min_count))) {
             if followers.len() < limit && !followers.contains(node) {
                 followers.push(*node);
             }
@@ -324,7 +329,7 @@ impl Followers {
     fn max_wait(&self, situation: &OwnerContext<'_>, needed: usize) -> Duration {
         let max_wait = Duration::from_secs(situation.log_bytes / STORE_BYTES_PER_WAIT_SECOND);
         let limit = if self.count_working(&situation.store.1.followers) < needed {
-            MAX_WAIT_WHILE_HELD
+            MAX_REPLICA_WAIT_WHILE_ACKS_ARE_BLOCKED
         } else {
             Duration::MAX
         };

@@ -247,7 +247,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> IncomingHandover<S> {
     }
 
     /// Tells the owner that its store has moved.
-    pub async fn confirm(&mut self, node: &Node, store: StoreId) {
+    pub async fn notify_owner_that_store_moved(&mut self, node: &Node, store: StoreId) {
         // If another node has proposed the failover, this node may not have applied the entry yet.
         let moved = async {
             loop {

@@ -12,7 +12,10 @@ const SAME_MACHINE_COST: i64 = 1 << 30;
 
 /// Returns the stores whose replicas should move, with their new nodes. Moves a replica only if that improves the
 /// distribution, and never because a node is down, since moving a replica copies the whole store.
-pub(crate) fn changes(view: &ClusterView, followers: usize) -> Vec<(StoreId, Vec<NodeId>)> {
+pub(crate) fn plan_replica_moves(
+    view: &ClusterView,
+    followers: usize,
+) -> Vec<(StoreId, Vec<NodeId>)> {
     let state = &view.state;
     let ready: Vec<_> = state
         .nodes()
@@ -47,8 +50,8 @@ pub(crate) fn changes(view: &ClusterView, followers: usize) -> Vec<(StoreId, Vec
     let mut targets: Vec<_> = ready.iter().copied().filter(has_room).collect();
     targets.retain(|node| !view.is_too_slow(*node));
     let mut layout = Layout::new(copies, |one, other| shared_risk(view, one, other));
-    layout.fill(followers, &targets);
-    while layout.improve(&ready, &targets) {}
+    layout.add_missing_replicas(followers, &targets);
+    while layout.try_move_replica_to_lower_cost(&ready, &targets) {}
     let placed = ids
         .into_iter()
         .zip(layout.copies)
@@ -100,13 +103,15 @@ impl<R: Fn(NodeId, NodeId) -> i64> Layout<R> {
     }
 
     /// Adds missing replicas.
-    fn fill(&mut self, followers: usize, targets: &[NodeId]) {
+    fn add_missing_replicas(&mut self, followers: usize, targets: &[NodeId]) {
         for store in 0..self.copies.len() {
             for slot in (self.copies[store].len()..=followers).map(|place| (store, place)) {
                 let free = targets
                     .iter()
                     .filter(|node| !self.copies[store].contains(node));
-                let Some(&node) = free.min_by_key(|node| self.cost(slot, **node)) else {
+                let Some(&node) =
+                    free.min_by_key(|node| self.penalty_for_adding_replica(slot, **node))
+                else {
                     break;
                 };
                 self.copies[store].push(node);
@@ -118,7 +123,7 @@ impl<R: Fn(NodeId, NodeId) -> i64> Layout<R> {
     /// Lowers the cost by moving one replica. If no single move helps, moves one replica and then a second one to the
     /// node that the first has left. Only considers stores whose copies are all on `ready` nodes. Returns whether a
     /// replica has moved.
-    fn improve(&mut self, ready: &[NodeId], targets: &[NodeId]) -> bool {
+    fn try_move_replica_to_lower_cost(&mut self, ready: &[NodeId], targets: &[NodeId]) -> bool {
         let stores = self.copies.iter().enumerate();
         let stores = stores.filter(|(_, nodes)| nodes.iter().all(|node| ready.contains(node)));
         let slots =
@@ -129,16 +134,19 @@ impl<R: Fn(NodeId, NodeId) -> i64> Layout<R> {
                 .iter()
                 .flat_map(|slot| targets.iter().map(move |to| (*slot, *to)))
         };
-        if let Some((slot, to)) = moves().find(|(slot, to)| self.gain(*slot, *to) > Some(0)) {
+        if let Some((slot, to)) =
+            moves().find(|(slot, to)| self.cost_reduction_of_move(*slot, *to) > Some(0))
+        {
             self.move_replica(slot, to);
             return true;
         }
         for (slot, to) in moves() {
-            let Some(gain) = self.gain(slot, to) else {
+            let Some(gain) = self.cost_reduction_of_move(slot, to) else {
                 continue;
             };
             let vacated = self.move_replica(slot, to);
-            let is_better = |second: &&Slot| self.gain(**second, vacated) > Some(-gain);
+            let is_better =
+                |second: &&Slot| self.cost_reduction_of_move(**second, vacated) > Some(-gain);
             if let Some(&second) = slots
                 .iter()
                 .find(is_better)
@@ -154,15 +162,19 @@ impl<R: Fn(NodeId, NodeId) -> i64> Layout<R> {
 
     /// Returns by how much moving a replica to the node `to` lowers the cost of the layout, which penalizes copies that
     /// can fail together and uneven numbers of replicas. `None` if that node already has a copy of the store.
-    fn gain(&self, slot @ (store, place): Slot, to: NodeId) -> Option<i64> {
+    fn cost_reduction_of_move(&self, slot @ (store, place): Slot, to: NodeId) -> Option<i64> {
         let nodes = &self.copies[store];
-        // `cost` prices adding a replica to a node that has n: (n + 1)² - n² = 2n + 1. The current node's n already
+        // Adding a replica to a node that has n costs (n + 1)² - n² = 2n + 1. The current node's n already
         // includes this replica, so removing it saves only n² - (n - 1)² = 2n - 1, which is 2 less.
-        (!nodes.contains(&to)).then(|| self.cost(slot, nodes[place]) - 2 - self.cost(slot, to))
+        (!nodes.contains(&to)).then(|| {
+            self.penalty_for_adding_replica(slot, nodes[place])
+                - 2
+                - self.penalty_for_adding_replica(slot, to)
+        })
     }
 
     /// Returns the cost of a further replica on a node, given the other copies of its store.
-    fn cost(&self, (store, place): Slot, node: NodeId) -> i64 {
+    fn penalty_for_adding_replica(&self, (store, place): Slot, node: NodeId) -> i64 {
         let others = self.copies[store]
             .iter()
             .enumerate()
@@ -202,8 +214,8 @@ mod tests {
         let mut layout = Layout::new(copies, |one, other| {
             i64::from(zone(one) == zone(other)) * SAME_ZONE_COST
         });
-        layout.fill(followers, ready);
-        while layout.improve(ready, ready) {}
+        layout.add_missing_replicas(followers, ready);
+        while layout.try_move_replica_to_lower_cost(ready, ready) {}
         layout.copies
     }
 

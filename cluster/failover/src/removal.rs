@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Time for which the leader lets the operator's command complete a removal before the leader does so itself. The
 /// command may be connected to the leaving node, and would not learn the result otherwise.
-const COMPLETION_DELAY: Duration = Duration::from_secs(3);
+const DELAY_BEFORE_LEADER_COMPLETES_REMOVAL: Duration = Duration::from_secs(3);
 /// Interval at which `CompleteRemoval` is proposed again while the leaving node has a vote or a lease.
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_ATTEMPTS: usize = 50;
@@ -130,7 +130,7 @@ pub(crate) async fn complete_removals(node: Arc<Node>) {
             .find(is_removable)
         {
             let since = *removable_since.entry(id).or_insert_with(Instant::now);
-            if since.elapsed() >= COMPLETION_DELAY {
+            if since.elapsed() >= DELAY_BEFORE_LEADER_COMPLETES_REMOVAL {
                 // A refused removal is decided again at the next check.
                 let _ = complete_removal(&node, id).await;
             }

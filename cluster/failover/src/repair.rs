@@ -16,15 +16,15 @@ use tokio::time::{Instant, sleep};
 
 pub use check::CheckDepth;
 use check::CopyCheck;
-use holders::Holders;
-pub(crate) use holders::REPAIR_VERSION;
+pub(crate) use holders::MIN_CLUSTER_VERSION_FOR_REPAIR;
+use holders::NodesWithCopy;
 pub(crate) use open_log::serve_repair_requests;
 
 /// Time for which a starting node waits for an unreachable node that has a copy of its store, although its own copy
 /// shows no damage. Only comparing the two copies would reveal that this node's disk was rolled back to an older state.
 const ABSENCE_GRACE: Duration = Duration::from_secs(3);
 /// Interval at which a starting node checks whether it knows the state of the cluster.
-const VIEW_INTERVAL: Duration = Duration::from_millis(10);
+const CLUSTER_STATE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Result of [`check_own_store`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,13 +80,13 @@ pub async fn check_own_store(
     let grace_end = Instant::now() + ABSENCE_GRACE;
     let mut result = StoreCheck::Unchanged;
     loop {
-        let holders = Holders::find(node, store).await?;
-        if let Some(record) = holders.failover() {
+        let holders = NodesWithCopy::find(node, store).await?;
+        if let Some(record) = holders.failover_record_if_owned_elsewhere() {
             return Ok(StoreCheck::TakenOver(record));
         }
         let mut check = CopyCheck::examine(&holders, disk, depth)?;
         check.add_damaged(damaged);
-        check.compare().await?;
+        check.compare_and_repair().await?;
         if check.has_changed() {
             result = StoreCheck::Repaired;
         }
@@ -123,7 +123,7 @@ pub async fn own_store(node: &Node) -> io::Result<StoreId> {
         {
             return Ok(member.store);
         }
-        sleep(VIEW_INTERVAL).await;
+        sleep(CLUSTER_STATE_POLL_INTERVAL).await;
     }
 }
 
@@ -139,10 +139,10 @@ pub async fn check_before_serving(
     disk: &dyn Disk,
     depth: CheckDepth,
 ) -> io::Result<bool> {
-    let holders = Holders::find(node, store).await?;
+    let holders = NodesWithCopy::find(node, store).await?;
     let mut check = CopyCheck::examine(&holders, disk, depth)?;
-    if !check.needs_no_comparison() {
-        check.compare().await?;
+    if !check.can_serve_without_asking_other_nodes() {
+        check.compare_and_repair().await?;
     }
     // A damaged but current replica on another machine than the owner's is not served. The store then stays with its
     // owner, which tells the operator to repair it. In all other cases, an imperfect copy is served as a last resort
@@ -166,12 +166,12 @@ pub async fn check_before_serving(
 pub async fn repair_returned_log(node: &Node, store: StoreId, disk: &dyn Disk) -> io::Result<()> {
     const RETRY_INTERVAL: Duration = Duration::from_secs(2);
     loop {
-        let holders = Holders::find(node, store).await?;
+        let holders = NodesWithCopy::find(node, store).await?;
         let mut check = CopyCheck::examine(&holders, disk, CheckDepth::Records)?;
-        if holders.failover().is_none() || check.damaged().is_empty() {
+        if holders.failover_record_if_owned_elsewhere().is_none() || check.damaged().is_empty() {
             return Ok(());
         }
-        check.compare().await?;
+        check.compare_and_repair().await?;
         if !check.damaged().is_empty() {
             let reason = check.describe_obstacle();
             tracing::warn!(
@@ -196,7 +196,7 @@ pub async fn repair_replica(
     damaged: &[u64],
 ) -> io::Result<ReplicaRepair> {
     own_store(node).await?;
-    let holders = Holders::find(node, store).await?;
+    let holders = NodesWithCopy::find(node, store).await?;
     let mut check = CopyCheck::examine(&holders, disk, CheckDepth::End)?;
     if damaged.is_empty() {
         // The local files are listed before the owner's files. The owner removes a file before its replicas do, so in
@@ -208,7 +208,7 @@ pub async fn repair_replica(
     // The comparison also runs if no segment is damaged: `is_usable` is false as well if the end mark (the file that
     // records how far the log is complete) is missing. Without that file, the replica could not take over.
     if !check.is_usable() {
-        let compared = check.compare().await;
+        let compared = check.compare_and_repair().await;
         if let Err(error) = compared {
             // A replica that can't be written must not count as current. Closing its stream makes it outdated.
             node.replica_streams().close(store);

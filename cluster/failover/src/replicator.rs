@@ -16,7 +16,7 @@ use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::followers::{Followers, OwnerContext, Plan, ReplicationSettings, StreamEvent};
-use crate::repair::{REPAIR_VERSION, serve_repair_requests};
+use crate::repair::{MIN_CLUSTER_VERSION_FOR_REPAIR, serve_repair_requests};
 use crate::{placement, removal};
 
 /// Interval between checks whether this node needs another follower for its log.
@@ -84,7 +84,7 @@ pub async fn replicate(
 async fn place_replicas(node: Arc<Node>, followers: usize) {
     while let Some(view) = node.view().await {
         if view.is_up && view.leader == Some(view.me) && view.state.has_replica_sets() {
-            for (store, nodes) in placement::changes(&view, followers) {
+            for (store, nodes) in placement::plan_replica_moves(&view, followers) {
                 // A refused change is decided again at the next check.
                 let _ = node.propose(Command::PlaceReplicas { store, nodes }).await;
             }
@@ -121,7 +121,7 @@ impl Replicator {
             }
             return None;
         };
-        if view.state.version() >= REPAIR_VERSION {
+        if view.state.version() >= MIN_CLUSTER_VERSION_FOR_REPAIR {
             self.sources.replication.enable_end_marks();
         }
         let peers = self.sources.node.peers().into_iter();
@@ -142,7 +142,9 @@ impl Replicator {
             .replication
             .set_followers(&store.followers, is_following, are_enough);
         self.log_held_acknowledgements(&plan);
-        self.sources.log.set_full_follower(plan.needs_full_disk);
+        self.sources
+            .log
+            .set_full_follower(plan.needs_follower_with_full_disk);
 
         let incarnation = store.incarnation;
         let syncs = self.syncs;

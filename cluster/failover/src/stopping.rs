@@ -11,7 +11,7 @@ use crate::failback::can_fail_back;
 use crate::handover::{HandoverObstacle, OutgoingHandover, handover_target};
 
 /// Maximum time for which a stopping node waits for a new replica, or for another node to become ready.
-const OBSTACLE_TIMEOUT: Duration = Duration::from_secs(3);
+const MAX_WAIT_FOR_HANDOVER_TARGET: Duration = Duration::from_secs(3);
 /// Maximum time for which a stopping failover instance tries to give its session store back to the store's original
 /// node.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -77,7 +77,7 @@ impl SessionMove {
         // will must be published before this node is marked as down, or a backup node could publish it again.
         node.finish_wills().await;
         let SessionMove::Handover(handover) = self else {
-            return_store(node, router).await;
+            return_store_to_original_node(node, router).await;
             return None;
         };
         let view = node.view().await;
@@ -96,7 +96,7 @@ impl SessionMove {
 }
 
 async fn request_handover(node: &Node) -> Result<Option<OutgoingHandover>, String> {
-    let give_up_at = Instant::now() + OBSTACLE_TIMEOUT;
+    let give_up_at = Instant::now() + MAX_WAIT_FOR_HANDOVER_TARGET;
     loop {
         let view = node.view().await.ok_or("the metadata log has stopped")?;
         let obstacle = match handover_target(&view, node.id(), |other| node.is_connected(other)) {
@@ -139,7 +139,7 @@ fn log_failure(error: &str) {
 
 /// Gives the store back to the node that it belongs to, or deletes it if that node was removed. Also removes this
 /// failover instance from the cluster.
-async fn return_store(node: &Node, router: &Router) {
+async fn return_store_to_original_node(node: &Node, router: &Router) {
     let returned = async {
         let store = node.store_id().ok_or("this instance is not a member")?;
         router.wait_for_commit(router.last_recorded()).await;

@@ -146,7 +146,7 @@ impl Takeover {
 
     /// Records that an attempt to take over a store has failed, and schedules the next attempt with exponential
     /// backoff.
-    pub fn failed(&mut self, store: StoreId, now: Instant) {
+    pub fn schedule_retry(&mut self, store: StoreId, now: Instant) {
         if let Some(absence) = self.absences.get_mut(&store) {
             absence.standby = Standby::NotStarted;
             absence.not_before = now + LOAD_AHEAD + absence.retry_interval;

@@ -20,7 +20,7 @@ const DELETION_DELAY_LEASES: u32 = 2;
 /// Time after a failback within which another failure of the node counts as a crash loop.
 const CRASH_LOOP_INTERVAL: Duration = Duration::from_secs(15);
 /// Minimum time for which a failover instance keeps its store, by the number of preceding failovers in a crash loop.
-const MIN_RUN_SECONDS: [u64; 5] = [0, 0, 5, 15, 30];
+const MIN_FAILOVER_SECONDS_BY_CRASH_COUNT: [u64; 5] = [0, 0, 5, 15, 30];
 
 /// Task for the processes and files on this machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -130,7 +130,10 @@ impl Upkeep {
     /// loop from making its clients reconnect all the time.
     pub fn min_run_time(&self, store: StoreId) -> Duration {
         let count = self.takeovers.get(&store).map_or(0, |(count, _)| *count);
-        Duration::from_secs(MIN_RUN_SECONDS[count.min(MIN_RUN_SECONDS.len() - 1)])
+        Duration::from_secs(
+            MIN_FAILOVER_SECONDS_BY_CRASH_COUNT
+                [count.min(MIN_FAILOVER_SECONDS_BY_CRASH_COUNT.len() - 1)],
+        )
     }
 }
 

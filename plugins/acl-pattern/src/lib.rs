@@ -24,7 +24,7 @@ pub struct AclPattern {
     #[serde(default)]
     tables: BTreeMap<String, Vec<BTreeMap<String, String>>>,
     #[serde(default)]
-    otherwise: Otherwise,
+    otherwise: NoMatchDecision,
     #[serde(default = "default_ttl")]
     ttl: u32,
 }
@@ -60,7 +60,7 @@ enum Access {
 
 #[derive(Clone, Copy, Default, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-enum Otherwise {
+enum NoMatchDecision {
     #[default]
     Next,
     Deny,
@@ -93,7 +93,7 @@ impl Acl for AclPattern {
     fn authorize(&mut self, client: &Client, question: &Question) -> Answer {
         let answer = match question.action {
             Action::Subscribe => self.subscribe(client, strip_share(&question.topic)),
-            action => self.message(client, action, &question.topic),
+            action => self.authorize_message(client, action, &question.topic),
         };
         answer.for_time(Duration::from_secs(self.ttl.into()))
     }
@@ -101,13 +101,13 @@ impl Acl for AclPattern {
 
 impl AclPattern {
     /// Decides whether the client may publish or receive a message.
-    fn message(&self, client: &Client, action: Action, topic: &str) -> Answer {
+    fn authorize_message(&self, client: &Client, action: Action, topic: &str) -> Answer {
         let mut allowed = None;
         for rule in self.rules.iter().filter(|rule| rule.applies(action, topic)) {
             if rule.effect == RuleEffect::Allow && allowed.is_some() {
                 continue;
             }
-            let Some(scope) = rule.pattern.matches(client, topic) else {
+            let Some(scope) = rule.pattern.expanded_filter_if_matching(client, topic) else {
                 continue;
             };
             match rule.effect {
@@ -121,7 +121,7 @@ impl AclPattern {
                 Answer::allow().for_scope(scope)
             }
             Some(_) => Answer::allow(),
-            None => self.otherwise(),
+            None => self.answer_if_no_rule_matches(),
         }
     }
 
@@ -143,7 +143,7 @@ impl AclPattern {
         if allowed {
             Answer::allow()
         } else {
-            self.otherwise()
+            self.answer_if_no_rule_matches()
         }
     }
 
@@ -155,10 +155,10 @@ impl AclPattern {
         })
     }
 
-    fn otherwise(&self) -> Answer {
+    fn answer_if_no_rule_matches(&self) -> Answer {
         Answer::new(match self.otherwise {
-            Otherwise::Next => Effect::Next,
-            Otherwise::Deny => Effect::Deny,
+            NoMatchDecision::Next => Effect::Next,
+            NoMatchDecision::Deny => Effect::Deny,
         })
     }
 }

@@ -50,7 +50,7 @@ impl<'a> Lists<'a> {
 #[derive(Default)]
 pub struct Pattern {
     levels: Vec<Level>,
-    choices: Vec<Choice>,
+    choices: Vec<TableConstraint>,
 }
 
 enum Level {
@@ -62,13 +62,13 @@ enum Level {
     Username,
     ClientId,
     Attribute(String),
-    /// Level whose value comes from a list or table, see [`Choice`].
+    /// Level whose value comes from a list or table, see [`TableConstraint`].
     FromTable,
 }
 
 /// Pattern levels whose placeholders, such as `%{table.column}`, name the same configured table or list. A topic only
 /// matches if its values at these levels all come from one row of that table.
-struct Choice {
+struct TableConstraint {
     table: String,
     columns: Vec<String>,
     at: Vec<usize>,
@@ -87,7 +87,7 @@ impl Pattern {
         }
         let mut pattern = Pattern::default();
         for (at, text) in filter.split('/').enumerate() {
-            let level = pattern.level(at, text, lists)?;
+            let level = pattern.parse_level(at, text, lists)?;
             pattern.levels.push(level);
         }
         for choice in &mut pattern.choices {
@@ -96,7 +96,7 @@ impl Pattern {
         Ok(pattern)
     }
 
-    fn level(&mut self, at: usize, text: &str, lists: &Lists) -> Result<Level, String> {
+    fn parse_level(&mut self, at: usize, text: &str, lists: &Lists) -> Result<Level, String> {
         Ok(match text {
             "+" => Level::Any,
             "#" => Level::Rest,
@@ -126,7 +126,7 @@ impl Pattern {
         let index = self.choices.iter().position(|choice| choice.table == table);
         let choice = match index {
             Some(index) => &mut self.choices[index],
-            None => self.choices.push_mut(Choice {
+            None => self.choices.push_mut(TableConstraint {
                 table: table.to_owned(),
                 columns: Vec::new(),
                 at: Vec::new(),
@@ -148,7 +148,7 @@ impl Pattern {
 
     /// Returns the topic filter that results from replacing the placeholders for this client and topic. Returns `None`
     /// if the topic doesn't match.
-    pub fn matches(&self, client: &Client, name: &str) -> Option<String> {
+    pub fn expanded_filter_if_matching(&self, client: &Client, name: &str) -> Option<String> {
         if self.is_disjoint(name) {
             return None;
         }
@@ -215,7 +215,7 @@ impl Pattern {
                 (Level::Rest, _) | (_, Some("#")) => return true,
                 (_, None) => return false,
                 (Level::Any, Some(_)) => {}
-                (level, Some("+")) if level.matches_any(client) => {}
+                (level, Some("+")) if level.matches_some_level(client) => {}
                 (level, Some(name)) if level.matches(client, name) => {}
                 _ => return false,
             }
@@ -251,7 +251,7 @@ impl Level {
     }
 
     /// Returns whether at least one topic level exists that this pattern level matches for this client.
-    fn matches_any(&self, client: &Client) -> bool {
+    fn matches_some_level(&self, client: &Client) -> bool {
         match self {
             Level::Literal(_) | Level::Any | Level::Rest | Level::FromTable => true,
             names => names.client_values(client).any(topic::is_level),
@@ -270,7 +270,7 @@ impl Level {
     }
 }
 
-impl Choice {
+impl TableConstraint {
     /// Fills `rows` from the list or table, with only the columns that the pattern uses.
     fn load_rows(&mut self, lists: &Lists) -> Result<(), String> {
         for row in lists.0.get(self.table.as_str()).into_iter().flatten() {
@@ -330,7 +330,7 @@ mod tests {
             ("+/a", "$SYS/a", None),
             ("$SYS/#", "$SYS/a", Some("$SYS/#")),
         ] {
-            let value = pattern(filter).matches(&client, name);
+            let value = pattern(filter).expanded_filter_if_matching(&client, name);
             assert_eq!(value.as_deref(), expected, "{filter} {name}");
         }
     }
@@ -342,7 +342,11 @@ mod tests {
             for placeholder in ["%u", "%c", "%{site}"] {
                 let pattern = pattern(&format!("d/{placeholder}/x"));
                 let topic = format!("d/{name}/x");
-                assert_eq!(pattern.matches(&client, &topic), None, "{topic}");
+                assert_eq!(
+                    pattern.expanded_filter_if_matching(&client, &topic),
+                    None,
+                    "{topic}"
+                );
                 assert!(!pattern.covers(&client, &topic), "{topic}");
                 let overlaps = topic::is_filter(&topic) && pattern.overlaps(&client, &topic);
                 assert!(!overlaps, "{topic}");

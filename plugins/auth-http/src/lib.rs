@@ -41,7 +41,7 @@ pub struct AuthHttp {
 #[derive(Deserialize)]
 struct ServiceResponse {
     /// User name. If it is missing, the claimed user name is accepted. `null` makes the client anonymous.
-    #[serde(default, deserialize_with = "present")]
+    #[serde(default, deserialize_with = "deserialize_present_field_as_some")]
     username: Option<Option<String>>,
     #[serde(default)]
     attributes: BTreeMap<String, Value>,
@@ -55,7 +55,7 @@ fn default_timeout_ms() -> u32 {
 }
 
 /// Deserializes an existing field to `Some`, even if its value is `null`.
-fn present<'de, D>(json: D) -> Result<Option<Option<String>>, D::Error>
+fn deserialize_present_field_as_some<'de, D>(json: D) -> Result<Option<Option<String>>, D::Error>
 where
     D: serde::Deserializer<'de>,
 {

@@ -12,7 +12,7 @@ const IS_STANDBY: &str = "SELECT pg_is_in_recovery()";
 
 /// Query that checks whether a standby receives and replays the changes of its primary. It only tests that the WAL
 /// receiver has a row, because roles without privileges can't read the columns of that row.
-const FOLLOWS_PRIMARY: &str =
+const STANDBY_IS_REPLICATING_QUERY: &str =
     "SELECT EXISTS (SELECT 1 FROM pg_stat_wal_receiver) AND NOT pg_is_wal_replay_paused()";
 
 /// Query that sets `idle_session_timeout` to `$1`, if the server has that setting and its process ID is `$2`.
@@ -45,7 +45,11 @@ impl Connection {
         };
         // Only a standby gets the second query, because some hosted servers refuse any use of `pg_stat_wal_receiver`.
         let is_standby = self.is_true(IS_STANDBY, &[]).map_err(explain)?;
-        if is_standby && !self.is_true(FOLLOWS_PRIMARY, &[]).map_err(explain)? {
+        if is_standby
+            && !self
+                .is_true(STANDBY_IS_REPLICATING_QUERY, &[])
+                .map_err(explain)?
+        {
             return Err("the standby doesn't follow its primary; restore streaming and replay, or promote it".into());
         }
         Ok(())
@@ -55,7 +59,7 @@ impl Connection {
     /// calls.
     ///
     /// Returns `false` behind a pooler, where the setting would apply to a connection that others share.
-    pub(crate) fn limit_idle_time(&mut self) -> bool {
+    pub(crate) fn try_set_server_idle_timeout(&mut self) -> bool {
         if !self.has_idle_timeout {
             let timeout_ms = IDLE_TIMEOUT.as_millis().to_string();
             let process_id = self.session.process_id().to_string();

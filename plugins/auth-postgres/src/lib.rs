@@ -17,9 +17,9 @@ use connection::{Connection, IDLE_TIMEOUT};
 const NAME: &str = "auth-postgres";
 
 // Values of `$2` in `acl_query`: Mosquitto's kinds of access.
-const READ: &str = "1";
-const WRITE: &str = "2";
-const SUBSCRIBE: &str = "4";
+const MOSQUITTO_ACCESS_READ: &str = "1";
+const MOSQUITTO_ACCESS_WRITE: &str = "2";
+const MOSQUITTO_ACCESS_SUBSCRIBE: &str = "4";
 
 /// Sets the server's time limit and the format of `bytea` for the rest of the transaction, and returns no rows. Without
 /// the limit, abandoned queries that wait for a lock would use up the server's connections.
@@ -123,11 +123,11 @@ impl Database for Postgres {
 
     /// Leaves a connection open only while lookups are frequent. Idle connections count towards the server's connection
     /// limit, which all broker nodes share.
-    fn release(&mut self, mut connection: Connection) -> Option<Connection> {
+    fn keep_connection_if_reusable(&mut self, mut connection: Connection) -> Option<Connection> {
         let now = clock::monotonic();
         let previous = self.released_at.replace(now);
         let is_busy = previous.is_some_and(|previous| now < previous + IDLE_TIMEOUT);
-        if self.keep_connections || (is_busy && connection.limit_idle_time()) {
+        if self.keep_connections || (is_busy && connection.try_set_server_idle_timeout()) {
             return Some(connection);
         }
         connection.close();
@@ -182,9 +182,9 @@ impl Lookup<'_> {
             rows.map_err(|error| format!("`acl_query` failed: {error}"))
         };
         Ok(Filters {
-            read: allowed(READ)?,
-            write: allowed(WRITE)?,
-            subscribe: allowed(SUBSCRIBE)?,
+            read: allowed(MOSQUITTO_ACCESS_READ)?,
+            write: allowed(MOSQUITTO_ACCESS_WRITE)?,
+            subscribe: allowed(MOSQUITTO_ACCESS_SUBSCRIBE)?,
         })
     }
 
@@ -204,7 +204,8 @@ impl Lookup<'_> {
         let limit_ms = remaining.as_millis().max(1).to_string();
         let mut request = Request::default();
         request.run(SET_OPTIONS, &[&limit_ms]).run(sql, parameters);
-        self.session.column(request.sync(), MAX_ANSWER_BYTES)
+        self.session
+            .query_single_column(request.sync(), MAX_ANSWER_BYTES)
     }
 }
 

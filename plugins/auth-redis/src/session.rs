@@ -75,7 +75,7 @@ impl Session {
     /// Reads the reply to `GET`.
     pub fn value(&mut self) -> Result<Option<Vec<u8>>, Error> {
         let digits = self.header(b'$')?;
-        self.content(&digits, MAX_ANSWER_BYTES)
+        self.read_bulk_string_content(&digits, MAX_ANSWER_BYTES)
     }
 
     /// Reads the reply to `SMEMBERS`. Omits members that are not UTF-8, which no topic can match.
@@ -98,12 +98,14 @@ impl Session {
         let mut texts = Vec::new();
         let mut missing: usize = 1;
         for _ in 0..MAX_NESTED_ELEMENTS {
-            match self.any_header()? {
+            match self.read_reply_type_and_header()? {
                 (b'*', digits) => {
                     let count: u16 = digits.parse().map_err(|_| Error::Malformed)?;
                     missing += usize::from(count);
                 }
-                (b'$', digits) => texts.extend(self.content(&digits, MAX_LINE_BYTES)?),
+                (b'$', digits) => {
+                    texts.extend(self.read_bulk_string_content(&digits, MAX_LINE_BYTES)?)
+                }
                 (b'+', text) => texts.push(text.into_bytes()),
                 (b':', _) => {}
                 _ => return Err(Error::Malformed),
@@ -117,7 +119,11 @@ impl Session {
     }
 
     /// Reads the content of a bulk string, whose header has the length `digits`.
-    fn content(&mut self, digits: &str, max_bytes: usize) -> Result<Option<Vec<u8>>, Error> {
+    fn read_bulk_string_content(
+        &mut self,
+        digits: &str,
+        max_bytes: usize,
+    ) -> Result<Option<Vec<u8>>, Error> {
         if digits == "-1" {
             return Ok(None);
         }
@@ -132,14 +138,14 @@ impl Session {
 
     /// Returns the first line of a reply, without the byte that names its type.
     fn header(&mut self, expected: u8) -> Result<String, Error> {
-        match self.any_header()? {
+        match self.read_reply_type_and_header()? {
             (kind, text) if kind == expected => Ok(text),
             _ => Err(Error::Malformed),
         }
     }
 
     /// Returns the type of a reply, and the rest of its first line.
-    fn any_header(&mut self) -> Result<(u8, String), Error> {
+    fn read_reply_type_and_header(&mut self) -> Result<(u8, String), Error> {
         let line = self.timed_connection().read_line(MAX_LINE_BYTES)?;
         let (&kind, text) = line.split_first().ok_or(Error::Malformed)?;
         let text = String::from_utf8_lossy(text).into_owned();

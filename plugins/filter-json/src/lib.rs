@@ -127,7 +127,7 @@ impl Rule {
     fn rewrite(&self, payload: &[u8]) -> Option<String> {
         let mut json = Verbatim::parse(std::str::from_utf8(payload).ok()?)?;
         if let Some(paths) = &self.keep {
-            json.keep(paths);
+            json.remove_all_except(paths);
         }
         for redaction in &self.redact {
             json.replace(redaction.path(), |value| redaction.replacement(value));

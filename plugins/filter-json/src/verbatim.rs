@@ -46,7 +46,7 @@ impl Verbatim {
     }
 
     /// Removes all values except those at the given paths.
-    pub fn keep(&mut self, paths: &[JsonPath]) {
+    pub fn remove_all_except(&mut self, paths: &[JsonPath]) {
         self.json = path::keep(&self.json, paths);
     }
 

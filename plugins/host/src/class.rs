@@ -51,7 +51,7 @@ impl PluginClass {
     }
 
     /// Returns whether plugins of this class run inline, which means on the calling thread.
-    pub(crate) fn is_inline(self) -> bool {
+    pub(crate) fn runs_on_calling_thread(self) -> bool {
         !matches!(self, Self::Auth | Self::Connector)
     }
 

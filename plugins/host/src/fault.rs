@@ -111,7 +111,7 @@ impl Fault {
     }
 
     /// Adds the name and value of the limit that caused the fault, if any.
-    pub(crate) fn naming_limit(self, limits: &Limits) -> Self {
+    pub(crate) fn with_exceeded_limit_in_message(self, limits: &Limits) -> Self {
         let message = match self.kind {
             FaultKind::Deadline => format!(
                 "took longer than {} ms (limits.deadline)",
@@ -204,7 +204,7 @@ mod tests {
         let limits = Limits::for_class(crate::PluginClass::Acl);
         let message = |trap: Trap, refused| {
             Fault::from_error(&trap.into(), refused)
-                .naming_limit(&limits)
+                .with_exceeded_limit_in_message(&limits)
                 .message
         };
         assert_eq!(

@@ -37,7 +37,7 @@ use crate::{
 
 /// Extra time for the first call to an instance, per MiB of its memory. That call loads the pages
 /// that it uses, which takes milliseconds with an interpreter such as Python.
-const WARM_UP_PER_MIB: Duration = Duration::from_millis(1);
+const FIRST_CALL_EXTRA_TIME_PER_MEMORY_MIB: Duration = Duration::from_millis(1);
 const MAX_WARM_UP: Duration = Duration::from_millis(16);
 
 /// WIT world that a plugin can implement, with access to the functions that the plugin exports.
@@ -52,13 +52,13 @@ pub(crate) trait World: Sized + 'static {
     ///
     /// # Errors
     /// If an export is missing.
-    fn indices(linked: &InstancePre<InstanceState>) -> wasmtime::Result<Self::Indices>;
+    fn find_export_indices(linked: &InstancePre<InstanceState>) -> wasmtime::Result<Self::Indices>;
 
     /// Loads the exported functions of an instance.
     ///
     /// # Errors
     /// If an export has the wrong type.
-    fn guest(
+    fn load_exported_functions(
         indices: &Self::Indices,
         store: &mut Store<InstanceState>,
         instance: &Linked,
@@ -75,13 +75,13 @@ macro_rules! world {
             type Indices = $exports::GuestIndices;
             type Guest = $exports::Guest;
 
-            fn indices(
+            fn find_export_indices(
                 linked: &wasmtime::component::InstancePre<$crate::instance::state::InstanceState>,
             ) -> wasmtime::Result<Self::Indices> {
                 $exports::GuestIndices::new(linked)
             }
 
-            fn guest(
+            fn load_exported_functions(
                 indices: &Self::Indices,
                 store: &mut wasmtime::Store<$crate::instance::state::InstanceState>,
                 instance: &wasmtime::component::Instance,
@@ -121,7 +121,7 @@ impl<W: World> InstanceFactory<W> {
     pub(crate) fn new(linked: InstancePre<InstanceState>) -> wasmtime::Result<Self> {
         Ok(InstanceFactory {
             plugin: plugin::GuestIndices::new(&linked)?,
-            world: W::indices(&linked)?,
+            world: W::find_export_indices(&linked)?,
             linked,
         })
     }
@@ -155,7 +155,7 @@ impl<W: World> InstanceFactory<W> {
                 |name: &str| format!("a function of the interface {name} has the wrong type");
             let plugin = self.plugin.load(&mut store, &instance);
             let plugin = plugin.map_err(|error| error.context(wrong("plugin")))?;
-            let guest = W::guest(&self.world, &mut store, &instance);
+            let guest = W::load_exported_functions(&self.world, &mut store, &instance);
             let guest = guest.map_err(|error| error.context(wrong(W::CLASS.as_str())))?;
             Ok((plugin, guest))
         });
@@ -212,7 +212,8 @@ impl<W: World> InstanceFactory<W> {
         // The instance is reused until it has consumed half of the memory that is still free now.
         instance.max_reusable_bytes = used + limits.memory_bytes.saturating_sub(used) / 2;
         // The number of MiB fits in `u32`, because an instance has at most 256 MiB.
-        instance.warm_up = (WARM_UP_PER_MIB * (used >> 20) as u32).min(MAX_WARM_UP);
+        instance.warm_up =
+            (FIRST_CALL_EXTRA_TIME_PER_MEMORY_MIB * (used >> 20) as u32).min(MAX_WARM_UP);
         Ok(instance)
     }
 }
@@ -253,7 +254,7 @@ impl<W: World> Instance<W> {
     }
 
     /// Returns whether the instance uses so much memory that a new one should replace it.
-    pub(crate) fn has_grown(&self) -> bool {
+    pub(crate) fn uses_too_much_memory_for_reuse(&self) -> bool {
         self.store.data().memory.used_bytes > self.max_reusable_bytes
     }
 }

@@ -59,7 +59,7 @@ impl Delivery<'_> {
             match self.write(&points) {
                 Ok(()) => {}
                 Err(Failure::Refused(reason, culprits)) => {
-                    let (earlier, later) = self.divide(points, &reason, culprits);
+                    let (earlier, later) = self.split_refused_request(points, &reason, culprits);
                     requests.extend([later, earlier]);
                 }
                 Err(Failure::Unavailable(reason)) => {
@@ -84,7 +84,7 @@ impl Delivery<'_> {
     }
 
     /// Returns the two requests that replace a refused one. Each is smaller, or has renamed fields.
-    fn divide<'p>(
+    fn split_refused_request<'p>(
         &mut self,
         mut points: Points<'p>,
         reason: &str,
@@ -95,7 +95,7 @@ impl Delivery<'_> {
             RefusedPoints::Lines(refused, has_written_others)
                 if refused.iter().all(|line| line.position < count) =>
             {
-                let rest = self.remove_lines(points, refused, has_written_others);
+                let rest = self.handle_refused_lines(points, refused, has_written_others);
                 return (rest, Vec::new());
             }
             RefusedPoints::Conflict(dropped, conflict) => {
@@ -116,13 +116,13 @@ impl Delivery<'_> {
                     }
                 }
             }
-            RefusedPoints::Oldest(dropped) if (1..count).contains(&dropped) => {
+            RefusedPoints::OutsideRetention(dropped) if (1..count).contains(&dropped) => {
                 // The sort is stable, so points with the same time keep their order.
                 points.sort_by_cached_key(|point| line::time(&point.line));
                 let newer = points.split_off(dropped);
                 return (points, newer);
             }
-            RefusedPoints::Oldest(dropped) => (dropped, None),
+            RefusedPoints::OutsideRetention(dropped) => (dropped, None),
             RefusedPoints::Lines(..) | RefusedPoints::Unknown => (0, None),
         };
         if count == 1 || dropped >= count {
@@ -138,7 +138,7 @@ impl Delivery<'_> {
     /// Handles the lines that InfluxDB has refused. If a field's type conflicts with the stored
     /// type, appends the type to the field's name so that the point can be written. Otherwise
     /// rejects the message. Returns the points to send again.
-    fn remove_lines<'p>(
+    fn handle_refused_lines<'p>(
         &mut self,
         points: Points<'p>,
         refused: Vec<RefusedLine>,
@@ -171,7 +171,8 @@ impl Delivery<'_> {
         conflict: Option<&Conflict>,
     ) -> Option<Point<'p>> {
         let conflict = conflict.filter(|_| point.renamed_fields < MAX_RENAMED_FIELDS);
-        let line = conflict.and_then(|conflict| self.rename(&point.line, conflict));
+        let line =
+            conflict.and_then(|conflict| self.append_type_to_field_name(&point.line, conflict));
         if line.is_none() {
             self.outcomes[point.index] = Outcome::Rejected(reason.to_owned());
         }
@@ -183,14 +184,14 @@ impl Delivery<'_> {
         })
     }
 
-    fn rename(&mut self, line: &[u8], conflict: &Conflict) -> Option<Vec<u8>> {
+    fn append_type_to_field_name(&mut self, line: &[u8], conflict: &Conflict) -> Option<Vec<u8>> {
         let at = key_end(line, conflict)?;
         let (field, suffix) = (&conflict.field, format!("_{}", conflict.kind));
         let name = format!("{field}{suffix}");
         if field.ends_with(&suffix)
-            || self.mapping.is_configured(field)
-            || self.mapping.is_configured(&name)
-            || line::field(line, &name).is_some()
+            || self.mapping.is_configured_tag_or_field(field)
+            || self.mapping.is_configured_tag_or_field(&name)
+            || line::find_field_key_end_and_type(line, &name).is_some()
         {
             return None;
         }
@@ -207,7 +208,7 @@ impl Delivery<'_> {
 
 /// Returns the offset after the key of the conflicting field, if a line has it with the refused type.
 fn key_end(line: &[u8], conflict: &Conflict) -> Option<usize> {
-    let (end, kind) = line::field(line, &conflict.field)?;
+    let (end, kind) = line::find_field_key_end_and_type(line, &conflict.field)?;
     let measurement = conflict.measurement.as_deref();
     let matches =
         kind == conflict.kind && measurement.is_none_or(|it| line::has_measurement(line, it));

@@ -7,7 +7,7 @@ use dunlin_sdk::http::Request;
 
 use crate::{
     config::{Api, Config},
-    response::{Additions, Failure, interpret},
+    response::{Failure, PossibleSchemaAdditions, interpret},
 };
 
 const DEFAULT_TIMEOUT_MS: u64 = 10_000;
@@ -16,12 +16,12 @@ const DEFAULT_TIMEOUT_MS: u64 = 10_000;
 pub struct Endpoint {
     ping: Request,
     write: Request,
-    additions: Additions,
+    additions: PossibleSchemaAdditions,
 }
 
 impl Endpoint {
     /// Validates the address and credentials of a configuration.
-    pub fn new(config: &Config, additions: Additions) -> Result<Endpoint, String> {
+    pub fn new(config: &Config, additions: PossibleSchemaAdditions) -> Result<Endpoint, String> {
         let base = config.url.trim_end_matches('/');
         let rest = base
             .strip_prefix("http://")

@@ -58,7 +58,7 @@ impl TryFrom<Config> for Influx {
     fn try_from(config: Config) -> Result<Self, String> {
         let mapping = Mapping::new(&config)?;
         Ok(Influx {
-            endpoint: Endpoint::new(&config, mapping.additions())?,
+            endpoint: Endpoint::new(&config, mapping.possible_schema_additions())?,
             mapping,
             sequence: Sequence::default(),
             lines: Lines::default(),

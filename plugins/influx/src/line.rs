@@ -10,7 +10,7 @@ pub fn has_measurement(line: &[u8], measurement: &str) -> bool {
 }
 
 /// Returns the offset after the key of a field, and the name of its type.
-pub fn field(line: &[u8], name: &str) -> Option<(usize, &'static str)> {
+pub fn find_field_key_end_and_type(line: &[u8], name: &str) -> Option<(usize, &'static str)> {
     let mut key = Vec::new();
     syntax::name(&mut key, Name::FieldKey, name).ok()?;
     let mut separator = find(line, 0, b" ");
@@ -65,12 +65,15 @@ mod tests {
         let line = br#"m\ 1,a=",b=1 s="\",x=1 \\",a\=b=-1i,c=true,d=1u,b=1.5 7"#;
         assert!(has_measurement(line, "m 1") && !has_measurement(line, "m"));
         let kinds = ["s", "a=b", "c", "d", "b", "a", "x"]
-            .map(|name| field(line, name).map_or("", |it| it.1));
+            .map(|name| find_field_key_end_and_type(line, name).map_or("", |it| it.1));
         assert_eq!(
             kinds,
             ["string", "integer", "boolean", "unsigned", "float", "", ""]
         );
-        assert_eq!(&line[field(line, "b").unwrap().0..], b"=1.5 7");
+        assert_eq!(
+            &line[find_field_key_end_and_type(line, "b").unwrap().0..],
+            b"=1.5 7"
+        );
         assert_eq!(time(line), Some(7));
     }
 }

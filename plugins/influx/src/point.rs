@@ -9,7 +9,7 @@ use dunlin_sdk::{
 
 use crate::{
     config::{Config, FieldType, TimeUnit, template},
-    response::Additions,
+    response::PossibleSchemaAdditions,
     syntax::{self, Name},
     time,
 };
@@ -91,15 +91,15 @@ impl Mapping {
         Ok(mapping)
     }
 
-    pub fn additions(&self) -> Additions {
-        Additions {
+    pub fn possible_schema_additions(&self) -> PossibleSchemaAdditions {
+        PossibleSchemaAdditions {
             tables: !self.measurement.is_constant(),
             columns: self.fields_from.is_some(),
         }
     }
 
     /// Returns whether `name` occurs in the configuration as a tag, as a field, or in `types`.
-    pub fn is_configured(&self, name: &str) -> bool {
+    pub fn is_configured_tag_or_field(&self, name: &str) -> bool {
         let mut columns = self.tags.iter().chain(&self.fields);
         self.types.contains_key(name) || columns.any(|column| column.name == name)
     }
@@ -186,7 +186,7 @@ impl Mapping {
             if value != Value::Null {
                 lines.check_length()?;
                 lines.bytes.extend_from_slice(&field.prefix);
-                syntax::value(&mut lines.bytes, kind, &value)
+                syntax::append_field_value(&mut lines.bytes, kind, &value)
                     .map_err(|why| format!("field {:?} {why}", field.name))?;
             }
         }
@@ -236,7 +236,7 @@ impl Mapping {
         lines.check_length()?;
         lines
             .write_key()
-            .and_then(|()| syntax::value(&mut lines.bytes, kind, value))
+            .and_then(|()| syntax::append_field_value(&mut lines.bytes, kind, value))
             .map_err(|why| format!("field {:?} {why}", lines.path))
     }
 

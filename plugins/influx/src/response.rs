@@ -32,7 +32,7 @@ const LIMITS: [(&str, Limit); 6] = [
 ];
 
 /// Number of refused lines in a response from which the server may have truncated the list.
-const MAX_COMPLETE_LINES: usize = 100;
+const REFUSED_LINE_LIST_TRUNCATION_THRESHOLD: usize = 100;
 
 #[derive(Clone, Copy)]
 enum Limit {
@@ -45,7 +45,7 @@ enum Limit {
 /// too many tables or columns although messages can't add any, the configuration is at fault, and
 /// no message is rejected.
 #[derive(Clone, Copy)]
-pub struct Additions {
+pub struct PossibleSchemaAdditions {
     pub tables: bool,
     pub columns: bool,
 }
@@ -67,7 +67,7 @@ pub enum RefusedPoints {
     Conflict(usize, Conflict),
     /// InfluxDB has refused this many points because they are older than the retention period. They
     /// are therefore the oldest points of the request.
-    Oldest(usize),
+    OutsideRetention(usize),
     Unknown,
 }
 
@@ -87,7 +87,7 @@ pub struct Conflict {
     pub kind: String,
 }
 
-pub fn interpret(response: &Response, additions: Additions) -> Result<(), Failure> {
+pub fn interpret(response: &Response, additions: PossibleSchemaAdditions) -> Result<(), Failure> {
     let status = response.status;
     // A response with status 200 and a body is no success: it comes from something other than a
     // database, such as a login form.
@@ -105,7 +105,7 @@ pub fn interpret(response: &Response, additions: Additions) -> Result<(), Failur
     let json: Value = serde_json::from_str(&body).unwrap_or_default();
     let message = json["message"].as_str().or(json["error"].as_str());
     let message = message.unwrap_or(&body);
-    let lines = named_lines(&json, message);
+    let lines = parse_refused_line_positions_and_errors(&json, message);
 
     let mut texts = lines.iter().map(|line| line.1).chain([message]);
     let is_avoidable = |limit| match limit {
@@ -129,7 +129,7 @@ pub fn interpret(response: &Response, additions: Additions) -> Result<(), Failur
         _ if !lines.is_empty() => {
             let has_written_others = json["data"].is_array()
                 && message.starts_with("partial write")
-                && lines.len() < MAX_COMPLETE_LINES;
+                && lines.len() < REFUSED_LINE_LIST_TRUNCATION_THRESHOLD;
             let lines = lines.into_iter().map(|(position, text)| RefusedLine {
                 position,
                 reason: describe(text),
@@ -138,14 +138,19 @@ pub fn interpret(response: &Response, additions: Additions) -> Result<(), Failur
             RefusedPoints::Lines(lines.collect(), has_written_others)
         }
         (Some(count), Some(conflict)) => RefusedPoints::Conflict(count, conflict),
-        (Some(count), None) if message.contains("retention policy") => RefusedPoints::Oldest(count),
+        (Some(count), None) if message.contains("retention policy") => {
+            RefusedPoints::OutsideRetention(count)
+        }
         _ => RefusedPoints::Unknown,
     };
     Err(Failure::Refused(reason, culprits))
 }
 
 /// Returns the positions and errors of the lines that InfluxDB 3 names.
-fn named_lines<'a>(json: &'a Value, message: &'a str) -> Vec<(usize, &'a str)> {
+fn parse_refused_line_positions_and_errors<'a>(
+    json: &'a Value,
+    message: &'a str,
+) -> Vec<(usize, &'a str)> {
     // Ignores a list that follows a quote. Errors about type conflicts quote field names, and a
     // client could choose a name that looks like a list of refused lines.
     if let Some((start, list)) = message.split_once(LINE_LIST)

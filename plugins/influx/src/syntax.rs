@@ -16,7 +16,7 @@ const MAX_NAME_BYTES: usize = 65_535;
 const MAX_STRING_BYTES: usize = 2 << 20;
 
 /// Numbers without an exponent that are shorter than this cannot overflow a float.
-const SHORT_NUMBER_BYTES: usize = 300;
+const MAX_DIGITS_WITHOUT_FLOAT_OVERFLOW: usize = 300;
 
 /// Magnitude up to which an `f64` represents all integers exactly.
 const MAX_EXACT_FLOAT: f64 = (1_u64 << 53) as f64;
@@ -68,7 +68,7 @@ pub fn name(line: &mut Vec<u8>, kind: Name, text: &str) -> Result<(), &'static s
 }
 
 /// Appends a field value. Without a type, numbers are floats, so that 21 and 21.5 fit one field.
-pub fn value(
+pub fn append_field_value(
     line: &mut Vec<u8>,
     kind: Option<FieldType>,
     value: &Value<'_>,
@@ -81,7 +81,9 @@ pub fn value(
     };
     // Writing to a vector cannot fail.
     let _ = match (kind, value) {
-        (None | Some(FieldType::Float), Value::Number(_)) if is_copyable_number(text) => {
+        (None | Some(FieldType::Float), Value::Number(_))
+            if is_number_valid_without_reformatting(text) =>
+        {
             line.write_all(text.as_bytes())
         }
         (Some(FieldType::Float), _) | (None, Value::Number(_)) => {
@@ -116,8 +118,9 @@ pub fn value(
 }
 
 /// Returns whether a JSON number can be copied without parsing it.
-fn is_copyable_number(number: &str) -> bool {
-    number.len() < SHORT_NUMBER_BYTES && !number.bytes().any(|byte| matches!(byte, b'e' | b'E'))
+fn is_number_valid_without_reformatting(number: &str) -> bool {
+    number.len() < MAX_DIGITS_WITHOUT_FLOAT_OVERFLOW
+        && !number.bytes().any(|byte| matches!(byte, b'e' | b'E'))
 }
 
 fn float(text: &str) -> Option<f64> {

@@ -9,7 +9,7 @@ const NS_PER_MS: u64 = 1_000_000;
 /// Threshold for the counter that fills the digits of a timestamp below the millisecond. Once the
 /// counter has reached this value, it is reset to 0 when the next millisecond begins. If it wrapped
 /// at 1,000,000 within a millisecond instead, a later point would get an earlier timestamp.
-const RESTART_FROM: u64 = 900_000;
+const SUB_MILLISECOND_COUNTER_RESET_THRESHOLD: u64 = 900_000;
 
 /// Source of distinct timestamps for messages that the broker accepted in the same millisecond.
 ///
@@ -32,12 +32,14 @@ impl Sequence {
             return &self.timestamps;
         }
         if self.batch_id.replace(batch.id).is_none() {
-            self.next = batch.id % RESTART_FROM;
+            self.next = batch.id % SUB_MILLISECOND_COUNTER_RESET_THRESHOLD;
         }
         self.timestamps.clear();
         for message in &batch.messages {
             let ms = message.timestamp_ms;
-            if self.next == NS_PER_MS || (self.next >= RESTART_FROM && ms > self.last_ms) {
+            if self.next == NS_PER_MS
+                || (self.next >= SUB_MILLISECOND_COUNTER_RESET_THRESHOLD && ms > self.last_ms)
+            {
                 self.next = 0;
             }
             self.timestamps

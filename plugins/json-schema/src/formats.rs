@@ -24,11 +24,11 @@ const MULTIPLE_OF: &str = "dunlin-multiple-of-";
 
 type Check = fn(&Value) -> Result<(), Box<dyn Error>>;
 
-/// Expands to a square table with an instance of `check_multiple` for each pair of indexes.
+/// Expands to a square table with an instance of `check_multiple_of_keyword` for each pair of indexes.
 macro_rules! checks {
     ($($index:literal)*) => { checks!(@rows [$($index)*] $($index)*) };
     (@rows $columns:tt $($row:literal)*) => { [$(checks!(@row $row $columns)),*] };
-    (@row $row:literal [$($column:literal)*]) => { [$(check_multiple::<{ $row * 16 + $column }>),*] };
+    (@row $row:literal [$($column:literal)*]) => { [$(check_multiple_of_keyword::<{ $row * 16 + $column }>),*] };
 }
 
 static CHECKS: [[Check; 16]; 16] = checks!(0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15);
@@ -40,7 +40,7 @@ thread_local! {
 }
 
 /// Returns the name of the custom format that checks `multipleOf` for the divisor at `index`.
-pub fn multiple_of(index: usize) -> String {
+pub fn multiple_of_format_name(index: usize) -> String {
     format!("{MULTIPLE_OF}{index}")
 }
 
@@ -52,7 +52,10 @@ pub struct CustomFormats {
 impl CustomFormats {
     /// Registers the custom formats with the schema compiler: one for `email`, and one for each of `divisors`, the
     /// values of the schema's `multipleOf` keywords. Returns `None` if there are more than [`MAX_DIVISORS`] divisors.
-    pub fn register(compiler: &mut Compiler, divisors: Vec<Number>) -> Option<Self> {
+    pub fn try_register_with_compiler(
+        compiler: &mut Compiler,
+        divisors: Vec<Number>,
+    ) -> Option<Self> {
         compiler.enable_format_assertions();
         compiler.register_format(Format {
             name: EMAIL,
@@ -60,7 +63,7 @@ impl CustomFormats {
         });
         let checks = CHECKS.as_flattened().get(..divisors.len())?;
         for (index, &func) in checks.iter().enumerate() {
-            let name = NAMES[index].get_or_init(|| multiple_of(index));
+            let name = NAMES[index].get_or_init(|| multiple_of_format_name(index));
             compiler.register_format(Format { name, func });
         }
         Some(CustomFormats {
@@ -75,11 +78,13 @@ impl CustomFormats {
 
     /// Rewrites a validation error in terms of the user's schema: a violation of the internal format `dunlin-email`
     /// becomes one of `format: email`, and a violation of `dunlin-multiple-of-N` becomes one of `multipleOf`.
-    pub fn restore_keywords<'s>(&'s self, error: &mut ValidationError<'s, '_>) {
+    pub fn translate_error_to_original_schema<'s>(&'s self, error: &mut ValidationError<'s, '_>) {
         if let ErrorKind::Format { got, want, .. } = &mut error.kind {
             if *want == EMAIL {
                 *want = "email";
-            } else if let (Some(number), Some(divisor)) = (got.as_number(), self.divisor(want)) {
+            } else if let (Some(number), Some(divisor)) =
+                (got.as_number(), self.divisor_for_multiple_of_format(want))
+            {
                 error.kind = ErrorKind::MultipleOf {
                     got: Cow::Owned(number.clone()),
                     want: divisor,
@@ -87,21 +92,21 @@ impl CustomFormats {
             }
         }
         for cause in &mut error.causes {
-            self.restore_keywords(cause);
+            self.translate_error_to_original_schema(cause);
         }
     }
 
-    fn divisor(&self, format: &str) -> Option<&Number> {
+    fn divisor_for_multiple_of_format(&self, format: &str) -> Option<&Number> {
         let index: usize = format.strip_prefix(MULTIPLE_OF)?.parse().ok()?;
         self.divisors.get(index)
     }
 }
 
-fn check_multiple<const INDEX: usize>(value: &Value) -> Result<(), Box<dyn Error>> {
+fn check_multiple_of_keyword<const INDEX: usize>(value: &Value) -> Result<(), Box<dyn Error>> {
     check_divisor(value, INDEX)
 }
 
-// Not inlined, because each instance of `check_multiple` would get its own copy of the code.
+// Not inlined, because each instance of `check_multiple_of_keyword` would get its own copy of the code.
 #[inline(never)]
 fn check_divisor(value: &Value, index: usize) -> Result<(), Box<dyn Error>> {
     DIVISORS.with_borrow(|divisors| match value {

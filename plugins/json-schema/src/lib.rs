@@ -1,8 +1,8 @@
 //! JSON Schema validation with `boon`, corrected where it deviates from the specification.
 //!
-//! `boon` tests `multipleOf` with binary floats, so that 0.3 is no multiple of 0.1, and accepts email addresses without a
-//! local part. It has no custom keywords, so `rewrite.rs` expresses both checks as the custom formats in `formats.rs`.
-//! This crate doesn't load external references, and leaves the wording of violations to its users.
+//! `boon` tests `multipleOf` with binary floats, so that 0.3 is no multiple of 0.1, and accepts email addresses without
+//! a local part. It has no custom keywords, so `rewrite.rs` expresses both checks as the custom formats in
+//! `formats.rs`. This crate doesn't load external references, and leaves the wording of violations to its users.
 #![forbid(unsafe_code)]
 
 use std::{error, fmt};
@@ -33,11 +33,11 @@ impl Schema {
     /// # Errors
     /// If it is invalid, refers to another document, or exceeds a limit.
     pub fn compile(mut schema: Value, formats: Formats) -> Result<Self, Error> {
-        let divisors = rewrite::rewrite(&mut schema, formats);
+        let divisors = rewrite::replace_keywords_and_collect_divisors(&mut schema, formats);
         let mut compiler = Compiler::new();
         compiler.use_loader(Box::new(SchemeUrlLoader::new()));
-        let custom =
-            CustomFormats::register(&mut compiler, divisors).ok_or(Error::TooManyDivisors)?;
+        let custom = CustomFormats::try_register_with_compiler(&mut compiler, divisors)
+            .ok_or(Error::TooManyDivisors)?;
         compiler.add_resource(LOCATION, schema)?;
         let mut schemas = Schemas::new();
         let root = compiler.compile(LOCATION, &mut schemas)?;
@@ -52,7 +52,7 @@ impl Schema {
     pub fn violations<'s, 'v>(&'s self, value: &'v Value) -> Option<ValidationError<'s, 'v>> {
         self.custom.activate();
         let mut error = self.schemas.validate(value, self.root).err()?;
-        self.custom.restore_keywords(&mut error);
+        self.custom.translate_error_to_original_schema(&mut error);
         Some(error)
     }
 }

@@ -15,7 +15,7 @@ pub enum Formats {
 
 /// Replaces `multipleOf` with custom formats, and adapts `format`. Returns the values of `multipleOf`, indexed like
 /// their formats. Subschemas stay in their place, so that references remain valid.
-pub fn rewrite(schema: &mut Value, formats: Formats) -> Vec<Number> {
+pub fn replace_keywords_and_collect_divisors(schema: &mut Value, formats: Formats) -> Vec<Number> {
     let draft = schema["$schema"].as_str().unwrap_or_default();
     let mut rewriter = Rewriter {
         enforces_formats: formats == Formats::Enforced || draft.contains("/draft-0"),
@@ -36,7 +36,7 @@ impl Rewriter {
             Value::Array(schemas) => schemas.iter_mut().for_each(|schema| self.visit(schema)),
             Value::Object(schema) => {
                 self.visit_subschemas(schema);
-                self.correct_format(schema);
+                self.adapt_format_keyword(schema);
                 self.replace_multiple_of(schema);
             }
             _ => {}
@@ -58,7 +58,7 @@ impl Rewriter {
         }
     }
 
-    fn correct_format(&self, schema: &mut Map<String, Value>) {
+    fn adapt_format_keyword(&self, schema: &mut Map<String, Value>) {
         match schema.get("format").and_then(Value::as_str) {
             // In this schema, `format` is only an annotation and must not be enforced, so it is removed. The schema
             // compiler would enforce it, because format checks are always enabled for the internal formats that
@@ -83,7 +83,7 @@ impl Rewriter {
             self.divisors.push(divisor.clone());
         }
         schema.remove("multipleOf");
-        require_format(schema, &formats::multiple_of(index));
+        require_format(schema, &formats::multiple_of_format_name(index));
     }
 }
 

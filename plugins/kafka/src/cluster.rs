@@ -133,7 +133,7 @@ impl Cluster {
                 Err(error) => errors.push(error),
             }
             self.note_failure(&address);
-            if self.pool.budget.is_spent() {
+            if self.pool.budget.is_deadline_reached() {
                 break;
             }
         }

@@ -163,7 +163,7 @@ impl Config {
         self.topic.as_ref().ok_or_else(|| missing.into())
     }
 
-    pub fn consume(&self) -> Result<&Consume, String> {
+    pub fn consume_settings(&self) -> Result<&Consume, String> {
         let missing = "receiving from Kafka needs the option `consume` in the connector's config";
         self.consume.as_ref().ok_or_else(|| missing.into())
     }

@@ -29,7 +29,7 @@ impl TimeBudget {
         self.timeout.min(left).max(Duration::from_millis(1))
     }
 
-    pub fn is_spent(self) -> bool {
+    pub fn is_deadline_reached(self) -> bool {
         clock::monotonic() >= self.deadline
     }
 }
@@ -90,7 +90,7 @@ impl Connection {
         let mut connection = Connection {
             stream,
             client_id: client_id.to_owned(),
-            versions: Versions::initial(),
+            versions: Versions::before_negotiation(),
             correlation_id: 0,
             request: (API_VERSIONS, 0),
             throttled_until: Duration::ZERO,

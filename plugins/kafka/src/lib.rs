@@ -56,7 +56,7 @@ impl Connector for Kafka {
     fn check(&self, direction: Direction) -> Result<(), String> {
         match direction {
             Direction::Send => self.config.topic().map(drop),
-            Direction::Receive => self.config.consume().map(drop),
+            Direction::Receive => self.config.consume_settings().map(drop),
         }
     }
 
@@ -68,7 +68,7 @@ impl Connector for Kafka {
                 .get_or_insert_with(|| Producer::new(config, name))
                 .open(config),
             Direction::Receive => {
-                let consume = config.consume()?;
+                let consume = config.consume_settings()?;
                 self.consumer
                     .get_or_insert_with(|| Consumer::new(config, consume, name))
                     .open()
@@ -83,7 +83,7 @@ impl Connector for Kafka {
 
     fn poll(&mut self, limits: PollLimits) -> Result<Vec<Message>, String> {
         let consumer = self.consumer.as_mut().ok_or(NOT_OPEN)?;
-        consumer.poll(self.config.consume()?, limits)
+        consumer.poll(self.config.consume_settings()?, limits)
     }
 
     fn commit(&mut self) -> Result<(), String> {

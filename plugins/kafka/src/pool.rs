@@ -65,7 +65,7 @@ impl Pool {
         body: impl FnOnce(&mut Vec<u8>, i16),
     ) -> Result<(), String> {
         let budget = self.budget;
-        if budget.is_spent() {
+        if budget.is_deadline_reached() {
             return Err(broker_error(
                 address,
                 &format!("cannot send {} request: timed out", api.name),

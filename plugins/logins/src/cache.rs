@@ -65,7 +65,7 @@ impl Default for Cache {
 
 impl Cache {
     /// Sets how many seconds successful logins stay cached, unless the configuration sets that time.
-    pub fn set_default_granted(&mut self, seconds: u32) {
+    pub fn set_default_successful_login_ttl(&mut self, seconds: u32) {
         self.granted.get_or_insert(seconds);
     }
 

@@ -39,7 +39,10 @@ pub trait Database: DeserializeOwned {
     ) -> Result<Option<Account>, String>;
 
     /// Ends a successful lookup. Returns the connection if it may stay open, possibly without ever being used again.
-    fn release(&mut self, connection: Self::Connection) -> Option<Self::Connection> {
+    fn keep_connection_if_reusable(
+        &mut self,
+        connection: Self::Connection,
+    ) -> Option<Self::Connection> {
         Some(connection)
     }
 }

@@ -47,7 +47,8 @@ impl<D: Database> Plugin for Logins<D> {
 
     fn configure(mut self) -> Result<Self, String> {
         self.servers.check()?;
-        self.cache.set_default_granted(DEFAULT_CACHE_SECONDS);
+        self.cache
+            .set_default_successful_login_ttl(DEFAULT_CACHE_SECONDS);
         Ok(self)
     }
 }

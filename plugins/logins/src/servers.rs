@@ -117,7 +117,7 @@ impl<D: Database> Servers<D> {
             self.database.check_replica(&mut connection, deadline)?;
         }
         let account = self.database.account(&mut connection, username, deadline)?;
-        self.idle = self.database.release(connection);
+        self.idle = self.database.keep_connection_if_reusable(connection);
         Ok(account)
     }
 }

@@ -19,7 +19,7 @@ const RETRIED_CLASSES: &str = "00 01 02 03 08 09 0A 0B 0F 0L 0P 0Z 10 20 24 25 2
 /// [`RETRIED_CLASSES`]. Examples: a cast of NaN to an integer (0A), a CASE without a match (20), exceptions in
 /// functions of other languages (2F, 38, 39), the syntax of types such as `ltree` and `tsquery` (42601, 42602, 42622),
 /// and errors of extensions such as PostGIS (XX000).
-const AMBIGUOUS_CODES: &str = "0A 20 2F 38 39 42601 42602 42622 XX000";
+const ROW_OR_STATEMENT_ERROR_CODES: &str = "0A 20 2F 38 39 42601 42602 42622 XX000";
 
 /// Function of the server that checks rows against policies. Unlike the message, its name is never translated.
 const ROW_SECURITY_ROUTINE: &str = "ExecWithCheckOptions";
@@ -70,8 +70,8 @@ impl Error {
         matches!(self, Error::Network(_, tcp::Error::TimedOut)) || self.has_code(QUERY_CANCELED)
     }
 
-    pub fn is_ambiguous(&self) -> bool {
-        matches!(self, Error::Server(error) if error.is_ambiguous())
+    pub fn may_be_caused_by_row_or_statement(&self) -> bool {
+        matches!(self, Error::Server(error) if error.may_be_caused_by_row_or_statement())
     }
 
     /// Returns whether the values of a row have caused the error. `extra_codes` are further SQLSTATEs that count.
@@ -95,8 +95,8 @@ impl Error {
 
 impl ServerError {
     /// Returns whether the cause of the error is unclear: it may be either the values of a row or a faulty statement.
-    pub fn is_ambiguous(&self) -> bool {
-        let mut prefixes = AMBIGUOUS_CODES.split(' ');
+    pub fn may_be_caused_by_row_or_statement(&self) -> bool {
+        let mut prefixes = ROW_OR_STATEMENT_ERROR_CODES.split(' ');
         let violates_policy =
             self.code == INSUFFICIENT_PRIVILEGE && self.routine == ROW_SECURITY_ROUTINE;
         !self.is_fatal && (violates_policy || prefixes.any(|prefix| self.code.starts_with(prefix)))

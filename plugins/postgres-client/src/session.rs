@@ -136,7 +136,11 @@ impl Session {
     }
 
     /// Sends a request that ends with its only Sync, and returns the only column of all result rows.
-    pub fn column(&mut self, request: &Request, max_bytes: usize) -> Result<Vec<String>, Error> {
+    pub fn query_single_column(
+        &mut self,
+        request: &Request,
+        max_bytes: usize,
+    ) -> Result<Vec<String>, Error> {
         self.send(request)?;
         let (mut values, mut bytes) = (Vec::new(), 0);
         self.read_answer(max_bytes + 1, |body| {

@@ -73,7 +73,13 @@ impl Request {
         let oids: Vec<u8> = types.iter().flat_map(|oid| oid.to_be_bytes()).collect();
         self.message(
             b'P',
-            &[b"\0", sql.as_bytes(), b"\0", &count(types.len()), &oids],
+            &[
+                b"\0",
+                sql.as_bytes(),
+                b"\0",
+                &encode_parameter_count(types.len()),
+                &oids,
+            ],
         )
     }
 
@@ -84,7 +90,7 @@ impl Request {
 
     /// Lets the server convert the parameters and plan the prepared statement, without running it.
     pub fn bind(&mut self, Parameters { formats, values }: Parameters<'_>) -> &mut Self {
-        let count = count(formats.len() / 2);
+        let count = encode_parameter_count(formats.len() / 2);
         self.message(b'B', &[b"\0\0", &count, formats, &count, values, &[0; 2]])
     }
 
@@ -171,7 +177,7 @@ fn length(bytes: usize) -> [u8; 4] {
     (bytes as u32).to_be_bytes()
 }
 
-fn count(parameters: usize) -> [u8; 2] {
+fn encode_parameter_count(parameters: usize) -> [u8; 2] {
     debug_assert!(parameters <= MAX_PARAMETERS);
     (parameters as u16).to_be_bytes()
 }

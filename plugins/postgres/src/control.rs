@@ -16,15 +16,15 @@ use crate::{
 };
 
 /// `bigint`, `smallint`, `integer`, `text`, `real`, `double precision`, `character`, `varchar` and `numeric`.
-const NUMBERS_AND_TEXTS: [Oid; 9] = [20, 21, 23, 25, 700, 701, 1042, 1043, 1700];
+const NUMBER_AND_TEXT_TYPE_OIDS: [Oid; 9] = [20, 21, 23, 25, 700, 701, 1042, 1043, 1700];
 
 /// `date`, `timestamp`, `timestamptz` and `uuid`, for which `1` is not a valid value.
-const TIMES_AND_IDS: [Oid; 4] = [1082, 1114, 1184, 2950];
+const TIME_AND_UUID_TYPE_OIDS: [Oid; 4] = [1082, 1114, 1184, 2950];
 
 /// How far PostgreSQL got in running the statement (binding parameters, checking constraints, completing it) with a
 /// control row. A control row has harmless values, and shows whether the statement itself works.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum PassedStep {
+pub enum StatementStepPassed {
     Nothing,
     /// The server has converted the parameters, and evaluated the expressions that only depend on them.
     Bind,
@@ -34,16 +34,16 @@ pub enum PassedStep {
     Everything,
 }
 
-impl PassedStep {
+impl StatementStepPassed {
     /// Returns whether a test row with harmless values got past the step of the statement (bind, constraint checks or
     /// triggers) at which a message's row failed with `error`. If so, the message is at fault, not the statement.
-    pub fn covers(self, error: &ServerError) -> bool {
+    pub fn got_past_step_of(self, error: &ServerError) -> bool {
         let needed = if !error.is_after_bind {
-            PassedStep::Bind
+            StatementStepPassed::Bind
         } else if error.has_context {
-            PassedStep::Everything
+            StatementStepPassed::Everything
         } else {
-            PassedStep::Checks
+            StatementStepPassed::Checks
         };
         self >= needed
     }
@@ -68,8 +68,8 @@ impl Control<'_> {
         session: &mut Session,
         mut rows: Rows<'_>,
         failed: &Input<'_>,
-    ) -> Result<PassedStep, Error> {
-        let mut passed = PassedStep::Nothing;
+    ) -> Result<StatementStepPassed, Error> {
+        let mut passed = StatementStepPassed::Nothing;
         if let Some(written) = self.written.and_then(|row| rows.restore(row)) {
             let result = self.attempt(session, |request| {
                 request
@@ -77,31 +77,32 @@ impl Control<'_> {
                     .run("SET CONSTRAINTS ALL IMMEDIATE", &[]);
             })?;
             passed = match result {
-                Ok(answer) if !answer.has_no_effect => PassedStep::Everything,
+                Ok(answer) if !answer.has_no_effect => StatementStepPassed::Everything,
                 // `max_rows() > 1` means that the statement is a plain INSERT. If a plain INSERT has no effect, ON
                 // CONFLICT DO NOTHING has skipped the row, which happens only after the row has passed all other
                 // checks.
-                Ok(_) if self.statement.max_rows() > 1 => PassedStep::Checks,
-                Ok(_) => PassedStep::Bind,
+                Ok(_) if self.statement.max_rows() > 1 => StatementStepPassed::Checks,
+                Ok(_) => StatementStepPassed::Bind,
                 Err(error) if error.code == UNIQUE_VIOLATION && !error.has_context => {
-                    PassedStep::Checks
+                    StatementStepPassed::Checks
                 }
-                Err(error) if error.is_after_bind => PassedStep::Bind,
-                Err(_) => PassedStep::Nothing,
+                Err(error) if error.is_after_bind => StatementStepPassed::Bind,
+                Err(_) => StatementStepPassed::Nothing,
             };
         }
         let selections: [fn(Oid) -> bool; 2] = [
-            |oid| NUMBERS_AND_TEXTS.contains(&oid),
-            |oid| !TIMES_AND_IDS.contains(&oid),
+            |oid| NUMBER_AND_TEXT_TYPE_OIDS.contains(&oid),
+            |oid| !TIME_AND_UUID_TYPE_OIDS.contains(&oid),
         ];
         for is_replaced in selections {
             let row = rows.count();
-            if passed == PassedStep::Nothing && rows.push_replacing(0, failed, is_replaced).is_ok()
+            if passed == StatementStepPassed::Nothing
+                && rows.push_replacing(0, failed, is_replaced).is_ok()
             {
                 let result = self.attempt(session, |request| {
                     request.bind(rows.parameters(row..row + 1));
                 })?;
-                passed = result.map_or(PassedStep::Nothing, |_| PassedStep::Bind);
+                passed = result.map_or(StatementStepPassed::Nothing, |_| StatementStepPassed::Bind);
             }
         }
         Ok(passed)

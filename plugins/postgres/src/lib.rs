@@ -34,7 +34,7 @@ use config::Config;
 use writer::{History, Writer};
 
 /// Maximum duration of a call, as a multiple of the configured timeout.
-const TIMEOUTS_PER_CALL: u32 = 4;
+const CALL_TIMEOUT_MULTIPLIER: u32 = 4;
 
 /// Plugin with its configuration and its connection.
 #[derive(Deserialize)]
@@ -104,7 +104,7 @@ impl Connector for Postgres {
 impl Postgres {
     /// Returns the idle session, or connects to the first host that accepts writes. Starts the time limit of a call.
     fn take_session(&mut self) -> Result<Session, String> {
-        let deadline = clock::monotonic() + self.config.timeout() * TIMEOUTS_PER_CALL;
+        let deadline = clock::monotonic() + self.config.timeout() * CALL_TIMEOUT_MULTIPLIER;
         if let Some(mut session) = self.session.take()
             && !session.is_closed()
         {

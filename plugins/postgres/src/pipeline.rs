@@ -11,7 +11,7 @@ use dunlin_sdk::{clock, connector::Batch, template::Input};
 
 use crate::{
     config::Config,
-    control::{Control, PassedStep},
+    control::{Control, StatementStepPassed},
     progress::Progress,
     rows::{Rows, SavedRow},
 };
@@ -35,7 +35,7 @@ pub struct Pipeline<'a> {
 
 /// Result of executing the statement once for each row, each time in its own subtransaction.
 #[derive(Default)]
-struct Pass {
+struct RowByRowResult {
     /// Number of rows that have been run.
     rows: usize,
     /// Error texts by row index, for errors that only the values of a row can cause.
@@ -64,7 +64,7 @@ impl Pipeline<'_> {
 
     /// Writes each row in its own subtransaction, and adds the invalid ones to `progress`. If that takes longer than
     /// the timeout, stops early and reduces the number of messages in `progress`.
-    pub fn write_isolated(
+    pub fn write_each_row_in_subtransaction(
         &self,
         session: &mut Session,
         progress: &mut Progress,
@@ -74,8 +74,8 @@ impl Pipeline<'_> {
             .run("SAVEPOINT batch", &[])
             .run("SAVEPOINT message", &[]);
         session.query(request.sync())?;
-        let first = self.pass(session, self.rows.count())?;
-        let pass = self.confirm(session, first)?;
+        let first = self.execute_row_by_row(session, self.rows.count())?;
+        let pass = self.rerun_to_confirm_row_errors(session, first)?;
         if pass.rows < self.rows.count() {
             progress.messages = self.rows.message_index(pass.rows);
         }
@@ -96,7 +96,11 @@ impl Pipeline<'_> {
     /// caused. Such a row counts as invalid only if it fails both times, and the statement works for other values. If a
     /// row fails like this without that proof, returns an error, so that the batch is retried. After a single run, a
     /// temporary server problem would look like invalid rows.
-    fn confirm(&self, session: &mut Session, first: Pass) -> Result<Pass, Error> {
+    fn rerun_to_confirm_row_errors(
+        &self,
+        session: &mut Session,
+        first: RowByRowResult,
+    ) -> Result<RowByRowResult, Error> {
         let Some(&suspect) = first.suspects.keys().next() else {
             return Ok(first);
         };
@@ -113,13 +117,14 @@ impl Pipeline<'_> {
             written: self.written,
         };
         let passed = if first.has_written {
-            PassedStep::Nothing
+            StatementStepPassed::Nothing
         } else {
-            control.run(session, self.rows.empty(), &failed)?
+            control.run(session, self.rows.empty_copy(), &failed)?
         };
-        let mut second = self.pass(session, first.rows)?;
+        let mut second = self.execute_row_by_row(session, first.rows)?;
         let is_unproven = |row: &usize, error: &mut ServerError| {
-            !(first.suspects.contains_key(row) && (second.has_written || passed.covers(error)))
+            !(first.suspects.contains_key(row)
+                && (second.has_written || passed.got_past_step_of(error)))
         };
         let unproven = second.suspects.extract_if(.., is_unproven).next();
         match unproven {
@@ -134,10 +139,14 @@ impl Pipeline<'_> {
 
     /// Executes the statement for each of the first `count` rows in its own subtransaction, and collects the errors.
     /// Stops early at the timeout.
-    fn pass(&self, session: &mut Session, count: usize) -> Result<Pass, Error> {
+    fn execute_row_by_row(
+        &self,
+        session: &mut Session,
+        count: usize,
+    ) -> Result<RowByRowResult, Error> {
         let stop = clock::monotonic() + self.config.timeout();
         let sql = self.config.statement.sql(1);
-        let mut pass = Pass::default();
+        let mut pass = RowByRowResult::default();
         let mut next = 0;
         while next < count && (next == 0 || clock::monotonic() < stop) {
             let (first, mut request) = (next, Request::default());
@@ -165,7 +174,7 @@ impl Pipeline<'_> {
                     Err(error) if error.is_caused_by_row(&self.config.reject_sqlstates) => {
                         pass.invalid.insert(row, error.to_string());
                     }
-                    Err(Error::Server(error)) if error.is_ambiguous() => {
+                    Err(Error::Server(error)) if error.may_be_caused_by_row_or_statement() => {
                         pass.suspects.insert(row, error);
                     }
                     Err(error) => return Err(error),

@@ -65,7 +65,7 @@ impl<'a> Rows<'a> {
     }
 
     /// Returns a list without rows that has the same templates and parameter types.
-    pub fn empty(&self) -> Self {
+    pub fn empty_copy(&self) -> Self {
         Rows::new(self.templates, self.types)
     }
 

@@ -85,7 +85,7 @@ impl TryFrom<String> for Statement {
                 COMMANDS.join(", ")
             ));
         }
-        let tuple = repeatable_tuple(&tokens);
+        let tuple = find_values_tuple_for_multi_row_insert(&tokens);
         let (mut templates, mut spans) = (Vec::new(), Vec::new());
         for token in tokens {
             if let Kind::Placeholder(template) = token.kind {
@@ -108,7 +108,7 @@ impl TryFrom<String> for Statement {
 }
 
 /// Finds the tuple in `INSERT INTO ... VALUES (...) [ON CONFLICT ... DO NOTHING]`.
-fn repeatable_tuple(tokens: &[Token<'_>]) -> Option<Range<usize>> {
+fn find_values_tuple_for_multi_row_insert(tokens: &[Token<'_>]) -> Option<Range<usize>> {
     // A subquery wouldn't see the earlier rows of the same statement.
     let has_query = tokens.iter().any(|token| {
         ["SELECT", "TABLE", "WITH"]

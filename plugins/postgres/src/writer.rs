@@ -96,7 +96,7 @@ impl Writer<'_> {
                     mode = Mode::Single;
                 }
                 Err(error)
-                    if error.is_ambiguous()
+                    if error.may_be_caused_by_row_or_statement()
                         || error.is_caused_by_row(&self.config.reject_sqlstates) =>
                 {
                     mode = Mode::Isolated;
@@ -202,7 +202,7 @@ impl Writer<'_> {
         match mode {
             Mode::Combined => pipeline.add_all_rows(&mut request, self.config.statement.max_rows()),
             Mode::Single => pipeline.add_all_rows(&mut request, 1),
-            Mode::Isolated => pipeline.write_isolated(self.session, progress)?,
+            Mode::Isolated => pipeline.write_each_row_in_subtransaction(self.session, progress)?,
         }
         if self.config.deduplicate {
             let table = &self.config.progress_table;

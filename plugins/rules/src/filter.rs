@@ -14,13 +14,18 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Time of the last log line for each rule that has failed.
 #[derive(Default)]
-pub struct Failures(BTreeMap<usize, Duration>);
+pub struct LastFailureLogTimeByRule(BTreeMap<usize, Duration>);
 
 /// Publishes the results of all rules for a message. A failure affects neither the message nor other results.
-pub fn derive(rules: &[Rule], client: &Client, message: &Message, failures: &mut Failures) {
+pub fn publish_rule_results(
+    rules: &[Rule],
+    client: &Client,
+    message: &Message,
+    failures: &mut LastFailureLogTimeByRule,
+) {
     let rules = rules.iter().enumerate();
     let mut selected = rules
-        .filter(|(_, rule)| rule.selects(&message.topic, None))
+        .filter(|(_, rule)| rule.applies_to_topic(&message.topic, None))
         .peekable();
     if selected.peek().is_none() {
         return;
@@ -46,7 +51,11 @@ pub fn derive(rules: &[Rule], client: &Client, message: &Message, failures: &mut
             rule.retain.unwrap_or(false),
         );
         let results = if message.retain && message.payload.is_empty() {
-            Vec::from_iter(rule.clear(&input).filter(|_| retain).map(Ok))
+            Vec::from_iter(
+                rule.output_clearing_retained_message(&input)
+                    .filter(|_| retain)
+                    .map(Ok),
+            )
         } else {
             rule.apply(&input)
         };
@@ -63,7 +72,7 @@ pub fn derive(rules: &[Rule], client: &Client, message: &Message, failures: &mut
     }
 }
 
-impl Failures {
+impl LastFailureLogTimeByRule {
     fn report(&mut self, index: usize, topic: &str, error: &str) {
         metrics::add("failed", 1);
         let now = clock::monotonic();

@@ -24,7 +24,7 @@ pub struct Rules {
     #[serde(skip)]
     rules: Vec<rule::Rule>,
     #[serde(skip)]
-    failures: filter::Failures,
+    failures: filter::LastFailureLogTimeByRule,
 }
 
 impl Plugin for Rules {
@@ -57,7 +57,7 @@ impl Filter for Rules {
     }
 
     fn on_publish(&mut self, client: &Client, message: &Message) -> Verdict {
-        filter::derive(&self.rules, client, message, &mut self.failures);
+        filter::publish_rule_results(&self.rules, client, message, &mut self.failures);
         Verdict::Pass
     }
 }

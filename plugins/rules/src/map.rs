@@ -19,7 +19,7 @@ pub fn map(rules: &[Rule], direction: Direction, batch: &[Message]) -> Result<Ve
     for (origin, message) in (0..).zip(batch) {
         let rules = rules.iter().enumerate();
         let mut selected = rules
-            .filter(|(_, rule)| rule.selects(&message.topic, Some(direction)))
+            .filter(|(_, rule)| rule.applies_to_topic(&message.topic, Some(direction)))
             .peekable();
         if selected.peek().is_none() {
             mapped.push(Mapped::Pass(origin));
@@ -30,7 +30,7 @@ pub fn map(rules: &[Rule], direction: Direction, batch: &[Message]) -> Result<Ve
         for (index, rule) in selected {
             let results = if message.retain && message.payload.is_empty() {
                 Vec::from_iter(
-                    rule.clear(&input)
+                    rule.output_clearing_retained_message(&input)
                         .filter(|_| rule.retain != Some(false))
                         .map(Ok),
                 )

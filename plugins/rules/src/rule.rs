@@ -43,7 +43,7 @@ type Outcome = Result<bool, RenderError>;
 
 impl Rule {
     /// Returns whether the rule is for a topic. `direction` is `None` if the plugin is a filter.
-    pub fn selects(&self, name: &str, direction: Option<Direction>) -> bool {
+    pub fn applies_to_topic(&self, name: &str, direction: Option<Direction>) -> bool {
         (self.direction.is_none() || self.direction == direction)
             && topic::matches(&self.filter, name)
     }
@@ -53,8 +53,9 @@ impl Rule {
         // Tests the conditions that don't use `{item}` once, before splitting. A message that they exclude then causes
         // no error if it can't be split.
         let mut outcomes = Vec::with_capacity(self.when.len());
-        for (place, condition) in &self.when {
-            let outcome = (!place.uses_item()).then(|| holds(place, condition, input));
+        for (placeholder, condition) in &self.when {
+            let outcome = (!placeholder.uses_item())
+                .then(|| evaluate_condition(placeholder, condition, input));
             if outcome == Some(Ok(false)) {
                 return Vec::new();
             }
@@ -88,7 +89,7 @@ impl Rule {
 
     /// Returns the message that clears the rule's retained result, when an empty retained message clears the original
     /// topic. Returns `None` if the rule's topic depends on the payload.
-    pub fn clear(&self, input: &Input<'_>) -> Option<Output> {
+    pub fn output_clearing_retained_message(&self, input: &Input<'_>) -> Option<Output> {
         Some(Output {
             topic: self.render_topic(input).ok()?,
             payload: Vec::new(),
@@ -98,10 +99,10 @@ impl Rule {
     /// Returns whether all conditions are true. `known` has an entry for each, which is `None` if it is yet to be
     /// tested.
     fn accepts(&self, input: &Input<'_>, known: &[Option<Outcome>]) -> Outcome {
-        for ((place, condition), known) in self.when.iter().zip(known) {
+        for ((placeholder, condition), known) in self.when.iter().zip(known) {
             let outcome = known
                 .clone()
-                .unwrap_or_else(|| holds(place, condition, input));
+                .unwrap_or_else(|| evaluate_condition(placeholder, condition, input));
             if !outcome? {
                 return Ok(false);
             }
@@ -123,15 +124,19 @@ impl Rule {
     }
 }
 
-fn holds(place: &Template, condition: &Condition<String>, input: &Input<'_>) -> Outcome {
+fn evaluate_condition(
+    placeholder: &Template,
+    condition: &Condition<String>,
+    input: &Input<'_>,
+) -> Outcome {
     let expected = condition.value.as_ref();
-    let found = match place.value_in(input) {
+    let found = match placeholder.value_in(input) {
         // Devices send either `null` or an empty text for "no value", and `!= ""` must exclude both.
         Ok(Value::Null) if condition.excludes_empty_text() => return Ok(false),
         Ok(Value::Null) => None,
-        Ok(value) => Some(comparable(&value, expected)),
+        Ok(value) => Some(to_json_for_comparison(&value, expected)),
         Err(error) if error.reason == Reason::Missing => None,
-        Err(error) if error.reason == Reason::NotJson && place.lacks_value(input) => None,
+        Err(error) if error.reason == Reason::NotJson && placeholder.lacks_value(input) => None,
         Err(error) => return Err(error),
     };
     Ok(condition.holds(found.as_ref().as_slice()))
@@ -139,7 +144,7 @@ fn holds(place: &Template, condition: &Condition<String>, input: &Input<'_>) -> 
 
 /// Converts a value for a comparison. Topic levels and plain payloads are always text, so text is read as JSON unless
 /// the `expected` value is text, too.
-fn comparable(value: &Value<'_>, expected: Option<&Json>) -> Json {
+fn to_json_for_comparison(value: &Value<'_>, expected: Option<&Json>) -> Json {
     let text = || String::from_utf8_lossy(value.as_bytes()).into();
     match (value, expected) {
         // `present` and `absent` don't read the value, which may be large.

@@ -81,7 +81,7 @@ impl DiskState {
     }
 
     /// Creates a disk with `content`, whose files keep their other properties from this disk.
-    pub fn successor(&self, content: &MemoryDisk, seed: u64) -> Self {
+    pub fn next_disk_with_content(&self, content: &MemoryDisk, seed: u64) -> Self {
         let mut next = DiskState::with_content(content, seed);
         next.boot = self.boot;
         next.identity = self.identity;
@@ -130,7 +130,8 @@ impl DiskState {
 
     /// Whether a disk operation takes effect. The operation during which the disk crashes may or may not take effect.
     pub fn takes_effect(&mut self, step: &io::Result<()>) -> bool {
-        step.is_ok() || (self.crash_at == Some(self.operations - 1) && self.rng.below(2) == 0)
+        step.is_ok()
+            || (self.crash_at == Some(self.operations - 1) && self.rng.random_below(2) == 0)
     }
 
     /// Counts a sync. Returns `false` if a test has disabled syncs at this point, and an error if this sync is
@@ -165,7 +166,7 @@ impl DiskState {
     pub fn after_power_loss(&mut self) -> MemoryDisk {
         let mut names = self.synced_names.clone();
         for (name, file) in &self.name_changes {
-            if self.rng.below(2) == 0 {
+            if self.rng.random_below(2) == 0 {
                 apply_name(&mut names, name, *file);
             }
         }
@@ -221,7 +222,7 @@ impl File {
     pub fn fail_to_sync(&mut self, rng: &mut Rng) {
         for change in self.changes.drain(..) {
             match change {
-                FileChange::Write { offset, bytes } if rng.below(2) == 0 => {
+                FileChange::Write { offset, bytes } if rng.random_below(2) == 0 => {
                     let end = offset as usize + bytes.len();
                     self.synced.resize(self.synced.len().max(end), 0);
                 }
@@ -235,14 +236,14 @@ impl File {
         let mut content = self.synced.clone();
         let mut lengths = vec![content.len()];
         // A random share of the unsynced changes survives each simulated power loss, from nothing to everything.
-        let eighths = rng.below(9);
+        let eighths = rng.random_below(9);
         for change in &self.changes {
             match change {
                 FileChange::Write { offset, bytes } => {
                     for (offset, sector) in sectors(*offset, bytes) {
-                        if rng.below(8) < eighths {
-                            let part = if rng.below(4) == 0 {
-                                rng.below(sector.len() as u64 + 1)
+                        if rng.random_below(8) < eighths {
+                            let part = if rng.random_below(4) == 0 {
+                                rng.random_below(sector.len() as u64 + 1)
                             } else {
                                 sector.len() as u64
                             };
@@ -251,13 +252,15 @@ impl File {
                     }
                 }
                 // A change of the file's length either survives with its effect on the content, or not at all.
-                FileChange::Length(_) if rng.below(8) < eighths => change.apply(&mut content),
+                FileChange::Length(_) if rng.random_below(8) < eighths => {
+                    change.apply(&mut content)
+                }
                 FileChange::Length(_) => {}
             }
             lengths.push(content.len());
         }
-        if rng.below(2) == 0 {
-            content.resize(lengths[rng.below(lengths.len() as u64) as usize], 0);
+        if rng.random_below(2) == 0 {
+            content.resize(lengths[rng.random_below(lengths.len() as u64) as usize], 0);
         }
         content
     }
@@ -290,7 +293,7 @@ pub(super) struct Rng(u64);
 
 impl Rng {
     /// Returns a pseudorandom number less than `bound`, which must not be 0.
-    pub fn below(&mut self, bound: u64) -> u64 {
+    pub fn random_below(&mut self, bound: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         mix(self.0) % bound
     }

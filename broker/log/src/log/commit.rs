@@ -15,7 +15,7 @@ const SPACE_CHECK_BYTES: u64 = 1 << 20;
 
 /// Maximum size of a batch that is added to the commit of earlier batches. Writing a larger batch would delay that
 /// commit by more than a round trip to the replica.
-const MAX_JOINING_BYTES: usize = 1 << 20;
+const MAX_BATCH_BYTES_TO_JOIN_COMMIT: usize = 1 << 20;
 
 impl Log {
     /// Maximum number of segments that one commit writes before it waits for the replica.
@@ -52,13 +52,13 @@ impl Log {
             && !committer.awaits_replica
             && let Some(first) = committer.written.as_ref().map(Batch::first_position)
             && committer.writer.may_defer_sync()
-            && self.queue.lock().defer(first)
+            && self.queue.lock().try_defer_sync(first)
         {
-            self.release(committer.written.take());
+            self.recycle_written_batch_if_any(committer.written.take());
             return Ok(CommitOutcome::Deferred);
         }
         if !committer.awaits_replica && committer.writer.replicator.is_set() {
-            self.write_small_segments(&mut committer)?;
+            self.add_small_queued_segments_to_commit(&mut committer)?;
         }
         let position = committer.writer.position();
         // Deferred batches are also committed on a full disk, because compaction may wait for them to free space.
@@ -75,14 +75,17 @@ impl Log {
     /// Writes further queued batches that are small and complete their segment, so that they join the current commit.
     /// Otherwise, each [attachment](crate::Attachment), which gets a segment file of its own, would cost two round
     /// trips to the replica.
-    fn write_small_segments(&self, committer: &mut Committer) -> Result<(), CommitError> {
+    fn add_small_queued_segments_to_commit(
+        &self,
+        committer: &mut Committer,
+    ) -> Result<(), CommitError> {
         for _ in 1..Self::MAX_SEGMENTS_PER_COMMIT {
-            let bytes = self.queue.lock().next_closed_bytes();
-            let is_small = bytes.is_some_and(|bytes| bytes <= MAX_JOINING_BYTES);
+            let bytes = self.queue.lock().next_batch_bytes_if_segment_complete();
+            let is_small = bytes.is_some_and(|bytes| bytes <= MAX_BATCH_BYTES_TO_JOIN_COMMIT);
             if !is_small || committer.pending_write.is_some() {
                 break;
             }
-            self.release(committer.written.take());
+            self.recycle_written_batch_if_any(committer.written.take());
             self.write_next(committer)?;
         }
         Ok(())
@@ -127,7 +130,7 @@ impl Log {
             {
                 return Err(self.fail(committer, error));
             }
-            self.queue.lock().clear_deferred();
+            self.queue.lock().clear_deferred_sync();
             self.watermark(CommitStage::Synced).advance(position);
         }
         committer.awaits_replica = !committer.writer.finish();
@@ -138,12 +141,12 @@ impl Log {
             self.watermark(CommitStage::Synced).reached() >= position,
             "a batch is reported as committed before it is reported as synced"
         );
-        self.release(committer.written.take());
+        self.recycle_written_batch_if_any(committer.written.take());
         self.watermark(CommitStage::Committed).advance(position);
         Ok(true)
     }
 
-    fn release(&self, batch: Option<Batch>) {
+    fn recycle_written_batch_if_any(&self, batch: Option<Batch>) {
         if let Some(batch) = batch {
             let mut queue = self.queue.lock();
             queue.release(batch);

@@ -33,7 +33,10 @@ impl Log {
         }
         KeptHeaders::write(&*self.disk, &self.segments.attachments(), segment)?;
         self.write_drop_marker(segment)?;
-        let segments = self.segments.with_records().into_iter();
+        let segments = self
+            .segments
+            .replayed_segment_numbers_and_lengths()
+            .into_iter();
         for (number, _) in segments.take_while(|(number, _)| *number < segment) {
             self.remove_file(number)?;
         }

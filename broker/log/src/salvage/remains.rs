@@ -20,15 +20,17 @@ pub(super) struct ValidParts<'a> {
 
 impl<'a> ValidParts<'a> {
     /// Finds the valid header and batches in the content of a segment. Fails if the file has a newer format.
-    pub fn of(number: u64, bytes: &'a [u8]) -> io::Result<Self> {
+    pub fn find_in_segment(number: u64, bytes: &'a [u8]) -> io::Result<Self> {
         let header = read_header(number, bytes)?;
         let own_header = header.filter(|header| header.segment == number);
         let tag = match (own_header, header) {
             (Some(header), _) => Some(header.tag),
             // A misplaced write has put the header of another segment here. Batches with that segment's tag don't
             // belong to this one.
-            (None, Some(foreign)) => find_tag(bytes).filter(|tag| *tag != foreign.tag),
-            (None, None) => find_tag(bytes),
+            (None, Some(foreign)) => {
+                recover_frame_tag_without_header(bytes).filter(|tag| *tag != foreign.tag)
+            }
+            (None, None) => recover_frame_tag_without_header(bytes),
         };
         let mut batches = tag.map_or_else(Vec::new, |tag| find_frames(bytes, Some(tag)));
         batches.retain(|batch| batch.frame.oldest <= number);
@@ -92,7 +94,7 @@ fn read_header(number: u64, bytes: &[u8]) -> io::Result<Option<SegmentHeader>> {
 /// Recovers the segment's tag, the secret random number in each of its frames, for a file without a valid header. A
 /// client's message payload can contain bytes that look like a frame with another tag. So only a frame at the very end
 /// or start of the file is trusted.
-fn find_tag(bytes: &[u8]) -> Option<u64> {
+fn recover_frame_tag_without_header(bytes: &[u8]) -> Option<u64> {
     let batches = find_frames(bytes, None);
     let last = batches
         .last()

@@ -43,7 +43,7 @@ struct Model {
 struct Rng(u64);
 
 impl Rng {
-    fn below(&mut self, bound: u64) -> u64 {
+    fn random_below(&mut self, bound: u64) -> u64 {
         self.0 = self
             .0
             .wrapping_mul(6364136223846793005)
@@ -73,18 +73,19 @@ impl Case {
             let crash_at = if crash == 0 {
                 crash_at
             } else {
-                disk.operations() + rng.below(40)
+                disk.operations() + rng.random_below(40)
             };
             disk.crash_at(crash_at);
-            if rng.below(4) == 0 {
-                disk.fail_sync(disk.syncs() + rng.below(20));
+            if rng.random_below(4) == 0 {
+                disk.fail_sync(disk.syncs() + rng.random_below(20));
             }
             if let Some(log) = self.open(&disk, &mut model)? {
                 work(&log, &mut model, &mut rng);
             }
-            let power_lost = rng.below(2) == 0;
+            let power_lost = rng.random_below(2) == 0;
             if power_lost {
-                disk = FaultyDisk::with_content(&disk.after_power_loss(), rng.below(u64::MAX));
+                disk =
+                    FaultyDisk::with_content(&disk.after_power_loss(), rng.random_below(u64::MAX));
             } else {
                 disk.restart();
             }
@@ -198,15 +199,15 @@ impl Model {
 /// Randomly appends records, commits them and drops segments, until the disk crashes or the workload is complete.
 fn work(log: &Log, model: &mut Model, rng: &mut Rng) {
     for _ in 0..40 {
-        let done = match rng.below(20) {
+        let done = match rng.random_below(20) {
             0..12 => {
                 // Some records exceed a sector, a few exceed a segment.
-                let length =
-                    [20, 200, 1200, 4000][(rng.below(40) as usize).saturating_sub(33).min(3)];
+                let length = [20, 200, 1200, 4000]
+                    [(rng.random_below(40) as usize).saturating_sub(33).min(3)];
                 append(
                     log,
                     model,
-                    vec![rng.below(256) as u8; rng.below(length) as usize],
+                    vec![rng.random_below(256) as u8; rng.random_below(length) as usize],
                 );
                 true
             }

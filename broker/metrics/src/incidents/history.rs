@@ -17,7 +17,7 @@ pub const MAX_RECENT_INCIDENTS: usize = 2 * SHARDS * SHARD_ENTRIES;
 pub const MAX_STREAK_GAP: Duration = Duration::from_secs(120);
 /// Longest pause within a streak of incidents other than failed logins. Short enough that a device that wakes up once a
 /// minute and replaces its own connection has no streak.
-const MAX_NON_LOGIN_STREAK_GAP: Duration = Duration::from_secs(30);
+const MAX_STREAK_GAP_FOR_NON_LOGIN_INCIDENTS: Duration = Duration::from_secs(30);
 
 /// Number of shards in each half of the history. One half is for recipients of dropped messages, and the other for all
 /// other sources.
@@ -29,7 +29,7 @@ const SHARD_ENTRIES: usize = 256;
 const NOISY_THRESHOLD: usize = 8;
 /// Maximum number of entries that a full shard replaces per second, separately for noisy sources and for the others.
 /// Describing an incident is expensive, and may call a plugin.
-const MAX_REPLACEMENTS: u32 = 16;
+const MAX_SHARD_EVICTIONS_PER_SECOND: u32 = 16;
 /// Time without an occurrence after which an entry is stale. A full history evicts stale entries first, even before the
 /// entries of sources that cause many incidents.
 const STALE_AFTER: Duration = Duration::from_secs(3600);
@@ -113,7 +113,7 @@ impl History {
         }
         let incident = describe();
         let mut shard = self.shard(key).lock();
-        let entry = shard.describe(key, incident, now);
+        let entry = shard.store_details(key, incident, now);
         self.count(entry, count, now);
     }
 
@@ -152,13 +152,13 @@ impl History {
     }
 
     /// Returns the record of one incident.
-    pub fn record(&self, key: IncidentKey) -> Option<IncidentRecord> {
+    pub fn find_record(&self, key: IncidentKey) -> Option<IncidentRecord> {
         let shard = self.shard(key).lock();
         Some(shard.entries.get(&key.incident)?.record.clone())
     }
 
     /// Returns the number of occurrences that are missing because the history was full.
-    pub fn omitted(&self) -> u64 {
+    pub fn omitted_occurrence_count(&self) -> u64 {
         self.shards.iter().map(|shard| shard.lock().omitted).sum()
     }
 
@@ -171,7 +171,7 @@ impl History {
         let max_gap = if record.incident.is_login_failure {
             MAX_STREAK_GAP
         } else {
-            MAX_NON_LOGIN_STREAK_GAP
+            MAX_STREAK_GAP_FOR_NON_LOGIN_INCIDENTS
         };
         if record.count == 0 || elapsed(record.at, now) > max_gap {
             record.number = self.last_number.fetch_add(1, Relaxed) + 1;
@@ -196,7 +196,7 @@ impl Shard {
         let is_noisy = self.entries_of(source) > NOISY_THRESHOLD;
         let replacements = &mut self.replacements[usize::from(is_noisy)];
         *replacements = replacements.saturating_add(1);
-        *replacements <= MAX_REPLACEMENTS
+        *replacements <= MAX_SHARD_EVICTIONS_PER_SECOND
     }
 
     fn entries_of(&self, source: u64) -> usize {
@@ -205,7 +205,7 @@ impl Shard {
 
     /// Stores the details of an incident in its entry, and returns the entry. Creates the entry if necessary, which
     /// evicts another one if the shard is full.
-    fn describe(
+    fn store_details(
         &mut self,
         key: IncidentKey,
         incident: Arc<Incident>,
@@ -325,7 +325,10 @@ mod tests {
         add(&history, 1, 3, 2, 9);
         assert!(has(&history, 1) && has(&history, 2));
         assert_eq!(history.records(0).len(), SHARD_ENTRIES);
-        assert_eq!(history.omitted(), 10_002 - SHARD_ENTRIES as u64);
+        assert_eq!(
+            history.omitted_occurrence_count(),
+            10_002 - SHARD_ENTRIES as u64
+        );
     }
 
     #[test]

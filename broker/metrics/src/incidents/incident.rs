@@ -31,7 +31,7 @@ pub struct Incident {
 }
 
 impl Incident {
-    pub(super) fn log(&self, again: fmt::Arguments<'_>) {
+    pub(super) fn log(&self, message_suffix: fmt::Arguments<'_>) {
         tracing::warn!(
             client_id = self.client_id,
             user = self.user,
@@ -39,7 +39,7 @@ impl Incident {
             listener = self.listener,
             topic = self.topic,
             cause = self.cause,
-            "{}{again}",
+            "{}{message_suffix}",
             self.event
         );
     }

@@ -6,7 +6,7 @@ use std::hash::Hash;
 pub trait Source {
     /// Whether this party is the intended recipient of a dropped message, as opposed to the sender of a refused
     /// request.
-    const IS_RECIPIENT: bool;
+    const IS_RECIPIENT_OF_DROPPED_MESSAGE: bool;
 
     /// Returns the value that distinguishes this source from others.
     fn identity(&self) -> impl Hash;
@@ -17,7 +17,7 @@ pub trait Source {
 pub struct Recipient<T>(pub T);
 
 impl<T: Hash> Source for T {
-    const IS_RECIPIENT: bool = false;
+    const IS_RECIPIENT_OF_DROPPED_MESSAGE: bool = false;
 
     fn identity(&self) -> impl Hash {
         self
@@ -25,7 +25,7 @@ impl<T: Hash> Source for T {
 }
 
 impl<T: Hash> Source for Recipient<T> {
-    const IS_RECIPIENT: bool = true;
+    const IS_RECIPIENT_OF_DROPPED_MESSAGE: bool = true;
 
     fn identity(&self) -> impl Hash {
         &self.0

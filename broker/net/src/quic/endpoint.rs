@@ -15,7 +15,7 @@ use quinn::{AsyncUdpSocket, Runtime};
 use socket2::SockRef;
 
 use super::keys::endpoint_config;
-use super::runtime::CapturingRuntime;
+use super::runtime::TaskCapturingRuntime;
 
 /// Requested size of each kernel buffer of the socket. Linux limits it to `net.core.rmem_max` and `net.core.wmem_max`.
 const SOCKET_BUFFER_BYTES: usize = 4 * 1024 * 1024;
@@ -43,7 +43,7 @@ impl Endpoint {
         socket.set_nonblocking(true)?;
         let address = socket.local_addr()?;
         let config = endpoint_config(key_file, address)?;
-        let runtime = Arc::new(CapturingRuntime);
+        let runtime = Arc::new(TaskCapturingRuntime);
         let socket = runtime.wrap_udp_socket(socket)?;
         let endpoint = Arc::new(Self {
             socket: Arc::downgrade(&socket),
@@ -61,7 +61,7 @@ impl Endpoint {
     ///
     /// # Errors
     /// Another listener uses the endpoint.
-    pub fn reuse(address: SocketAddr) -> io::Result<Option<Arc<Self>>> {
+    pub fn reuse_open_endpoint(address: SocketAddr) -> io::Result<Option<Arc<Self>>> {
         let endpoints = ENDPOINTS.lock();
         let mut open = endpoints.iter().filter_map(Weak::upgrade);
         match open.find(|endpoint| endpoint.address == address) {

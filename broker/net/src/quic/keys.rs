@@ -19,7 +19,7 @@ const CONNECTION_ID_BYTES: usize = 8;
 pub(super) fn endpoint_config(key_file: &Path, address: SocketAddr) -> io::Result<EndpointConfig> {
     let mut secret = [0; 32];
     getrandom::fill(&mut secret).map_err(|error| io::Error::other(error.to_string()))?;
-    let mut config = EndpointConfig::new(Arc::new(reset_key(key_file, address)?));
+    let mut config = EndpointConfig::new(Arc::new(derive_stateless_reset_key(key_file, address)?));
     config.min_reset_interval(MIN_RESET_INTERVAL);
     config.cid_generator(move || {
         Box::new(ConnectionIds {
@@ -32,7 +32,7 @@ pub(super) fn endpoint_config(key_file: &Path, address: SocketAddr) -> io::Resul
 
 /// Derives a secret key that is the same after a restart. It differs between hosts and sockets that share a
 /// certificate, because they would otherwise reveal each other's reset tokens (RFC 9000, 21.11).
-fn reset_key(key_file: &Path, address: SocketAddr) -> io::Result<hmac::Key> {
+fn derive_stateless_reset_key(key_file: &Path, address: SocketAddr) -> io::Result<hmac::Key> {
     let private = pem::read_private_key(key_file)
         .map_err(|problem| io::Error::other(format!("{}: {problem}", key_file.display())))?;
     let system = rustix::system::uname();

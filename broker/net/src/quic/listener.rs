@@ -75,7 +75,7 @@ impl QuicListener {
         let tls = settings.tls.as_ref();
         let tls = tls.ok_or_else(|| io::Error::other("QUIC needs a certificate"))?;
         let config = initial_config(settings.backlog)?;
-        let endpoint = match Endpoint::reuse(address)? {
+        let endpoint = match Endpoint::reuse_open_endpoint(address)? {
             Some(endpoint) => endpoint,
             None => Endpoint::start(socket()?, &tls.key)?,
         };

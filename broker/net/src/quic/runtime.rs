@@ -16,8 +16,8 @@ tokio::task_local! {
     static CAPTURED: RefCell<Vec<Task>>;
 }
 
-/// Runs `start`, and returns the tasks that a [`CapturingRuntime`] would have spawned meanwhile. The caller must spawn
-/// them.
+/// Runs `start`, and returns the tasks that a [`TaskCapturingRuntime`] would have spawned meanwhile. The caller must
+/// spawn them.
 pub(super) fn capture_tasks<T>(start: impl FnOnce() -> T) -> (T, Vec<Task>) {
     CAPTURED.sync_scope(RefCell::default(), || {
         (start(), CAPTURED.with(RefCell::take))
@@ -26,9 +26,9 @@ pub(super) fn capture_tasks<T>(start: impl FnOnce() -> T) -> (T, Vec<Task>) {
 
 /// Behaves like [`TokioRuntime`], except within [`capture_tasks`].
 #[derive(Debug)]
-pub(super) struct CapturingRuntime;
+pub(super) struct TaskCapturingRuntime;
 
-impl Runtime for CapturingRuntime {
+impl Runtime for TaskCapturingRuntime {
     fn new_timer(&self, deadline: Instant) -> Pin<Box<dyn AsyncTimer>> {
         TokioRuntime.new_timer(deadline)
     }

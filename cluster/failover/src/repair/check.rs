@@ -8,10 +8,10 @@ use dunlin_meta::NodeId;
 use dunlin_peer::LinkStream;
 use dunlin_replication::Repair;
 
-use super::holders::{ANSWER_TIMEOUT, Holders, absent};
+use super::holders::{ANSWER_TIMEOUT, NodesWithCopy, absent};
 
 /// Timeout for another node to describe its copy, if the local copy shows no sign of damage. Clients wait meanwhile.
-const ROUTINE_TIMEOUT: Duration = Duration::from_secs(2);
+const PEER_ANSWER_TIMEOUT_WITHOUT_DAMAGE: Duration = Duration::from_secs(2);
 
 /// The part of a store's copy that a check reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub enum CheckDepth {
 }
 
 pub(super) struct CopyCheck<'a> {
-    holders: &'a Holders<'a>,
+    holders: &'a NodesWithCopy<'a>,
     disk: &'a dyn Disk,
     repair: Repair<'a, LinkStream>,
     end: LogEnd,
@@ -35,7 +35,7 @@ pub(super) struct CopyCheck<'a> {
 impl<'a> CopyCheck<'a> {
     /// Reads the copy on a disk.
     pub fn examine(
-        holders: &'a Holders<'a>,
+        holders: &'a NodesWithCopy<'a>,
         disk: &'a dyn Disk,
         depth: CheckDepth,
     ) -> io::Result<Self> {
@@ -47,7 +47,7 @@ impl<'a> CopyCheck<'a> {
             damaged: Vec::new(),
             asked: Vec::new(),
         };
-        if depth == CheckDepth::Records || check.is_end_doubtful() {
+        if depth == CheckDepth::Records || check.may_lack_latest_commits() {
             check.damaged = damaged_segments(disk, &check.end)?;
         }
         Ok(check)
@@ -91,22 +91,26 @@ impl<'a> CopyCheck<'a> {
 
     /// Returns whether nothing suggests that the copy lacks data.
     pub fn is_usable(&self) -> bool {
-        self.damaged.is_empty() && !self.is_end_doubtful()
+        self.damaged.is_empty() && !self.may_lack_latest_commits()
     }
 
     /// Returns whether a replica can be served without comparing it with the copies on other nodes. It must show no
     /// damage. If the cluster lists it as up to date, its end mark (the file that records how far the log was
     /// committed) must also be exact, which is not guaranteed after a reboot. Older cluster versions have no end marks,
     /// and skip that condition.
-    pub fn needs_no_comparison(&self) -> bool {
+    pub fn can_serve_without_asking_other_nodes(&self) -> bool {
         self.is_usable()
-            && (self.end.is_exact || !self.holders.have_end_marks() || !self.holders.is_own_current)
+            && (self.end.is_exact
+                || !self.holders.cluster_version_records_log_ends()
+                || !self.holders.is_own_current)
     }
 
-    fn is_end_doubtful(&self) -> bool {
+    fn may_lack_latest_commits(&self) -> bool {
         let is_doubtful = match self.end.state {
             EndState::Complete => false,
-            EndState::Unknown => self.holders.have_end_marks() || self.end.valid.segment == 0,
+            EndState::Unknown => {
+                self.holders.cluster_version_records_log_ends() || self.end.valid.segment == 0
+            }
             EndState::Lost => true,
         };
         is_doubtful && self.holders.is_own_current
@@ -114,14 +118,14 @@ impl<'a> CopyCheck<'a> {
 
     /// Returns whether the copy may have lost older data, for example because it was truncated or restored from a
     /// backup. A power failure alone can only lose the most recent writes.
-    fn may_lack_older_data(&self) -> bool {
+    fn may_lack_more_than_unsynced_writes(&self) -> bool {
         let has_own_mark = self.end.marked.is_some() && !self.end.is_copied;
-        self.is_end_doubtful() && (self.end.state == EndState::Lost || !has_own_mark)
+        self.may_lack_latest_commits() && (self.end.state == EndState::Lost || !has_own_mark)
     }
 
     /// Compares the store's copy on this machine with the copies on the other nodes that answer, and repairs it by
     /// fetching damaged or missing data from them.
-    pub async fn compare(&mut self) -> io::Result<()> {
+    pub async fn compare_and_repair(&mut self) -> io::Result<()> {
         let was_damaged = !self.damaged.is_empty();
         self.connect().await;
         let holders = self.holders;
@@ -145,16 +149,19 @@ impl<'a> CopyCheck<'a> {
             // An outdated replica that is still catching up may refer to segments that all other copies have dropped,
             // so a repair can't fetch them. Claiming the replica for exclusive access would end its replication stream
             // and interrupt the catch-up. So it is only claimed if another copy has one of the damaged segments.
-            let can_fetch = self.damaged.iter().any(|segment| self.is_listed(*segment));
+            let can_fetch = self
+                .damaged
+                .iter()
+                .any(|segment| self.is_segment_on_another_node(*segment));
             let _claim = if can_fetch {
                 Some(streams.claim(holders.store).await)
             } else {
                 None
             };
             self.repair_segments().await?;
-        } else if is_behind || is_end_damaged || self.is_end_doubtful() {
+        } else if is_behind || is_end_damaged || self.may_lack_latest_commits() {
             let _claim = streams.claim(holders.store).await;
-            self.repair_with_end().await?;
+            self.fetch_log_tail_and_repair_segments().await?;
         } else {
             self.repair_segments().await?;
         }
@@ -165,18 +172,18 @@ impl<'a> CopyCheck<'a> {
     async fn connect(&mut self) {
         let holders = self.holders;
         self.asked = holders.current.clone();
-        if self.may_lack_older_data() || !self.damaged.is_empty() {
+        if self.may_lack_more_than_unsynced_writes() || !self.damaged.is_empty() {
             self.asked.extend(&holders.outdated);
         }
         let mut limit = ANSWER_TIMEOUT;
         if self.is_usable() {
             self.asked.retain(|node| holders.supports_repair(*node));
-            limit = ROUTINE_TIMEOUT;
+            limit = PEER_ANSWER_TIMEOUT_WITHOUT_DAMAGE;
         }
         holders.connect(&mut self.repair, &self.asked, limit).await;
     }
 
-    async fn repair_with_end(&mut self) -> io::Result<()> {
+    async fn fetch_log_tail_and_repair_segments(&mut self) -> io::Result<()> {
         // If the local log has grown since it was examined, the other nodes are asked again where their logs end. Their
         // earlier answers may be older than the local data, and can't be compared with it.
         if LogEnd::examine(self.disk)? != self.end {
@@ -186,7 +193,7 @@ impl<'a> CopyCheck<'a> {
         self.repair.fetch_end().await?;
         self.end = LogEnd::examine(self.disk)?;
         let have_all_answered = absent(&self.repair, &self.holders.current).is_empty();
-        if self.may_lack_older_data() && have_all_answered && !self.is_end_known() {
+        if self.may_lack_more_than_unsynced_writes() && have_all_answered && !self.is_end_known() {
             self.repair.fetch_outdated_end().await?;
             self.end = LogEnd::examine(self.disk)?;
         }
@@ -194,7 +201,9 @@ impl<'a> CopyCheck<'a> {
             // With the fetched end, the log may no longer need some damaged segments, and the segments that it needs
             // now may be damaged.
             let mut damaged = damaged_segments(self.disk, &self.end)?;
-            let is_kept = |segment: &u64| *segment >= self.end.oldest || self.is_listed(*segment);
+            let is_kept = |segment: &u64| {
+                *segment >= self.end.oldest || self.is_segment_on_another_node(*segment)
+            };
             damaged.extend(self.damaged.iter().copied().filter(is_kept));
             self.damaged.clear();
             self.add_damaged(&damaged);
@@ -237,10 +246,10 @@ impl<'a> CopyCheck<'a> {
     /// Returns whether the store may still use a segment. A replica keeps segments that the owner has dropped until the
     /// replica has caught up.
     pub fn is_needed(&self, segment: u64) -> bool {
-        !self.is_end_known() || self.is_listed(segment)
+        !self.is_end_known() || self.is_segment_on_another_node(segment)
     }
 
-    fn is_listed(&self, segment: u64) -> bool {
+    fn is_segment_on_another_node(&self, segment: u64) -> bool {
         let mut files = self
             .repair
             .sources

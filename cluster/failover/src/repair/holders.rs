@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 
 /// Cluster version from which nodes let others read their copies, and each replica has an end mark: a file that records
 /// how far its log was synced.
-pub(crate) const REPAIR_VERSION: u16 = 5;
+pub(crate) const MIN_CLUSTER_VERSION_FOR_REPAIR: u16 = 5;
 /// Timeout for another node to describe its copy, if the local copy is known to need a repair.
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval at which absent nodes are looked for.
@@ -22,7 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The machines with a copy of a store according to the metadata log. A node answers for its failover instances.
-pub(super) struct Holders<'a> {
+pub(super) struct NodesWithCopy<'a> {
     pub node: &'a Node,
     pub store: StoreId,
     view: ClusterView,
@@ -35,7 +35,7 @@ pub(super) struct Holders<'a> {
     pub outdated: Vec<NodeId>,
 }
 
-impl<'a> Holders<'a> {
+impl<'a> NodesWithCopy<'a> {
     pub async fn find(node: &'a Node, store: StoreId) -> io::Result<Self> {
         let view = node.view().await.ok_or(io::ErrorKind::NotConnected)?;
         let machine_of = |node| view.state.failover_parent(node).unwrap_or(node);
@@ -58,7 +58,7 @@ impl<'a> Holders<'a> {
         let is_own_current = current.contains(&own);
         current.retain(|node| *node != own);
         outdated.retain(|node| *node != own && !current.contains(node));
-        Ok(Holders {
+        Ok(NodesWithCopy {
             node,
             store,
             view,
@@ -73,12 +73,12 @@ impl<'a> Holders<'a> {
         [&*self.current, &self.outdated].concat()
     }
 
-    pub fn have_end_marks(&self) -> bool {
-        self.view.state.version() >= REPAIR_VERSION
+    pub fn cluster_version_records_log_ends(&self) -> bool {
+        self.view.state.version() >= MIN_CLUSTER_VERSION_FOR_REPAIR
     }
 
     /// Returns a record of the failover if another member owns the store.
-    pub fn failover(&self) -> Option<FailoverRecord> {
+    pub fn failover_record_if_owned_elsewhere(&self) -> Option<FailoverRecord> {
         let record = self.view.state.store(self.store)?;
         (record.owner != self.view.me).then_some(FailoverRecord {
             store: self.store,
@@ -127,7 +127,12 @@ impl<'a> Holders<'a> {
     /// Returns whether a node runs a release that lets other nodes read its copies of stores.
     pub fn supports_repair(&self, node: NodeId) -> bool {
         let member = self.view.state.member(node);
-        member.is_ok_and(|member| member.node.versions.contains(REPAIR_VERSION))
+        member.is_ok_and(|member| {
+            member
+                .node
+                .versions
+                .contains(MIN_CLUSTER_VERSION_FOR_REPAIR)
+        })
     }
 
     /// Waits until it is worth retrying a repair, because one of the `absent` nodes is back or the copies have changed,
@@ -137,8 +142,9 @@ impl<'a> Holders<'a> {
             return sleep(RETRY_INTERVAL).await;
         }
         while !is_over()
-            && let Ok(now) = Holders::find(self.node, self.store).await
-            && (now.all(), now.failover()) == (self.all(), self.failover())
+            && let Ok(now) = NodesWithCopy::find(self.node, self.store).await
+            && (now.all(), now.failover_record_if_owned_elsewhere())
+                == (self.all(), self.failover_record_if_owned_elsewhere())
             && !absent.iter().any(|node| now.can_ask(*node))
         {
             sleep(POLL_INTERVAL).await;

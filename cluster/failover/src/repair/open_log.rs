@@ -9,7 +9,7 @@ use dunlin_node::Node;
 use dunlin_replication::Repair;
 use tokio::time::sleep;
 
-use super::holders::{ANSWER_TIMEOUT, Holders, absent};
+use super::holders::{ANSWER_TIMEOUT, NodesWithCopy, absent};
 
 /// Interval at which the log is polled for new repair requests.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -34,7 +34,8 @@ pub(crate) async fn serve_repair_requests(node: Arc<Node>, log: Arc<Log>) {
 
 /// Repairs segments. If that needs a node that is absent, waits until another attempt is worthwhile.
 async fn repair(node: &Node, log: &Log, segments: &[u64]) -> io::Result<()> {
-    let holders = Holders::find(node, node.store_id().ok_or(io::ErrorKind::NotConnected)?).await?;
+    let holders =
+        NodesWithCopy::find(node, node.store_id().ok_or(io::ErrorKind::NotConnected)?).await?;
     let nodes = holders.all();
     let mut repair = Repair::of_open_log(&**log.disk(), holders.is_own_current);
     holders.connect(&mut repair, &nodes, ANSWER_TIMEOUT).await;

@@ -29,7 +29,7 @@ const REQUESTS: [&str; 7] = [
 
 /// Required fields of a test case, each with the JSON pointer of its object. The broker always sets
 /// them, so only the SDK's native tests may omit them.
-const REQUIRED: [(&str, &str); 6] = [
+const REQUIRED_FIELDS_BY_JSON_POINTER: [(&str, &str); 6] = [
     ("/authenticate", "client_id"),
     ("/authenticate/certificate", "subject"),
     ("/authorize/client", "client_id"),
@@ -99,7 +99,7 @@ fn parse(line: &str, number: usize) -> Result<Case, String> {
     let known = [&REQUESTS[..], &["name", "then", "tcp", "http", "expect"]].concat();
     read::fields(&case, "test case", &known)?;
     let input = parse_input(&case)?;
-    for (pointer, field) in REQUIRED {
+    for (pointer, field) in REQUIRED_FIELDS_BY_JSON_POINTER {
         if case
             .pointer(pointer)
             .is_some_and(|object| object.is_object() && object[field].is_null())

@@ -84,7 +84,7 @@ pub(super) fn mapped_message(message: &sdk::bridge::Message) -> Result<MappedMes
 }
 
 /// Converts access requests (questions) to WIT types and passes them to `ask`.
-pub(super) fn with_questions<T>(
+pub(super) fn with_wit_access_requests<T>(
     inputs: &[sdk::Question],
     ask: impl FnOnce(&[acl::Question<'_>]) -> T,
 ) -> T {

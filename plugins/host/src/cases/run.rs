@@ -12,7 +12,7 @@ use crate::{
         bridge_batch,
         case::{Case, CaseInput, CaseResult},
         connector,
-        input::{with_message, with_questions},
+        input::{with_message, with_wit_access_requests},
         output::{answers_json, fault_json, outcome_json, verdict_json},
     },
     instance::{network::Network, recorded_network::RecordedNetwork},
@@ -77,7 +77,7 @@ fn authorize(
 ) -> DryRun<Value> {
     let client = ClientView::new(client);
     plugin.core.dry_run(http, |store, guest| {
-        with_questions(questions, |questions| {
+        with_wit_access_requests(questions, |questions| {
             let answers = guest.call_authorize(store, client.client(), questions)?;
             if answers.len() == questions.len() {
                 Ok(answers_json(&answers))

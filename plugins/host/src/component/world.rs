@@ -32,7 +32,7 @@ pub(crate) fn detect(engine: &Engine, component: &Component) -> Result<DetectedW
     let class = class(&exports)?;
     let mut imports = Vec::new();
     for (name, _) in shape.imports(engine) {
-        imports.push(import(class, name)?.to_owned());
+        imports.push(allowed_interface_of_import(class, name)?.to_owned());
     }
     let can_map = exports
         .iter()
@@ -89,7 +89,7 @@ fn class(exports: &[&str]) -> Result<PluginClass, String> {
     }
 }
 
-fn import(class: PluginClass, name: &str) -> Result<&str, String> {
+fn allowed_interface_of_import(class: PluginClass, name: &str) -> Result<&str, String> {
     match interface(name)? {
         Some(interface) if class.may_import(interface) => Ok(interface),
         Some(interface @ ("http" | "tcp")) => Err(format!(
@@ -170,11 +170,11 @@ mod tests {
     #[test]
     fn imports_must_be_defined_by_the_world() {
         assert_eq!(
-            import(PluginClass::Acl, "dunlin:plugin/log@0.1.0"),
+            allowed_interface_of_import(PluginClass::Acl, "dunlin:plugin/log@0.1.0"),
             Ok("log")
         );
         assert_eq!(
-            import(PluginClass::Auth, "dunlin:plugin/http@0.1.0"),
+            allowed_interface_of_import(PluginClass::Auth, "dunlin:plugin/http@0.1.0"),
             Ok("http")
         );
         for (name, expected) in [
@@ -189,7 +189,7 @@ mod tests {
             ("wasi:cli/environment@0.2.6", "WASI is not available"),
             ("env", "env"),
         ] {
-            let error = import(PluginClass::Filter, name).expect_err(name);
+            let error = allowed_interface_of_import(PluginClass::Filter, name).expect_err(name);
             assert!(error.contains(expected), "{error}");
         }
     }

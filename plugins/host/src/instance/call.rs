@@ -79,8 +79,8 @@ impl PluginCall {
     }
 
     /// Returns whether the plugin runs inline, which means on the calling thread.
-    pub(crate) fn is_inline(&self) -> bool {
-        self.class.is_inline()
+    pub(crate) fn runs_on_calling_thread(&self) -> bool {
+        self.class.runs_on_calling_thread()
     }
 
     pub(crate) fn is_connector(&self) -> bool {
@@ -142,7 +142,7 @@ impl PluginCall {
     pub(crate) fn check_deadline(&self) -> Result<(), HostTrap> {
         // Inline plugins need no check here: their host functions never wait, so the CPU time limit
         // in `on_epoch_end` includes the time in those functions.
-        let has_time = self.is_inline() || Instant::now() < self.deadline;
+        let has_time = self.runs_on_calling_thread() || Instant::now() < self.deadline;
         if has_time && !self.is_cancelled() {
             Ok(())
         } else {
@@ -163,7 +163,7 @@ impl PluginCall {
         if now < self.deadline {
             return UpdateDeadline::Continue(self.ticks(self.deadline - now));
         }
-        if !self.is_inline() {
+        if !self.runs_on_calling_thread() {
             return UpdateDeadline::Interrupt;
         }
         let cpu = self.cpu_time(now);

@@ -33,7 +33,7 @@ pub trait Broker: Send + Sync + 'static {
 
 /// Requests to the broker that a plugin has made during one call.
 #[derive(Default)]
-pub(crate) struct Effects {
+pub(crate) struct PendingBrokerRequests {
     effects: Vec<Effect>,
     bytes: usize,
     /// Messages that a filter plugin has derived from the filtered message during the current call.
@@ -67,7 +67,7 @@ const MAX_EFFECT_BYTES: usize = 4 << 20;
 /// Maximum number of messages that a plugin may derive from one message.
 const MAX_DERIVED_MESSAGES: usize = 10_000;
 
-impl Effects {
+impl PendingBrokerRequests {
     /// Queues a message to be published.
     ///
     /// # Errors
@@ -188,7 +188,7 @@ mod tests {
             (Some("c"), "x", 2),
             (None, "$tenant/a/x", 2),
         ] {
-            let mut effects = Effects::default();
+            let mut effects = PendingBrokerRequests::default();
             effects
                 .publish(target.into(), Vec::new(), Qos::AtMostOnce, false)
                 .expect("it fits");

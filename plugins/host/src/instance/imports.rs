@@ -41,7 +41,7 @@ pub(crate) fn linker(engine: &Engine, class: PluginClass) -> Result<Linker<Insta
 }
 
 fn define(linker: &mut Linker<InstanceState>, class: PluginClass) -> wasmtime::Result<()> {
-    contract::types::add_to_linker::<_, Types>(linker, |_| Types)?;
+    contract::types::add_to_linker::<_, EmptyTypesImport>(linker, |_| EmptyTypesImport)?;
     contract::log::add_to_linker::<_, LogImport<'static>>(linker, |state| LogImport {
         plugin: &state.context.name,
         limit: &state.context.log_limit,
@@ -101,10 +101,10 @@ fn define(linker: &mut Linker<InstanceState>, class: PluginClass) -> wasmtime::R
 }
 
 /// Interface `types`, which has no functions.
-struct Types;
+struct EmptyTypesImport;
 
-impl HasData for Types {
-    type Data<'a> = Types;
+impl HasData for EmptyTypesImport {
+    type Data<'a> = EmptyTypesImport;
 }
 
-impl contract::types::Host for Types {}
+impl contract::types::Host for EmptyTypesImport {}

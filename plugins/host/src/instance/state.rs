@@ -8,7 +8,7 @@ use crate::instance::{
     batch_metadata::BatchMetadata,
     call::{Phase, PluginCall},
     context::PluginContext,
-    effects::Effects,
+    effects::PendingBrokerRequests,
     memory::MemoryLimiter,
     network::Network,
     sparkplug_payloads::SparkplugPayloads,
@@ -20,7 +20,7 @@ pub(crate) struct InstanceState {
     pub(crate) call: PluginCall,
     pub(crate) memory: MemoryLimiter,
     /// Messages to publish and clients to disconnect for the plugin after its call has succeeded.
-    pub(crate) effects: Effects,
+    pub(crate) effects: PendingBrokerRequests,
     /// HTTP responses from a test case, which the plugin receives instead of responses from the
     /// network.
     pub(crate) recorded_responses: Option<VecDeque<Response>>,
@@ -39,7 +39,7 @@ impl InstanceState {
             call: PluginCall::new(phase, context.class),
             memory: MemoryLimiter::new(Arc::clone(&context), memory_limit),
             context,
-            effects: Effects::default(),
+            effects: PendingBrokerRequests::default(),
             recorded_responses: None,
             network: None,
             batch_metadata: BatchMetadata::default(),

@@ -36,7 +36,7 @@ const UNAVAILABLE: AccessResponse = AccessResponse {
 
 /// CPU time charged to a client for a request that is too large to pass to the plugin. It accounts
 /// for checking the size.
-const OVERSIZED_REQUEST_TIME: Duration = Duration::from_micros(10);
+const CPU_TIME_CHARGED_FOR_OVERSIZED_REQUEST: Duration = Duration::from_micros(10);
 
 impl AclPlugin {
     pub(crate) fn new(core: PluginCore<AclWorld>) -> Self {
@@ -46,7 +46,7 @@ impl AclPlugin {
     fn ask(&self, principal: &Principal, question: &acl::Question<'_>) -> Option<ContractAnswer> {
         if let Some(fault) = oversized(question, self.core.limits.memory_bytes) {
             self.core.record_fault(&fault, Some(principal.client_id()));
-            principal.add_plugin_time(OVERSIZED_REQUEST_TIME);
+            principal.add_plugin_time(CPU_TIME_CHARGED_FOR_OVERSIZED_REQUEST);
             return None;
         }
         let client = ClientView::new(principal);

@@ -30,7 +30,7 @@ const MAX_STEPS: u8 = 8;
 
 /// Extra time to wait for a plugin call after its deadline. The plugin is interrupted at the
 /// deadline, and its thread needs a moment to report that.
-const OVERRUN_MARGIN: Duration = Duration::from_millis(250);
+const EXTRA_WAIT_AFTER_DEADLINE: Duration = Duration::from_millis(250);
 
 /// Plugin that authenticates clients (WIT world `auth-plugin`).
 ///
@@ -150,7 +150,7 @@ impl AuthPlugin {
             drop(permit);
             answer
         });
-        match time::timeout_at((until + OVERRUN_MARGIN).into(), call).await {
+        match time::timeout_at((until + EXTRA_WAIT_AFTER_DEADLINE).into(), call).await {
             Ok(Ok(answer)) => answer,
             Ok(Err(_)) => Err(self.core.record_busy("the broker is shutting down")),
             // The plugin call is still running. `PluginCore::call` counts the fault when the call

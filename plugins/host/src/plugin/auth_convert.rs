@@ -144,13 +144,17 @@ fn grant(granted: auth::Grant) -> Result<Grant, String> {
             .expires_in
             .map(|seconds| Duration::from_secs(seconds.into())),
         attributes: granted.attributes,
-        rules: granted.rules.as_deref().map(rules).transpose()?,
+        rules: granted
+            .rules
+            .as_deref()
+            .map(convert_granted_rules)
+            .transpose()?,
         data: (!granted.data.is_empty()).then(|| granted.data.into()),
         ..Grant::default()
     })
 }
 
-fn rules(rules: &[auth::Rule]) -> Result<GrantedRules, String> {
+fn convert_granted_rules(rules: &[auth::Rule]) -> Result<GrantedRules, String> {
     if rules.len() > MAX_RULES {
         return Err(format!(
             "{} rules, at most {MAX_RULES} are allowed",

@@ -27,7 +27,7 @@ const MIN_PAUSE: Duration = Duration::from_secs(1);
 const MAX_PAUSE: Duration = Duration::from_secs(60);
 
 /// Time after its last fault at which the breaker of a client or tenant is removed.
-pub(crate) const EXPIRY: Duration = MAX_PAUSE.saturating_mul(2);
+pub(crate) const BREAKER_LIFETIME_AFTER_LAST_FAULT: Duration = MAX_PAUSE.saturating_mul(2);
 
 /// State of a plugin's circuit breaker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -100,7 +100,7 @@ impl Breaker {
         match admission {
             Admission::Ordinary => {
                 if self.history.load(Ordering::Relaxed) != 0 {
-                    self.push_history(0);
+                    self.append_call_result_to_history_bits(0);
                 }
             }
             Admission::Probe => {
@@ -116,7 +116,7 @@ impl Breaker {
     /// the breaker.
     pub(crate) fn record_failure(&self, admission: Admission, now: Instant) -> Option<Duration> {
         if admission == Admission::Ordinary {
-            let history = self.push_history(1);
+            let history = self.append_call_result_to_history_bits(1);
             if history.trailing_ones() < MAX_CONSECUTIVE_FAULTS
                 && history.count_ones() < MAX_RECENT_FAULTS
             {
@@ -150,7 +150,7 @@ impl Breaker {
     }
 
     /// Appends the result of a call to the history (1 for a fault) and returns the new history.
-    fn push_history(&self, fault: u64) -> u64 {
+    fn append_call_result_to_history_bits(&self, fault: u64) -> u64 {
         let mut history = self.history.load(Ordering::Relaxed);
         loop {
             let next = history << 1 | fault;

@@ -56,7 +56,7 @@ const MAX_CHUNK_BYTES: usize = 256 << 10;
 
 /// Maximum factor by which a large message extends the deadline of a plugin call. The largest MQTT
 /// packet (256 MiB) is 1,024 times as large as [`MAX_CHUNK_BYTES`].
-const MAX_DEADLINES: u32 = 1_024;
+const MAX_DEADLINE_MULTIPLIER: u32 = 1_024;
 
 impl BridgePlugin {
     pub(crate) fn new(core: PluginCore<BridgeWorld>) -> Self {
@@ -117,7 +117,8 @@ impl BridgePlugin {
         let mut outputs = Vec::with_capacity(batch.len());
         let mut mapped_count = 0;
         while mapped_count < batch.len() {
-            let chunk = first_chunk(&batch[mapped_count..], chunk_messages, chunk_bytes);
+            let chunk =
+                messages_for_next_plugin_call(&batch[mapped_count..], chunk_messages, chunk_bytes);
             if !self.is_oversized(chunk) {
                 let answer = self.map_chunk(direction, bridge, chunk);
                 let answer = answer.map_err(|description| {
@@ -126,7 +127,7 @@ impl BridgePlugin {
                 outputs.extend(
                     answer
                         .into_iter()
-                        .map(|mapped| mapped.offset_by(mapped_count)),
+                        .map(|mapped| mapped.shift_message_index_by(mapped_count)),
                 );
             }
             mapped_count += chunk.len();
@@ -145,7 +146,7 @@ impl BridgePlugin {
         chunk: &[BridgeMessage<'_>],
     ) -> Result<Vec<BridgeOutput>, String> {
         let answer_bytes = self.core.limits.answer_bytes;
-        let until = Instant::now() + self.core.limits.deadline * deadlines_for(chunk);
+        let until = Instant::now() + self.core.limits.deadline * deadline_multiplier_for(chunk);
         let result = self.core.call(
             Caller::default(),
             TimeLimit::Until(until),
@@ -201,14 +202,15 @@ impl BridgePlugin {
 
 /// Returns the time limit of a plugin call as a multiple of the plugin's deadline. A message larger
 /// than `MAX_CHUNK_BYTES` gets more time, because it could otherwise time out on every retry.
-fn deadlines_for(chunk: &[BridgeMessage<'_>]) -> u32 {
+fn deadline_multiplier_for(chunk: &[BridgeMessage<'_>]) -> u32 {
     let bytes: usize = chunk.iter().map(guest_bytes).sum();
-    u32::try_from(bytes.div_ceil(MAX_CHUNK_BYTES))
-        .map_or(MAX_DEADLINES, |count| count.clamp(1, MAX_DEADLINES))
+    u32::try_from(bytes.div_ceil(MAX_CHUNK_BYTES)).map_or(MAX_DEADLINE_MULTIPLIER, |count| {
+        count.clamp(1, MAX_DEADLINE_MULTIPLIER)
+    })
 }
 
 /// Returns the first messages of a batch: as many as both limits allow, but at least one.
-fn first_chunk<'b, 'm>(
+fn messages_for_next_plugin_call<'b, 'm>(
     batch: &'b [BridgeMessage<'m>],
     most: usize,
     most_bytes: usize,
@@ -265,7 +267,8 @@ mod tests {
             let mut rest = batch.as_slice();
             let mut chunks = Vec::new();
             while !rest.is_empty() {
-                let chunk = first_chunk(rest, MAX_CHUNK_MESSAGES, MAX_CHUNK_BYTES).len();
+                let chunk =
+                    messages_for_next_plugin_call(rest, MAX_CHUNK_MESSAGES, MAX_CHUNK_BYTES).len();
                 chunks.push(chunk);
                 rest = &rest[chunk..];
             }
@@ -284,7 +287,7 @@ mod tests {
         for (bytes, expected) in [(0, 1), (100 << 10, 1), (256 << 10, 2), (1 << 20, 5)] {
             let payload = vec![0; bytes];
             assert_eq!(
-                deadlines_for(&[BridgeMessage::new("a", &payload)]),
+                deadline_multiplier_for(&[BridgeMessage::new("a", &payload)]),
                 expected,
                 "{bytes}"
             );

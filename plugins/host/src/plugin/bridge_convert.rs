@@ -88,7 +88,7 @@ pub enum BridgeOutput {
 impl BridgeOutput {
     /// Converts an index within one plugin call to an index within the whole batch. `before` is the
     /// number of messages in earlier calls.
-    pub(crate) fn offset_by(self, before: usize) -> Self {
+    pub(crate) fn shift_message_index_by(self, before: usize) -> Self {
         match self {
             Self::Pass(index) => Self::Pass(before + index),
             Self::Replace(index, message) => Self::Replace(before + index, message),
@@ -99,12 +99,12 @@ impl BridgeOutput {
 
 /// Estimates how much memory a plugin instance needs for a message.
 pub(crate) fn guest_bytes(message: &BridgeMessage<'_>) -> usize {
-    const RECORD: usize = 128;
+    const MESSAGE_OVERHEAD_BYTES: usize = 128;
     // The shortest property, a user property with two empty strings, takes 5 bytes in a packet but 48 bytes in the
     // plugin's answer. An answer may be twice as large as this estimate, so the factor 6 allows it 2 * 6 * 5 = 60
     // bytes.
     let properties = 6 * message.properties.as_bytes().len();
-    RECORD + message.topic.len() + message.payload.len() + properties
+    MESSAGE_OVERHEAD_BYTES + message.topic.len() + message.payload.len() + properties
 }
 
 /// Message in the plugin API's types. Owns the user property list that the WIT type borrows.
@@ -195,7 +195,8 @@ pub(crate) fn check_message(message: &MessageResult) -> Result<PropertiesBuf, St
     if texts.any(|text| text.len() > MAX_STRING_BYTES || text.contains('\0')) {
         return Err("a user property or the content type is too long or contains U+0000".into());
     }
-    properties(message).map_err(|error| format!("invalid property in a message: {error}"))
+    encode_mqtt_properties(message)
+        .map_err(|error| format!("invalid property in a message: {error}"))
 }
 
 /// Converts a plugin's message. `properties` is the result of [`check_message`].
@@ -210,7 +211,9 @@ pub(crate) fn mapped_message(message: MessageResult, properties: PropertiesBuf) 
     }
 }
 
-fn properties(message: &MessageResult) -> Result<PropertiesBuf, dunlin_codec::EncodeError> {
+fn encode_mqtt_properties(
+    message: &MessageResult,
+) -> Result<PropertiesBuf, dunlin_codec::EncodeError> {
     let mut properties = PropertiesBuf::new();
     if message.text {
         properties.push(Property::PayloadFormatIndicator(true))?;

@@ -14,7 +14,7 @@ use std::{
 
 use parking_lot::Mutex;
 
-use crate::plugin::breaker::{Admission, Breaker, EXPIRY};
+use crate::plugin::breaker::{Admission, BREAKER_LIFETIME_AFTER_LAST_FAULT, Breaker};
 
 /// Number of per-client circuit breakers above which only reserved ones are created. Faults of a
 /// client without its own breaker count for the shared breaker.
@@ -100,7 +100,7 @@ impl ClientBreakers {
         now: Instant,
     ) -> ClientFault {
         let key = self.hasher.hash_one(client_id);
-        let expires_at = now + EXPIRY;
+        let expires_at = now + BREAKER_LIFETIME_AFTER_LAST_FAULT;
         let mut clients = self.clients.lock();
         if let Some(client) = clients.by_id.get_mut(&key) {
             client.expires_at = expires_at;
@@ -199,9 +199,17 @@ mod tests {
             assert_eq!(fail(&breakers, "one more", now), ClientFault::First);
         }
         assert_eq!(fail(&breakers, "0", now + SECOND), ClientFault::Repeated);
-        assert!(breakers.admit("other", now + EXPIRY).is_some());
+        assert!(
+            breakers
+                .admit("other", now + BREAKER_LIFETIME_AFTER_LAST_FAULT)
+                .is_some()
+        );
         assert_eq!(breakers.clients.lock().by_id.len(), 1);
-        assert!(breakers.admit("other", now + EXPIRY + SECOND).is_some());
+        assert!(
+            breakers
+                .admit("other", now + BREAKER_LIFETIME_AFTER_LAST_FAULT + SECOND)
+                .is_some()
+        );
         assert!(!breakers.is_in_use.load(Relaxed));
     }
 }

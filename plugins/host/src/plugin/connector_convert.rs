@@ -187,7 +187,9 @@ pub(crate) fn call_poll(
                 messages.len()
             )))
         }
-        answer => Ok(answer.map(|messages| messages.into_iter().map(polled).collect())),
+        answer => {
+            Ok(answer.map(|messages| messages.into_iter().map(convert_polled_message).collect()))
+        }
     }
 }
 
@@ -225,7 +227,7 @@ fn outcome(outcome: contract::Outcome) -> Outcome {
     }
 }
 
-fn polled(message: contract::MessageResult) -> Polled {
+fn convert_polled_message(message: contract::MessageResult) -> Polled {
     let message = bridge::MessageResult {
         // MQTT requires that a payload with this flag is UTF-8 (MQTT 5, 3.3.2.3.2).
         text: message.text && str::from_utf8(&message.payload).is_ok(),

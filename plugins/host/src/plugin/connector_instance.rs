@@ -175,10 +175,12 @@ impl ConnectorInstance {
         self.plugin.call_durations.record_shared(worked);
         let fault = match answer {
             Ok(answer) => return answer.map_err(|text| ConnectorError::Answer(clean_reason(text))),
-            Err(GuestError::Wasmtime(error)) => instance.fault(&error).naming_limit(&Limits {
-                deadline: time_limit,
-                ..core.limits
-            }),
+            Err(GuestError::Wasmtime(error)) => instance
+                .fault(&error)
+                .with_exceeded_limit_in_message(&Limits {
+                    deadline: time_limit,
+                    ..core.limits
+                }),
             Err(GuestError::InvalidAnswer(description)) => Fault::invalid_answer(description),
         };
         let error = self.plugin.failure(fault, &self.cancellation);

@@ -113,15 +113,16 @@ impl FilterPlugin {
             // count the fault, so the plugin isn't paused for other clients.
             bytes = bytes
                 .saturating_mul(COMPRESSION_RATIO)
-                .max(DEADLINE_PAYLOAD_BYTES);
+                .max(PAYLOAD_BYTES_PER_DEADLINE_EXTENSION);
         }
-        let mut deadlines = 1 + bytes / DEADLINE_PAYLOAD_BYTES;
+        let mut deadlines = 1 + bytes / PAYLOAD_BYTES_PER_DEADLINE_EXTENSION;
         if self.derives_messages() {
-            deadlines += (bytes / DERIVING_PAYLOAD_BYTES).min(MAX_DERIVING_DEADLINES);
+            deadlines += (bytes / PAYLOAD_BYTES_PER_EXTENSION_FOR_DERIVED_MESSAGES)
+                .min(MAX_DEADLINE_EXTENSIONS_FOR_DERIVED_MESSAGES);
         }
         // `deadlines` is the factor by which the configured deadline is multiplied. It is computed
         // from the payload size, which is at most 2^28 bytes, so it fits into 32 bits.
-        if bytes < DEADLINE_PAYLOAD_BYTES {
+        if bytes < PAYLOAD_BYTES_PER_DEADLINE_EXTENSION {
             TimeLimit::Deadlines(deadlines as u32)
         } else {
             TimeLimit::LargeRequest(deadlines as u32)
@@ -195,19 +196,19 @@ impl PublishFilter for FilterPlugin {
 
 /// Payload size that a plugin can process within one deadline. Larger payloads get a multiple of
 /// the deadline. Parsing 8 KiB of JSON takes half a millisecond.
-const DEADLINE_PAYLOAD_BYTES: usize = 8 << 10;
+const PAYLOAD_BYTES_PER_DEADLINE_EXTENSION: usize = 8 << 10;
 
 /// For a plugin that derives new messages from a payload, the time limit grows by one
 /// `limits.deadline` per this many payload bytes. The number is small, because each element of a
 /// JSON array can become a message, and may take only two bytes.
-const DERIVING_PAYLOAD_BYTES: usize = 512;
+const PAYLOAD_BYTES_PER_EXTENSION_FOR_DERIVED_MESSAGES: usize = 512;
 
 /// Assumed ratio of a Sparkplug payload's decompressed size to its compressed size.
 const COMPRESSION_RATIO: usize = 8;
 
 /// Maximum extra time that a plugin gets for deriving new messages from a payload, as a multiple of
 /// `limits.deadline`. A fixed limit is enough, because the number of derived messages is limited.
-const MAX_DERIVING_DEADLINES: usize = 32;
+const MAX_DEADLINE_EXTENSIONS_FOR_DERIVED_MESSAGES: usize = 32;
 
 /// Returns a fault if a message is too large for the plugin.
 ///

@@ -148,7 +148,7 @@ pub(crate) enum TimeLimit {
 }
 
 impl TimeLimit {
-    fn end(self, call_start: Instant, deadline: Duration) -> Instant {
+    fn call_must_end_at(self, call_start: Instant, deadline: Duration) -> Instant {
         match self {
             TimeLimit::Deadlines(times) | TimeLimit::LargeRequest(times) => {
                 call_start + deadline * times
@@ -162,7 +162,7 @@ impl TimeLimit {
     ///
     /// Clients choose the size of a request. If a plugin fails although it got extra time, the size
     /// is probably the cause, so the fault must not open the circuit breaker.
-    fn reclassify(self, fault: Fault) -> Fault {
+    fn mark_oversized_if_request_was_large(self, fault: Fault) -> Fault {
         let is_large = matches!(self, TimeLimit::LargeRequest(_));
         match fault.kind {
             FaultKind::Deadline | FaultKind::Memory | FaultKind::InvalidAnswer if is_large => {
@@ -221,7 +221,7 @@ impl<W: World> PluginCore<W> {
             };
         };
         let (answer, cpu_time) = self.call_instance(caller.client_id, called_at, time, ask);
-        let answer = answer.map_err(|fault| time.reclassify(fault));
+        let answer = answer.map_err(|fault| time.mark_oversized_if_request_was_large(fault));
         match &answer {
             Ok(_) => {
                 match caller.tenant {
@@ -247,7 +247,7 @@ impl<W: World> PluginCore<W> {
 
     /// Asks the circuit breakers whether a call may run. Asks the client's breaker first, so that a
     /// paused client doesn't use up the probe of the shared breaker.
-    fn admit<'c>(&self, caller: Caller<'c>, now: Instant) -> Option<Admissions<'c>> {
+    fn admit<'c>(&self, caller: Caller<'c>, now: Instant) -> Option<CircuitBreakerAdmissions<'c>> {
         let client = match caller.client_id {
             Some(id) => Some((id, self.client_breakers.admit(id, now)?)),
             None => None,
@@ -256,11 +256,16 @@ impl<W: World> PluginCore<W> {
             Some(tenant) => self.tenant_breakers.admit(tenant, now)?,
             None => self.breaker.admit(now)?,
         };
-        Some(Admissions { shared, client })
+        Some(CircuitBreakerAdmissions { shared, client })
     }
 
     /// Counts a failed call for the circuit breakers, and logs if one of them opens.
-    fn update_breakers(&self, kind: FaultKind, tenant: Option<&str>, admissions: Admissions<'_>) {
+    fn update_breakers(
+        &self,
+        kind: FaultKind,
+        tenant: Option<&str>,
+        admissions: CircuitBreakerAdmissions<'_>,
+    ) {
         if matches!(kind, FaultKind::Busy | FaultKind::Oversized) {
             return;
         }
@@ -335,7 +340,7 @@ impl<W: World> PluginCore<W> {
         let mut had_to_wait = false;
         let wait_deadline = || {
             had_to_wait = true;
-            time.end(called_at, self.limits.deadline)
+            time.call_must_end_at(called_at, self.limits.deadline)
         };
         let Some(mut checkout) = self.pool.acquire(wait_deadline) else {
             let description = format!(
@@ -363,7 +368,7 @@ impl<W: World> PluginCore<W> {
         } else {
             called_at
         };
-        let end = time.end(call_start, self.limits.deadline);
+        let end = time.call_must_end_at(call_start, self.limits.deadline);
         instance.set_deadline(call_start, end);
         let running = self.ticker.track_guest();
         let answer = ask(&mut instance.store, &instance.guest);
@@ -372,10 +377,12 @@ impl<W: World> PluginCore<W> {
         let cpu_time = instance.store.data().call.cpu_time(ended);
         let mut effects = std::mem::take(&mut instance.store.data_mut().effects);
         let answer = answer.map_err(|error| match error {
-            GuestError::Wasmtime(error) => instance.fault(&error).naming_limit(&self.limits),
+            GuestError::Wasmtime(error) => instance
+                .fault(&error)
+                .with_exceeded_limit_in_message(&self.limits),
             GuestError::InvalidAnswer(description) => Fault::invalid_answer(description),
         });
-        if answer.is_err() || instance.has_grown() {
+        if answer.is_err() || instance.uses_too_much_memory_for_reuse() {
             checkout.instance = None;
         }
         checkout.call_duration = Some(ended - call_start);
@@ -451,7 +458,9 @@ impl<W: World> PluginCore<W> {
         DryRun {
             elapsed: call_start.elapsed(),
             answer: answer.map_err(|error| match error {
-                GuestError::Wasmtime(error) => instance.fault(&error).naming_limit(&self.limits),
+                GuestError::Wasmtime(error) => instance
+                    .fault(&error)
+                    .with_exceeded_limit_in_message(&self.limits),
                 GuestError::InvalidAnswer(description) => Fault::invalid_answer(description),
             }),
             memory_bytes: instance.store.data().memory.used_bytes,
@@ -523,7 +532,7 @@ impl<W: World> PluginCore<W> {
 
 /// How each circuit breaker has let one plugin call through: as an ordinary call, or as a probe
 /// after a pause.
-struct Admissions<'c> {
+struct CircuitBreakerAdmissions<'c> {
     /// How the call was let through by the circuit breaker that several clients share: the breaker
     /// of the caller's tenant, or the breaker for all calls that belong to no tenant.
     shared: Admission,

@@ -13,7 +13,7 @@ use std::{
 
 use parking_lot::Mutex;
 
-use crate::plugin::breaker::{Admission, Breaker, BreakerState, EXPIRY};
+use crate::plugin::breaker::{Admission, BREAKER_LIFETIME_AFTER_LAST_FAULT, Breaker, BreakerState};
 
 /// Maximum number of tenants with their own breaker. Further tenants share one.
 const MAX_TENANTS: usize = 4_096;
@@ -25,7 +25,7 @@ const OTHER_TENANTS: &str = "(others)";
 const FAULT_BUDGET: u32 = 50;
 
 /// Maximum part of `FAULT_BUDGET` that is charged to one tenant, so that no tenant can use it up.
-const MAX_CHARGED_FAULTS: u32 = 10;
+const MAX_BUDGET_FAULTS_PER_TENANT: u32 = 10;
 
 /// Time after which the fault budget is renewed.
 const WINDOW: Duration = Duration::from_secs(1);
@@ -117,7 +117,7 @@ impl TenantBreakers {
         let mut tenants = self.tenants.lock();
         tenants.advance(now);
         self.is_in_use.store(true, Relaxed);
-        let key = tenants.key(name).to_owned();
+        let key = tenants.breaker_name_for_tenant(name).to_owned();
         let tenant = tenants.by_name.entry(key).or_insert_with(|| Tenant {
             breaker: Breaker::default(),
             expires_at: now,
@@ -125,10 +125,10 @@ impl TenantBreakers {
             is_failing: false,
             was_stopped: false,
         });
-        tenant.expires_at = now + EXPIRY;
+        tenant.expires_at = now + BREAKER_LIFETIME_AFTER_LAST_FAULT;
         tenant.is_failing = true;
         let pause = admission.and_then(|admission| tenant.breaker.record_failure(admission, now));
-        let is_charged = tenant.charged_faults < MAX_CHARGED_FAULTS;
+        let is_charged = tenant.charged_faults < MAX_BUDGET_FAULTS_PER_TENANT;
         if is_charged {
             tenant.charged_faults += 1;
             tenants.charged_faults += 1;
@@ -170,7 +170,7 @@ impl Tenants {
     }
 
     /// Returns the name of the breaker that is responsible for a tenant.
-    fn key<'n>(&self, name: &'n str) -> &'n str {
+    fn breaker_name_for_tenant<'n>(&self, name: &'n str) -> &'n str {
         if self.by_name.len() < MAX_TENANTS || self.by_name.contains_key(name) {
             name
         } else {
@@ -179,7 +179,7 @@ impl Tenants {
     }
 
     fn find(&mut self, name: &str) -> Option<&mut Tenant> {
-        let key = self.key(name);
+        let key = self.breaker_name_for_tenant(name);
         self.by_name.get_mut(key)
     }
 }
@@ -285,8 +285,16 @@ mod tests {
         );
         assert_eq!(breakers.admit("one-more", now), None);
 
-        assert!(breakers.paused(now + EXPIRY).is_empty());
-        succeed(&breakers, "one-more", now + EXPIRY);
+        assert!(
+            breakers
+                .paused(now + BREAKER_LIFETIME_AFTER_LAST_FAULT)
+                .is_empty()
+        );
+        succeed(
+            &breakers,
+            "one-more",
+            now + BREAKER_LIFETIME_AFTER_LAST_FAULT,
+        );
         assert!(!breakers.is_in_use.load(Relaxed));
     }
 }

@@ -103,7 +103,7 @@ impl Group {
         };
         attempt(cluster).or_else(|error| {
             cluster.pool.pause(RETRY_PAUSE);
-            if cluster.pool.budget.is_spent() {
+            if cluster.pool.budget.is_deadline_reached() {
                 Err(error)
             } else {
                 attempt(cluster)

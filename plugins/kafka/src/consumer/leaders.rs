@@ -53,7 +53,7 @@ pub type EpochEnd = Result<Option<LogPosition>, String>;
 
 /// Asks a partition leader for the offsets at which leader epochs end. Each entry of the request contains the expected
 /// current leader epoch and the epoch to look up. Returns one result for each entry.
-pub fn epoch_ends(
+pub fn fetch_leader_epoch_end_offsets(
     cluster: &mut Cluster,
     address: &Address,
     request: &[(&str, i32, (i32, i32))],

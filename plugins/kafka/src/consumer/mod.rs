@@ -37,14 +37,14 @@ const HEADER_OVERHEAD: usize = 48;
 
 /// Maximum time that a fetch waits for records if there are several leaders. An idle leader delays the records of the
 /// other leaders by this time.
-const SHARED_WAIT: Duration = Duration::from_millis(100);
+const MAX_FETCH_WAIT_WITH_SEVERAL_LEADERS: Duration = Duration::from_millis(100);
 
 /// Minimum interval between warnings about problems that only affect some partitions.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Time without a fetch after which the metadata is requested again. A fetch identifies its topic only by name, so it
 /// wouldn't notice that the topic has been deleted and created again.
-const MAX_UNWATCHED_TIME: Duration = Duration::from_secs(1);
+const MAX_FETCH_PAUSE_BEFORE_METADATA_RELOAD: Duration = Duration::from_secs(1);
 
 pub struct Consumer {
     cluster: Cluster,
@@ -64,7 +64,7 @@ pub struct Consumer {
     quiet_until: Duration,
     /// Monotonic time at which the last fetch, or `open`, has ended. After a long pause, the topic metadata is
     /// reloaded.
-    watched: Duration,
+    last_fetch_ended_at: Duration,
 }
 
 impl Consumer {
@@ -81,7 +81,7 @@ impl Consumer {
             busy: false,
             turn: 0,
             quiet_until: Duration::ZERO,
-            watched: Duration::ZERO,
+            last_fetch_ended_at: Duration::ZERO,
         }
     }
 
@@ -89,8 +89,8 @@ impl Consumer {
     pub fn open(&mut self) -> Result<(), String> {
         self.cluster.pool.start_call();
         self.cluster.invalidate();
-        let problem = self.prepare()?;
-        self.watched = clock::monotonic();
+        let problem = self.refresh_offsets_and_report_problem()?;
+        self.last_fetch_ended_at = clock::monotonic();
         let none = !self.positions.any_committed();
         problem.filter(|_| none).map_or(Ok(()), Err)
     }
@@ -100,10 +100,14 @@ impl Consumer {
         let mut problem = None;
         let mut messages = self.drain(consume, limits, &mut problem);
         if messages.is_empty() && self.buffers.is_empty() {
-            if clock::monotonic() > self.watched + MAX_UNWATCHED_TIME {
+            if clock::monotonic()
+                > self.last_fetch_ended_at + MAX_FETCH_PAUSE_BEFORE_METADATA_RELOAD
+            {
                 self.cluster.invalidate();
             }
-            let prepared = self.prepare().inspect_err(|_| self.cluster.invalidate())?;
+            let prepared = self
+                .refresh_offsets_and_report_problem()
+                .inspect_err(|_| self.cluster.invalidate())?;
             problem = problem.or(prepared);
             let answered = self.fetch(limits.wait, &mut problem);
             messages = self.drain(consume, limits, &mut problem);
@@ -137,8 +141,10 @@ impl Consumer {
     /// Refreshes the metadata and the read offsets of all partitions. Commits the offsets that changed without a
     /// message being delivered, such as the start offsets. Returns the first problem that affects only one topic or
     /// partition.
-    fn prepare(&mut self) -> Result<Option<String>, String> {
-        let problem = self.positions.update(&mut self.cluster)?;
+    fn refresh_offsets_and_report_problem(&mut self) -> Result<Option<String>, String> {
+        let problem = self
+            .positions
+            .refresh_and_report_topic_problem(&mut self.cluster)?;
         if !self.unconfirmed {
             self.positions.confirm();
         }
@@ -153,8 +159,8 @@ impl Consumer {
         for topic in &self.positions.topics {
             for (partition, position) in (0..).zip(&topic.partitions) {
                 match self.cluster.leader(&topic.name, partition) {
-                    // Skips a partition whose check for log truncation has failed. `prepare` has already reported that
-                    // error.
+                    // Skips a partition whose check for log truncation has failed. `refresh_offsets_and_report_problem`
+                    // has already reported that error.
                     Ok((_, leader_epoch)) if position.may_be_truncated(leader_epoch) => {}
                     Ok((address, leader_epoch)) => {
                         let offset = position.next.offset;
@@ -181,7 +187,7 @@ impl Consumer {
         let wait = match (leaders, self.busy) {
             (1, _) => wait,
             (_, true) => Duration::ZERO,
-            (_, false) => wait.min(SHARED_WAIT),
+            (_, false) => wait.min(MAX_FETCH_WAIT_WITH_SEVERAL_LEADERS),
         };
         let wait = wait.min(self.cluster.pool.budget.timeout / 2);
         let mut sent = Vec::new();
@@ -205,7 +211,7 @@ impl Consumer {
             }
         }
         self.busy = buffered > 0;
-        self.watched = clock::monotonic();
+        self.last_fetch_ended_at = clock::monotonic();
         answered
     }
 

@@ -37,7 +37,10 @@ impl Positions {
 
     /// Updates the metadata, and finds offsets for new partitions and for those whose log has changed. Returns the
     /// first problem of a single topic, which doesn't affect the other topics.
-    pub fn update(&mut self, cluster: &mut Cluster) -> Result<Option<String>, String> {
+    pub fn refresh_and_report_topic_problem(
+        &mut self,
+        cluster: &mut Cluster,
+    ) -> Result<Option<String>, String> {
         cluster.load(self.topics.iter().map(|topic| topic.name.as_str()), false)?;
         let mut problem = None;
         for topic in &mut self.topics {

@@ -6,7 +6,7 @@ use dunlin_sdk::{log, metrics};
 
 use super::{
     group::Group,
-    leaders::{epoch_ends, list_offsets},
+    leaders::{fetch_leader_epoch_end_offsets, list_offsets},
     origin::Origin,
 };
 use crate::{
@@ -76,7 +76,7 @@ impl Topic {
         start: Edge,
     ) -> Result<(), String> {
         let count = self
-            .check_origin(cluster)
+            .detect_replaced_topic_and_count_partitions(cluster)
             .map_err(|code| code.to_string())?;
         let added = self.add_partitions(cluster, group, count, start);
         // Handles truncations first. Resetting an out-of-range position to the end of the log would skip the records
@@ -89,7 +89,10 @@ impl Topic {
 
     /// Discards the positions if the topic has been created again or is in another cluster. Returns the number of
     /// partitions.
-    fn check_origin(&mut self, cluster: &Cluster) -> Result<usize, Code> {
+    fn detect_replaced_topic_and_count_partitions(
+        &mut self,
+        cluster: &Cluster,
+    ) -> Result<usize, Code> {
         let topic = cluster.topic(&self.name).inspect_err(|code| {
             if *code == Code::UNKNOWN_TOPIC_OR_PARTITION {
                 self.is_new = true;
@@ -102,7 +105,7 @@ impl Topic {
         })?;
         let origin = Origin::new(&cluster.id, topic.id);
         if origin.replaces(self.origin) {
-            self.start_again();
+            self.reset_offsets_of_recreated_topic();
         }
         if origin.cluster != self.origin.cluster {
             self.partitions.clear();
@@ -114,7 +117,7 @@ impl Topic {
         Ok(topic.leaders.len())
     }
 
-    fn start_again(&mut self) {
+    fn reset_offsets_of_recreated_topic(&mut self) {
         log::warn(format!(
             "topic {} has been created again, continuing at its beginning",
             self.name
@@ -197,10 +200,12 @@ impl Topic {
         // One leader or partition that fails must not stop the others.
         let mut result = Ok(());
         for (address, request) in requests {
-            let ends = epoch_ends(cluster, &address, &request).unwrap_or_else(|error| {
-                cluster.note_failure(&address);
-                vec![Err(error); request.len()]
-            });
+            let ends = fetch_leader_epoch_end_offsets(cluster, &address, &request).unwrap_or_else(
+                |error| {
+                    cluster.note_failure(&address);
+                    vec![Err(error); request.len()]
+                },
+            );
             for ((topic, partition, (leader_epoch, _)), end) in request.into_iter().zip(ends) {
                 let position = &mut self.partitions[partition as usize];
                 match end {
@@ -248,7 +253,7 @@ impl Topic {
             && self.partitions.iter().any(|it| it.committed.is_some())
             && group.fetch(cluster, &self.name, count)?.is_empty();
         if is_replaced {
-            self.start_again();
+            self.reset_offsets_of_recreated_topic();
             return self.add_partitions(cluster, group, count as usize, Edge::Earliest);
         }
         for partition in affected {

@@ -17,7 +17,7 @@ mod unknown;
 mod work;
 
 use crate::{cluster::Cluster, config::Config};
-use round::Round;
+use round::ProduceRequestRound;
 use sequences::Sequences;
 use unknown::RefusedDestinations;
 use work::BatchState;
@@ -62,8 +62,8 @@ impl Producer {
         let retry_until = clock::monotonic() + config.timeout();
         let mut pauses = RETRY_PAUSES.into_iter();
         let mut reason = String::from("the time for one attempt has run out");
-        while !work.is_finished() && !self.cluster.pool.budget.is_spent() {
-            let round = Round {
+        while !work.is_finished() && !self.cluster.pool.budget.is_deadline_reached() {
+            let round = ProduceRequestRound {
                 config,
                 cluster: &mut self.cluster,
                 sequences: &mut self.sequences,
@@ -103,7 +103,7 @@ impl Producer {
             None => {}
         }
         self.sequences.trim();
-        self.unknown.trim();
+        self.unknown.forget_refused_destinations_if_too_many();
         BatchState::new(config, batch)
     }
 }

@@ -32,7 +32,7 @@ const RECORD_OVERHEAD: usize = 24;
 const BATCH_OVERHEAD: usize = 128;
 
 /// State of one round of Produce requests, with at most one request to each partition leader.
-pub struct Round<'a> {
+pub struct ProduceRequestRound<'a> {
     pub config: &'a Config,
     pub cluster: &'a mut Cluster,
     pub sequences: &'a mut Sequences,
@@ -42,7 +42,7 @@ pub struct Round<'a> {
     pub error: Option<String>,
 }
 
-impl Round<'_> {
+impl ProduceRequestRound<'_> {
     /// Runs the round. Returns an error if records are left that need a retry.
     pub fn run(mut self) -> Result<(), String> {
         let topics = self.work.topics().into_iter();
@@ -71,7 +71,10 @@ impl Round<'_> {
                 Ok(leaders) => self.work.assign(&topic, records, leaders.len()),
                 Err(code) => {
                     let reason = format!("topic {topic}: {code}");
-                    if self.unknown.is_final(self.config, &topic, None, code) {
+                    if self
+                        .unknown
+                        .should_reject_messages(self.config, &topic, None, code)
+                    {
                         self.work.reject(records, &reason);
                     } else {
                         self.error.get_or_insert(reason);
@@ -190,7 +193,7 @@ impl Round<'_> {
                 }
                 queue.max_records = queue.max_records.saturating_mul(2);
                 self.sequences
-                    .advance(partition, sealed.sequence.after(sealed.records));
+                    .advance(partition, sealed.sequence.for_next_batch(sealed.records));
                 self.unknown.clear(topic, *number);
                 metrics::add("produced_bytes", sealed.bytes.len() as u64);
             }
@@ -225,7 +228,7 @@ impl Round<'_> {
                     metrics::add("replaced_timestamps", sealed.records as u64);
                 }
                 queue.sealed = Some(sealed);
-                if let Err(error) = self.restamp(partition) {
+                if let Err(error) = self.reencode_batch_with_current_time(partition) {
                     self.error.get_or_insert(error);
                 }
                 return;
@@ -246,12 +249,14 @@ impl Round<'_> {
                 // `UNKNOWN_TOPIC_OR_PARTITION` rejects no records here, because a broker that is no longer a replica
                 // also returns it. Only the metadata shows that a partition doesn't exist.
                 if *code != Code::UNKNOWN_TOPIC_OR_PARTITION
-                    && self.unknown.is_final(self.config, topic, None, *code)
+                    && self
+                        .unknown
+                        .should_reject_messages(self.config, topic, None, *code)
                 {
                     // If Kafka has refused the only attempt, the sequence numbers are unused, and the partition can
                     // keep its producer ID.
                     queue.sealed.take_if(|sealed| sealed.attempts == 1);
-                    let records = self.abandon(partition);
+                    let records = self.take_queued_records(partition);
                     self.work.reject(records, &reason());
                 } else {
                     self.error.get_or_insert_with(reason);
@@ -266,7 +271,7 @@ impl Round<'_> {
 
     /// Encodes the record batch of a partition again, with the current time. It keeps its sequence numbers, so Kafka
     /// still recognizes it if it has written an earlier attempt.
-    fn restamp(&mut self, partition: &Partition) -> Result<(), String> {
+    fn reencode_batch_with_current_time(&mut self, partition: &Partition) -> Result<(), String> {
         let Some(Queue {
             records,
             sealed: Some(sealed),
@@ -292,8 +297,11 @@ impl Round<'_> {
         let (topic, number) = partition;
         let reason = format!("topic {topic}, partition {number}: {code}");
         let missing = self.cluster.leaders(topic).is_ok().then_some(*number);
-        if self.unknown.is_final(self.config, topic, missing, code) {
-            let records = self.abandon(partition);
+        if self
+            .unknown
+            .should_reject_messages(self.config, topic, missing, code)
+        {
+            let records = self.take_queued_records(partition);
             return self.work.reject(records, &reason);
         }
         if missing.is_some()
@@ -301,7 +309,7 @@ impl Round<'_> {
             && self.config.partition.is_none()
         {
             // The topic has been created again with fewer partitions.
-            let records = self.abandon(partition);
+            let records = self.take_queued_records(partition);
             self.work
                 .unassigned
                 .entry(topic.clone())
@@ -312,7 +320,7 @@ impl Round<'_> {
     }
 
     /// Removes the queue of a partition and returns its records.
-    fn abandon(&mut self, partition: &Partition) -> Vec<Record> {
+    fn take_queued_records(&mut self, partition: &Partition) -> Vec<Record> {
         let Some(queue) = self.work.queues.remove(partition) else {
             return Vec::new();
         };

@@ -19,7 +19,7 @@ impl RefusedDestinations {
     /// Messages are only rejected if their own content has selected a topic or partition that is missing, invalid or
     /// forbidden. After an outage, or if the configuration sends all messages to that destination, they are retried,
     /// because the message is not at fault.
-    pub fn is_final(
+    pub fn should_reject_messages(
         &mut self,
         config: &Config,
         topic: &str,
@@ -67,7 +67,7 @@ impl RefusedDestinations {
 
     /// Discards all entries if there are too many. Only called between batches, because it restarts
     /// `unknown_topic_timeout_ms`, which could then never expire for the current batch.
-    pub fn trim(&mut self) {
+    pub fn forget_refused_destinations_if_too_many(&mut self) {
         if self.0.len() > MAX_DESTINATIONS {
             self.0.clear();
         }

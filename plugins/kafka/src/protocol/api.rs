@@ -70,7 +70,7 @@ pub struct Versions(Vec<(i16, i16, i16)>);
 
 impl Versions {
     /// Returns the versions that every broker accepts before the negotiation.
-    pub fn initial() -> Self {
+    pub fn before_negotiation() -> Self {
         Versions(vec![(API_VERSIONS.key, 0, 0)])
     }
 
@@ -108,7 +108,7 @@ mod tests {
         assert_eq!(produce(3, 13), Ok(8));
         assert!(produce(0, 2).unwrap_err().contains("versions 0 to 2"));
         assert!(produce(9, 13).is_err());
-        assert!(Versions::initial().choose(FETCH).is_err());
+        assert!(Versions::before_negotiation().choose(FETCH).is_err());
     }
 
     #[test]

@@ -49,7 +49,7 @@ pub fn decode_list<'a>(
     reader.partitions(|reader| {
         let code = Code(reader.i16()?);
         reader.skip(8)?; // Timestamp
-        Ok((code, decode_mark(reader, version >= 4)?))
+        Ok((code, decode_offset_and_epoch(reader, version >= 4)?))
     })
 }
 
@@ -90,7 +90,10 @@ pub fn decode_fetch<'a>(
 ) -> Result<(Code, Results<'a, Commit<'a>>), Malformed> {
     reader.skip(4)?; // Throttle time
     let offsets = reader.partitions(|reader| {
-        let commit = (decode_mark(reader, version >= 5)?, reader.string()?);
+        let commit = (
+            decode_offset_and_epoch(reader, version >= 5)?,
+            reader.string()?,
+        );
         Ok((Code(reader.i16()?), commit))
     })?;
     Ok((Code(reader.i16()?), offsets))
@@ -126,7 +129,7 @@ pub fn decode_commit<'a>(reader: &mut Reader<'a>) -> Result<Vec<(&'a str, i32, C
     reader.partitions(|reader| reader.i16().map(Code))
 }
 
-fn decode_mark(reader: &mut Reader, has_epoch: bool) -> Result<LogPosition, Malformed> {
+fn decode_offset_and_epoch(reader: &mut Reader, has_epoch: bool) -> Result<LogPosition, Malformed> {
     Ok(LogPosition {
         offset: reader.i64()?,
         epoch: if has_epoch { reader.i32()? } else { -1 },

@@ -39,7 +39,7 @@ impl Sequence {
     };
 
     /// Returns the sequence of the batch after one with `records` records. Numbers wrap around to 0.
-    pub fn after(self, records: usize) -> Self {
+    pub fn for_next_batch(self, records: usize) -> Self {
         let number = self.number.wrapping_add(records as i32) & i32::MAX;
         Sequence { number, ..self }
     }
@@ -256,7 +256,7 @@ mod tests {
             ..Sequence::NONE
         };
         assert_eq!(
-            [1, 2, 3].map(|n| sequence.after(n).number),
+            [1, 2, 3].map(|n| sequence.for_next_batch(n).number),
             [i32::MAX, 0, 1]
         );
     }

@@ -49,9 +49,9 @@ fn public_key(info: &[u8]) -> Result<Key, String> {
 
 /// Splits a SubjectPublicKeyInfo into the algorithm identifier and the key.
 fn split_info(info: &[u8]) -> Option<(&[u8], &[u8])> {
-    let (info, rest) = value(SEQUENCE, info)?;
-    let (algorithm, after) = value(SEQUENCE, info)?;
-    let (key, end) = value(BIT_STRING, after)?;
+    let (info, rest) = split_der_content_and_rest(SEQUENCE, info)?;
+    let (algorithm, after) = split_der_content_and_rest(SEQUENCE, info)?;
+    let (key, end) = split_der_content_and_rest(BIT_STRING, after)?;
     // The first byte of a bit string is the number of unused bits, which must be 0.
     let key = key.strip_prefix(&[0])?;
     (rest.is_empty() && end.is_empty()).then_some((algorithm, key))
@@ -59,14 +59,14 @@ fn split_info(info: &[u8]) -> Option<(&[u8], &[u8])> {
 
 /// Splits an RSA public key into modulus and exponent.
 fn split_rsa(key: &[u8]) -> Option<(&[u8], &[u8])> {
-    let (key, rest) = value(SEQUENCE, key)?;
-    let (n, after) = value(INTEGER, key)?;
-    let (e, end) = value(INTEGER, after)?;
+    let (key, rest) = split_der_content_and_rest(SEQUENCE, key)?;
+    let (n, after) = split_der_content_and_rest(INTEGER, key)?;
+    let (e, end) = split_der_content_and_rest(INTEGER, after)?;
     (rest.is_empty() && end.is_empty()).then_some((n, e))
 }
 
 /// Splits off the first DER value (X.690, 8.1). Returns its content and the remaining bytes.
-fn value(tag: u8, bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+fn split_der_content_and_rest(tag: u8, bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (length, content) = match bytes {
         [first, ..] if *first != tag => return None,
         [_, length @ 0..=0x7f, content @ ..] => (usize::from(*length), content),

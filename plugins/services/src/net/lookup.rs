@@ -41,7 +41,7 @@ impl NameResolver {
         deadline: Instant,
         cancellation: &Cancellation,
     ) -> Result<Vec<IpAddr>, TcpError> {
-        let permit = LookupPermit::take(&self.lookups)
+        let permit = LookupPermit::try_acquire(&self.lookups)
             .ok_or_else(|| TcpError::failed("too many concurrent DNS lookups"))?;
         let (answer, answered) = mpsc::sync_channel(1);
         let lookup = Arc::clone(&self.lookup);
@@ -84,7 +84,7 @@ pub(crate) fn system_lookup() -> Lookup {
 struct LookupPermit(Arc<AtomicUsize>);
 
 impl LookupPermit {
-    fn take(lookups: &Arc<AtomicUsize>) -> Option<Self> {
+    fn try_acquire(lookups: &Arc<AtomicUsize>) -> Option<Self> {
         let more = |taken| (taken < MAX_LOOKUPS).then_some(taken + 1);
         lookups
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, more)

@@ -11,7 +11,7 @@ use wasmtime::component::HasData;
 
 use crate::{
     bindings::dunlin::plugin::{broker::Host, types::Qos as ContractQos},
-    instance::{call::PluginCall, effects::Effects},
+    instance::{call::PluginCall, effects::PendingBrokerRequests},
     qos::codec_qos,
 };
 
@@ -19,7 +19,7 @@ pub(super) struct BrokerImport<'a> {
     pub(super) call: &'a PluginCall,
     /// Rate limit for all functions of the interface.
     pub(super) limit: &'a RateLimiter,
-    pub(super) effects: &'a mut Effects,
+    pub(super) effects: &'a mut PendingBrokerRequests,
     /// Counter that is incremented when the plugin invalidates its cached answers.
     pub(super) epoch: &'a AtomicU64,
 }
@@ -40,7 +40,7 @@ impl Host for BrokerImport<'_> {
         // Derived messages need no rate limit: the publisher of the original message waits for
         // them, which provides backpressure.
         let is_derived = self.effects.derived.is_some();
-        if !is_derived && !self.is_within_limit() {
+        if !is_derived && !self.try_pass_rate_limit() {
             return Ok(Err("limit of 100 calls per second exceeded".into()));
         }
         match TopicName::new(&topic) {
@@ -59,7 +59,7 @@ impl Host for BrokerImport<'_> {
 
     fn disconnect(&mut self, client_id: String) -> wasmtime::Result<()> {
         self.call.check_serving()?;
-        if self.is_within_limit() {
+        if self.try_pass_rate_limit() {
             self.effects.disconnect(client_id);
         }
         Ok(())
@@ -67,7 +67,7 @@ impl Host for BrokerImport<'_> {
 
     fn invalidate(&mut self) -> wasmtime::Result<()> {
         self.call.check_serving()?;
-        if self.is_within_limit() {
+        if self.try_pass_rate_limit() {
             self.epoch.fetch_add(1, Ordering::Relaxed);
         }
         Ok(())
@@ -75,7 +75,7 @@ impl Host for BrokerImport<'_> {
 }
 
 impl BrokerImport<'_> {
-    fn is_within_limit(&self) -> bool {
+    fn try_pass_rate_limit(&self) -> bool {
         self.limit.try_acquire(Instant::now())
     }
 }

@@ -80,7 +80,7 @@ impl CryptoImport<'_> {
     }
 
     fn slow_hash_permit(&self) -> Result<HashingPermit<'_>, &'static str> {
-        if self.call.is_inline() {
+        if self.call.runs_on_calling_thread() {
             return Err(
                 "this hash is too slow for plugins that run inline; verify it in an auth plugin",
             );

@@ -32,7 +32,7 @@ impl Host for HttpImport<'_> {
         if self.call.is_connector() && self.network.is_none() {
             return Err(NO_NETWORK.into());
         }
-        let response = self.respond(request);
+        let response = self.send_or_replay_request(request);
         self.call.check_deadline()?;
         Ok(match response {
             Ok(Incoming {
@@ -52,7 +52,7 @@ impl Host for HttpImport<'_> {
 }
 
 impl HttpImport<'_> {
-    fn respond(&mut self, request: Request) -> Result<Incoming, HttpError> {
+    fn send_or_replay_request(&mut self, request: Request) -> Result<Incoming, HttpError> {
         if let Some(recorded) = &mut self.recorded
             && !self.call.is_connector()
         {

@@ -34,7 +34,7 @@ impl HostConnection for TcpImport<'_> {
         port: u16,
         timeout_ms: u32,
     ) -> ImportResult<Resource<Connection>> {
-        self.run(timeout_ms, |network, deadline| {
+        self.run_network_operation(timeout_ms, |network, deadline| {
             network
                 .connect(&host, port, deadline)
                 .map(Resource::new_own)
@@ -42,7 +42,7 @@ impl HostConnection for TcpImport<'_> {
     }
 
     fn start_tls(&mut self, connection: Resource<Connection>, timeout_ms: u32) -> ImportResult<()> {
-        self.run(timeout_ms, |network, deadline| {
+        self.run_network_operation(timeout_ms, |network, deadline| {
             network.start_tls(connection.rep(), deadline)
         })
     }
@@ -53,7 +53,7 @@ impl HostConnection for TcpImport<'_> {
         bytes: Vec<u8>,
         timeout_ms: u32,
     ) -> ImportResult<()> {
-        self.run(timeout_ms, |network, deadline| {
+        self.run_network_operation(timeout_ms, |network, deadline| {
             network.write(connection.rep(), &bytes, deadline)
         })
     }
@@ -64,7 +64,7 @@ impl HostConnection for TcpImport<'_> {
         max_bytes: u32,
         timeout_ms: u32,
     ) -> ImportResult<Vec<u8>> {
-        self.run(timeout_ms, |network, deadline| {
+        self.run_network_operation(timeout_ms, |network, deadline| {
             network.read(connection.rep(), max_bytes as usize, deadline)
         })
     }
@@ -78,7 +78,7 @@ impl HostConnection for TcpImport<'_> {
 }
 
 impl TcpImport<'_> {
-    fn run<T>(
+    fn run_network_operation<T>(
         &mut self,
         timeout_ms: u32,
         operation: impl FnOnce(&mut Network, Instant) -> Result<T, TcpError>,

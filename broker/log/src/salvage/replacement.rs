@@ -115,7 +115,7 @@ impl<'a> Successor<'a> {
     /// Replaces the damaged log with this one.
     pub fn commit(mut self) -> io::Result<()> {
         self.write_batch(SegmentKind::Records)?;
-        let mut last = self.segment(SegmentKind::Records)?;
+        let mut last = self.take_or_create_segment(SegmentKind::Records)?;
         last.sync()?;
         let names = self.disk.list()?;
         let has_mark = names.iter().any(|name| name == END_MARK);
@@ -140,7 +140,7 @@ impl<'a> Successor<'a> {
     }
 
     fn write_batch(&mut self, kind: SegmentKind) -> io::Result<()> {
-        let mut segment = self.segment(kind)?;
+        let mut segment = self.take_or_create_segment(kind)?;
         self.position += u64::from(self.records > 0);
         segment.write(&self.body, self.records, self.position, self.oldest)?;
         self.body.clear();
@@ -153,14 +153,14 @@ impl<'a> Successor<'a> {
     }
 
     /// Takes the segment that still has room, or creates the next one.
-    fn segment(&mut self, kind: SegmentKind) -> io::Result<OpenSegment> {
+    fn take_or_create_segment(&mut self, kind: SegmentKind) -> io::Result<OpenSegment> {
         if let Some(current) = self.current.take() {
             debug_assert_eq!(current.header.kind, kind, "an attachment follows a record");
             return Ok(current);
         }
         let header = SegmentHeader {
             kind,
-            has_one_writer: false,
+            ends_on_reopen: false,
             segment: self.next,
             first: self.position + 1,
             oldest: self.oldest,
