@@ -36,11 +36,11 @@ pub enum Direction {
 }
 
 impl Direction {
-    pub(crate) fn is_out(self) -> bool {
+    pub(crate) fn forwards_to_remote(self) -> bool {
         self != Direction::In
     }
 
-    pub(crate) fn is_in(self) -> bool {
+    pub(crate) fn forwards_from_remote(self) -> bool {
         self != Direction::Out
     }
 }
@@ -115,7 +115,7 @@ impl Topics {
 
     /// Adds the topic filters to which the session on the local broker is already subscribed.
     #[must_use]
-    pub fn with_existing_filters(self, existing_filters: Vec<String>) -> Self {
+    pub fn with_filters_already_subscribed_locally(self, existing_filters: Vec<String>) -> Self {
         Topics {
             existing_filters,
             ..self
@@ -137,7 +137,7 @@ impl Topics {
 
     /// Returns the topic filters to which an earlier configuration may have subscribed on this broker, and that are no
     /// longer needed.
-    pub fn stale_filters(&self, side: BrokerSide) -> Vec<&str> {
+    pub fn filters_to_unsubscribe(&self, side: BrokerSide) -> Vec<&str> {
         let wanted = self.subscriptions(side);
         let others = self.rules.iter().filter(|rule| !rule.forwards_from(side));
         let others = others.map(|rule| rule.on_side(side).subscription.as_str());
@@ -226,8 +226,8 @@ impl Rule {
     /// Whether the rule forwards messages from this broker to the other one.
     fn forwards_from(&self, side: BrokerSide) -> bool {
         match side {
-            BrokerSide::Local => self.direction.is_out(),
-            BrokerSide::Remote => self.direction.is_in(),
+            BrokerSide::Local => self.direction.forwards_to_remote(),
+            BrokerSide::Remote => self.direction.forwards_from_remote(),
         }
     }
 }
@@ -344,14 +344,17 @@ mod tests {
         };
         assert_eq!(filters(BrokerSide::Local), ["L/x", "L/z"]);
         assert_eq!(filters(BrokerSide::Remote), ["R/y", "R/z"]);
-        assert_eq!(topics.stale_filters(BrokerSide::Local), ["L/y"]);
+        assert_eq!(topics.filters_to_unsubscribe(BrokerSide::Local), ["L/y"]);
         assert_eq!(
-            topics.stale_filters(BrokerSide::Remote),
+            topics.filters_to_unsubscribe(BrokerSide::Remote),
             ["R/x", "elsewhere/z"]
         );
         let known = ["L/x", "old"].map(String::from).into();
-        let topics = topics.with_existing_filters(known);
-        assert_eq!(topics.stale_filters(BrokerSide::Local), ["L/y", "old"]);
+        let topics = topics.with_filters_already_subscribed_locally(known);
+        assert_eq!(
+            topics.filters_to_unsubscribe(BrokerSide::Local),
+            ["L/y", "old"]
+        );
     }
 
     #[test]

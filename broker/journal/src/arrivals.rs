@@ -16,10 +16,10 @@ use dunlin_session::{Message, Provenance};
 use dunlin_time::{ClockReading, WallTime};
 
 /// Maximum length of [`Arrivals::spans`] and [`Arrivals::recent`]. Beyond it, similar entries are merged.
-pub(crate) const MAX_SPANS: usize = 32;
+pub(crate) const MAX_TIME_RANGES_PER_SESSION: usize = 32;
 
 /// Difference up to which two clocks agree, in milliseconds.
-const TOLERANCE_MS: u32 = 1000;
+const CLOCK_SKEW_TOLERANCE_MS: u32 = 1000;
 
 /// Times at which the messages of a session have arrived.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -102,7 +102,7 @@ impl Arrivals {
         for span in self.spans.iter_mut().filter(|span| span.until <= start) {
             span.shift(shift_ms);
         }
-        self.join_spans();
+        self.merge_spans_with_similar_clock_shift();
     }
 
     /// Notes the arrival of a message with this acceptance time.
@@ -111,13 +111,17 @@ impl Arrivals {
             first_ms: accepted_ms,
             last_ms: accepted_ms,
         };
-        let is_full = self.recent.len() >= MAX_SPANS;
+        let is_full = self.recent.len() >= MAX_TIME_RANGES_PER_SESSION;
         let nearest = self
             .recent
             .iter_mut()
-            .min_by_key(|range| range.distance_ms(accepted_ms));
+            .min_by_key(|range| range.ms_outside_range(accepted_ms));
         match nearest {
-            Some(range) if is_full || range.distance_ms(accepted_ms) <= u64::from(TOLERANCE_MS) => {
+            Some(range)
+                if is_full
+                    || range.ms_outside_range(accepted_ms)
+                        <= u64::from(CLOCK_SKEW_TOLERANCE_MS) =>
+            {
                 range.join(new)
             }
             _ => self.recent.push(new),
@@ -130,8 +134,9 @@ impl Arrivals {
         for accepted in self.recent.drain(..) {
             let min_shift_ms = self.read_at.ms_since(WallTime(accepted.first_ms));
             let max_shift_ms = now.wall.ms_since(WallTime(accepted.last_ms));
-            let is_plausible = min_shift_ms.saturating_sub(TOLERANCE_MS.into()) <= own_shift_ms
-                && own_shift_ms <= max_shift_ms.saturating_add(TOLERANCE_MS.into());
+            let is_plausible = min_shift_ms.saturating_sub(CLOCK_SKEW_TOLERANCE_MS.into())
+                <= own_shift_ms
+                && own_shift_ms <= max_shift_ms.saturating_add(CLOCK_SKEW_TOLERANCE_MS.into());
             let shift_ms = if is_plausible {
                 own_shift_ms
             } else {
@@ -144,14 +149,14 @@ impl Arrivals {
             });
         }
         self.read_at = now.wall;
-        self.join_spans();
+        self.merge_spans_with_similar_clock_shift();
     }
 
-    fn join_spans(&mut self) {
+    fn merge_spans_with_similar_clock_shift(&mut self) {
         self.spans.sort_by_key(|span| span.shift_ms);
         // Shifts are grouped into fixed intervals. If each were compared with its neighbour, small differences could
         // add up.
-        let class = |span: &Span| span.shift_ms.div_euclid(TOLERANCE_MS.into());
+        let class = |span: &Span| span.shift_ms.div_euclid(CLOCK_SKEW_TOLERANCE_MS.into());
         self.spans.dedup_by(|next, span| {
             let is_similar = class(next) == class(span);
             if is_similar {
@@ -159,7 +164,7 @@ impl Arrivals {
             }
             is_similar
         });
-        while self.spans.len() > MAX_SPANS {
+        while self.spans.len() > MAX_TIME_RANGES_PER_SESSION {
             let distance = |at: &usize| {
                 self.spans[*at]
                     .shift_ms
@@ -174,12 +179,12 @@ impl Arrivals {
     }
 
     /// Returns the latest time at which a message with this acceptance time has arrived.
-    fn latest_arrival(&self, accepted_ms: u64) -> WallTime {
+    fn latest_possible_arrival_for_timestamp(&self, accepted_ms: u64) -> WallTime {
         debug_assert!(self.recent.is_empty(), "recent messages have no time yet");
         let spans = self
             .spans
             .iter()
-            .filter(|span| span.accepted.distance_ms(accepted_ms) == 0);
+            .filter(|span| span.accepted.ms_outside_range(accepted_ms) == 0);
         let times = spans.map(|span| WallTime(accepted_ms).shifted(span.shift_ms).min(span.until));
         times.max().unwrap_or(self.since)
     }
@@ -193,12 +198,14 @@ impl AgeLimit {
 
     /// Returns whether the messages with this acceptance time are too old.
     pub fn excludes_time(&self, accepted_ms: u64) -> bool {
-        self.arrivals.latest_arrival(accepted_ms) < self.keep_from
+        self.arrivals
+            .latest_possible_arrival_for_timestamp(accepted_ms)
+            < self.keep_from
     }
 }
 
 impl AcceptanceRange {
-    fn distance_ms(self, time_ms: u64) -> u64 {
+    fn ms_outside_range(self, time_ms: u64) -> u64 {
         time_ms.abs_diff(time_ms.clamp(self.first_ms, self.last_ms))
     }
 
@@ -251,7 +258,10 @@ mod tests {
             arrivals.note_clock(reading(now + 10_000, now + 10_000));
         }
         assert_eq!(arrivals.spans.len(), 1);
-        assert_eq!(arrivals.latest_arrival(START + 7), WallTime(START + 7));
+        assert_eq!(
+            arrivals.latest_possible_arrival_for_timestamp(START + 7),
+            WallTime(START + 7)
+        );
     }
 
     #[test]
@@ -278,14 +288,17 @@ mod tests {
         arrivals.note_clock(reading(START + 9, START + DAY + 9));
         arrivals.add_downtime(WallTime(START), Duration::from_millis(DAY));
         arrivals.move_to(WallTime(START + 109), 100);
-        assert_eq!(arrivals.latest_arrival(START), WallTime(START - DAY + 100));
         assert_eq!(
-            arrivals.latest_arrival(START + DAY + 5),
+            arrivals.latest_possible_arrival_for_timestamp(START),
+            WallTime(START - DAY + 100)
+        );
+        assert_eq!(
+            arrivals.latest_possible_arrival_for_timestamp(START + DAY + 5),
             WallTime(START + 105)
         );
         // The original gets some messages after its arrivals were copied.
         assert_eq!(
-            arrivals.latest_arrival(START + DAY + 6),
+            arrivals.latest_possible_arrival_for_timestamp(START + DAY + 6),
             WallTime(START + 109)
         );
     }
@@ -303,14 +316,14 @@ mod tests {
             for (system_ms, times) in intervals {
                 for time in times.into_iter().chain([system_ms]) {
                     arrivals.note_message(time);
-                    earliest.push((time, now - u64::from(TOLERANCE_MS)));
+                    earliest.push((time, now - u64::from(CLOCK_SKEW_TOLERANCE_MS)));
                 }
                 now += 10_000;
                 arrivals.note_clock(reading(now, system_ms));
             }
-            prop_assert!(arrivals.spans.len() <= MAX_SPANS);
+            prop_assert!(arrivals.spans.len() <= MAX_TIME_RANGES_PER_SESSION);
             for (time, earliest) in earliest {
-                prop_assert!((earliest..=now).contains(&arrivals.latest_arrival(time).0));
+                prop_assert!((earliest..=now).contains(&arrivals.latest_possible_arrival_for_timestamp(time).0));
             }
         }
     }

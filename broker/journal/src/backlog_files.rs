@@ -33,7 +33,7 @@ pub(crate) struct FilePin(Arc<OnceLock<BTreeSet<u64>>>);
 
 impl FilePin {
     /// Limits the pin to `files`, which must be files that had pages when the pin was created.
-    pub fn narrow(&self, files: BTreeSet<u64>) {
+    pub fn protect_only_these_files(&self, files: BTreeSet<u64>) {
         self.0.get_or_init(|| files);
     }
 }
@@ -137,7 +137,8 @@ impl BacklogFiles {
         self.ended.push(pages);
     }
 
-    /// Pins all files until the pin is [narrowed](FilePin::narrow). A file that is already unused may still be removed.
+    /// Pins all files until the pin is [narrowed](FilePin::protect_only_these_files). A file that is already unused may
+    /// still be removed.
     pub(crate) fn pin(&mut self) -> FilePin {
         let pin = FilePin::default();
         self.pins.retain(|pin| pin.strong_count() > 0);
@@ -175,7 +176,7 @@ impl BacklogFiles {
     }
 
     /// Keeps a file until a log segment is dropped, because a record in this segment refers to its messages.
-    pub(crate) fn keep_until(&mut self, file: u64, segment: u64) {
+    pub(crate) fn keep_file_until_log_segment_is_dropped(&mut self, file: u64, segment: u64) {
         self.by_number.entry(file).or_default().loaded_in = segment;
         self.add_file(file);
     }

@@ -16,7 +16,7 @@ use crate::{Backlog, Page, PageList};
 /// Receiver of changes to the bytes that tenants have in declared queues and streams.
 pub trait TenantMeter: Debug + Send + Sync {
     /// Notes that the bytes of a tenant in the session with this client ID have changed.
-    fn add(&self, client_id: &str, tenant: &str, bytes: i64);
+    fn add(&self, client_id: &str, tenant: &str, delta_bytes: i64);
 }
 
 /// Index of the session of a declared queue, its dead letters or a stream.
@@ -78,7 +78,7 @@ impl FeedIndex {
             index.count_page(page, 1);
         }
         for _ in &backlog.tail {
-            index.push_tail();
+            index.assign_position_to_new_tail_entry();
         }
         index
     }
@@ -130,7 +130,7 @@ impl FeedIndex {
         self.pages.partition_point(|page| page.latest_ms < time_ms)
     }
 
-    pub(crate) fn push_tail(&mut self) {
+    pub(crate) fn assign_position_to_new_tail_entry(&mut self) {
         self.tail.push_back(self.end);
         self.end += 1;
     }

@@ -16,10 +16,10 @@ const PLAUSIBLE_TIMES_US: Range<u64> = 1_000_000_000_000_000..6_000_000_000_000_
 
 /// Minimum length of a gap if the clock is wrong. A stream with 100,000 messages per second needs four months to use
 /// that many offsets.
-const MIN_STEP: u64 = 1 << 40;
+const MIN_OFFSET_JUMP_WITH_WRONG_CLOCK: u64 = 1 << 40;
 
 /// Number of bits in the variable part of a gap's length if the clock is wrong.
-const STEP_BITS: u32 = 43;
+const RANDOM_OFFSET_JUMP_BITS: u32 = 43;
 
 /// Number of gaps that are kept in front of the oldest message, to count the messages that a late reader has missed.
 const MAX_PASSED_GAPS: usize = 16;
@@ -43,7 +43,7 @@ impl Gaps {
 
     /// Returns the offset of the message with a number.
     pub fn offset_of(&self, number: u64) -> u64 {
-        let gap = self.last_gap_among(self.count_gaps_before(number));
+        let gap = self.last_of_first_n_gaps(self.count_gaps_before(number));
         gap.offset.saturating_add(number - gap.number)
     }
 
@@ -57,7 +57,7 @@ impl Gaps {
     /// Returns the number of the first message that has this offset or a higher one.
     pub fn number_at(&self, offset: u64) -> u64 {
         let count = self.0.partition_point(|gap| gap.offset <= offset);
-        let gap = self.last_gap_among(count);
+        let gap = self.last_of_first_n_gaps(count);
         let number = gap.number.saturating_add(offset - gap.offset);
         let next = self.0.get(count);
         next.map_or(number, |next| number.min(next.number))
@@ -91,7 +91,7 @@ impl Gaps {
     }
 
     /// Returns the last of the first `count` gaps, or else the beginning of the stream.
-    fn last_gap_among(&self, count: usize) -> Gap {
+    fn last_of_first_n_gaps(&self, count: usize) -> Gap {
         self.0[..count].last().copied().unwrap_or_default()
     }
 }
@@ -106,7 +106,9 @@ pub fn unused_offset(end: u64, now_ms: u64) -> u64 {
     // The clock is wrong now, or was wrong when an earlier gap was added. A fixed step would give two restores of one
     // backup the same offsets. Fibonacci hashing puts their offsets far apart, however similar their times are.
     let hash = now_ms.wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    end.saturating_add(MIN_STEP + (hash >> (u64::BITS - STEP_BITS)))
+    end.saturating_add(
+        MIN_OFFSET_JUMP_WITH_WRONG_CLOCK + (hash >> (u64::BITS - RANDOM_OFFSET_JUMP_BITS)),
+    )
 }
 
 #[cfg(test)]

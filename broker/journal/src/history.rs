@@ -63,7 +63,7 @@ impl<'s> History<'s> {
         }
         let at = self
             .index
-            .page_at(offset.wrapping_add(self.position_offset_difference(backlog)));
+            .page_at(offset.wrapping_add(self.index_position_minus_stream_offset(backlog)));
         debug_assert!(
             at < backlog.pages.len(),
             "the offsets differ from the pages"
@@ -87,11 +87,11 @@ impl<'s> History<'s> {
     /// Returns the offset of the first message in a page.
     fn page_start(&self, backlog: &Backlog, at: usize) -> u64 {
         let position = self.index.page_end(at) - u64::from(backlog.pages[at].messages);
-        position.wrapping_sub(self.position_offset_difference(backlog))
+        position.wrapping_sub(self.index_position_minus_stream_offset(backlog))
     }
 
     /// Returns the wrapping difference between the positions and the offsets in a backlog with pages.
-    fn position_offset_difference(&self, backlog: &Backlog) -> u64 {
+    fn index_position_minus_stream_offset(&self, backlog: &Backlog) -> u64 {
         let position = self.index.page_end(0) - u64::from(backlog.pages[0].messages);
         position.wrapping_sub(self.offsets.first + self.record.queue.len() as u64)
     }

@@ -13,7 +13,7 @@ use std::net::SocketAddr;
 const FILTER_PREFIX: &str = "\0#";
 
 /// Maximum length of an encoded identity with [`IdentityDetails`].
-const MAX_DETAILED_BYTES: usize = 8 * 1024;
+const MAX_IDENTITY_BYTES_WITH_DETAILS: usize = 8 * 1024;
 
 /// Identity with which the client of a session has last connected.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -62,7 +62,7 @@ impl ClientIdentity {
         if let Some(details) = &self.details {
             details.encode(&mut text);
         }
-        if text.len() > MAX_DETAILED_BYTES {
+        if text.len() > MAX_IDENTITY_BYTES_WITH_DETAILS {
             text.truncate(without_details);
         }
         text
@@ -73,7 +73,7 @@ impl ClientIdentity {
         let mut rest = text;
         let mut identity = ClientIdentity::default();
         while !rest.is_empty() {
-            let (letter, field) = split_letter(rest)?;
+            let (letter, field) = split_first_char(rest)?;
             let (length, field) = field.split_once(':')?;
             let (value, after) = field.split_at_checked(length.parse().ok()?)?;
             identity.set(letter, value)?;
@@ -96,7 +96,7 @@ impl ClientIdentity {
             'v' => details?.attributes.last_mut()?.1 = value.into(),
             'g' => details?.rules = Some(Vec::new()),
             'r' => {
-                let (permission, filter) = split_letter(value)?;
+                let (permission, filter) = split_first_char(value)?;
                 details?.rules.as_mut()?.push((permission, filter.into()));
             }
             _ => {}
@@ -125,12 +125,12 @@ impl IdentityDetails {
 }
 
 /// Returns the encoded identity in the topic filter of a subscription, if it contains one.
-pub(crate) fn from_filter(filter: &str) -> Option<&str> {
+pub(crate) fn from_pseudo_subscription_filter(filter: &str) -> Option<&str> {
     filter.strip_prefix(FILTER_PREFIX)
 }
 
 /// Returns the topic filter that contains an encoded identity.
-pub(crate) fn to_filter(identity: &str) -> String {
+pub(crate) fn to_pseudo_subscription_filter(identity: &str) -> String {
     format!("{FILTER_PREFIX}{identity}")
 }
 
@@ -141,7 +141,7 @@ fn put(text: &mut String, letter: char, value: &str) {
     text.push_str(value);
 }
 
-fn split_letter(text: &str) -> Option<(char, &str)> {
+fn split_first_char(text: &str) -> Option<(char, &str)> {
     let mut chars = text.chars();
     Some((chars.next()?, chars.as_str()))
 }
@@ -191,7 +191,7 @@ mod tests {
     #[test]
     fn large_details_are_omitted() {
         let mut large = identity();
-        let attribute = ("name".into(), "x".repeat(MAX_DETAILED_BYTES));
+        let attribute = ("name".into(), "x".repeat(MAX_IDENTITY_BYTES_WITH_DETAILS));
         large.details.as_mut().unwrap().attributes.push(attribute);
         let decoded = ClientIdentity::decode(&large.encode()).unwrap();
         assert_eq!((decoded.user, decoded.details), (large.user, None));

@@ -89,7 +89,7 @@ impl Page {
                 details.add(name, bytes);
             }
         }
-        page.details = details.shared();
+        page.details = details.into_arc_unless_empty();
         page
     }
 
@@ -108,8 +108,8 @@ impl Page {
         if !(0..content.len()).any(stays) {
             return (self.clone(), None);
         }
-        let mut rest = self.part(content, stays);
-        let mut taken = self.part(content, |at| !stays(at));
+        let mut rest = self.with_subset_of_messages(content, stays);
+        let mut taken = self.with_subset_of_messages(content, |at| !stays(at));
         debug_assert!(taken.messages > 0, "a page needs a message");
         // The size of damaged messages is unknown, so the size of this part is derived from that of the whole page.
         taken.memory_bytes = self.memory_bytes.saturating_sub(rest.memory_bytes);
@@ -121,18 +121,22 @@ impl Page {
 
     /// Returns whether the page has the message with this index in its list.
     pub fn has_entry(&self, index: usize) -> bool {
-        let selection = self.selection();
+        let selection = self.included_messages_bitmap();
         let is_set = |byte: &u8| (byte >> (index % 8)) & 1 == 1;
         selection.is_empty() || selection.get(index / 8).is_some_and(is_set)
     }
 
-    pub(crate) fn selection(&self) -> &[u8] {
+    pub(crate) fn included_messages_bitmap(&self) -> &[u8] {
         self.details
             .as_ref()
             .map_or(&[], |details| &details.selection)
     }
 
-    fn part(&self, content: &[Option<PageEntry>], is_included: impl Fn(usize) -> bool) -> Page {
+    fn with_subset_of_messages(
+        &self,
+        content: &[Option<PageEntry>],
+        is_included: impl Fn(usize) -> bool,
+    ) -> Page {
         let included = (0..content.len()).filter(|at| is_included(*at));
         let described = Page::of(included.clone().filter_map(|at| content[at].as_ref()));
         let mut selection = Vec::new();
@@ -149,13 +153,13 @@ impl Page {
             offset: self.offset,
             length: self.length,
             messages: included.count() as u32,
-            details: PageDetails { selection, tenants }.shared(),
+            details: PageDetails { selection, tenants }.into_arc_unless_empty(),
             ..described
         }
     }
 
     fn identity(&self) -> (u64, u32, &[u8]) {
-        (self.file, self.offset, self.selection())
+        (self.file, self.offset, self.included_messages_bitmap())
     }
 }
 
@@ -174,7 +178,7 @@ impl Hash for Page {
 }
 
 impl PageDetails {
-    pub(crate) fn shared(mut self) -> Option<Arc<Self>> {
+    pub(crate) fn into_arc_unless_empty(mut self) -> Option<Arc<Self>> {
         self.tenants.shrink_to_fit();
         (self != PageDetails::default()).then(|| Arc::new(self))
     }

@@ -65,7 +65,7 @@ impl PinnedQueue {
     pub fn into_snapshot(self) -> QueueSnapshot {
         let pages = self.pages.iter();
         self.pin
-            .narrow(pages.clone().map(|page| page.file).collect());
+            .protect_only_these_files(pages.clone().map(|page| page.file).collect());
         let mut parts = self.queue;
         let backlog_start = parts.len();
         parts.extend(pages.cloned().map(QueuePart::Page));

@@ -70,7 +70,7 @@ impl StoreState {
             }
             stored.references > 0
         });
-        self.measure_tails();
+        self.recompute_unpaged_backlog_bytes();
         if cfg!(debug_assertions) {
             self.check_counts();
         }
@@ -112,10 +112,10 @@ impl StoreState {
 /// Sorts the queue entries of a message by session. In the order of the log, which is random, each lookup among very
 /// many sessions would miss the CPU cache several times. Entries of the same session keep their order.
 fn sort_recipients(change: &mut Change<'_>) {
-    const MIN_ENTRIES: usize = 1024;
+    const MIN_RECIPIENTS_WORTH_SORTING: usize = 1024;
     if let Change::Published { queued, .. } | Change::Enqueued { queued, .. } = change
         && let Cow::Owned(queued) = queued
-        && queued.len() >= MIN_ENTRIES
+        && queued.len() >= MIN_RECIPIENTS_WORTH_SORTING
     {
         queued.sort_by_key(|delivery| delivery.session);
     }

@@ -148,7 +148,7 @@ impl SessionRecord {
 
     pub(crate) fn push(&mut self, message: MessageId, entry: QueueEntry) {
         self.bytes += entry.bytes();
-        self.count_offsets(1, 0);
+        self.adjust_stream_offset_range(1, 0);
         let entries = match entry.state {
             DeliveryState::Deferred => &mut self.backlog.get_or_insert_default().tail,
             _ => &mut self.queue,
@@ -181,7 +181,7 @@ impl SessionRecord {
     }
 
     /// Marks the packet ID of an incoming QoS 2 message as in use.
-    pub(crate) fn receive(&mut self, packet_id: PacketId) {
+    pub(crate) fn mark_incoming_qos_2_id_in_use(&mut self, packet_id: PacketId) {
         if self.received.insert(packet_id) {
             self.bytes += ID_BYTES;
         }
@@ -258,14 +258,14 @@ impl SessionRecord {
             ProgressChange::Failed { message, failures } => {
                 self.change_progress(|progress| progress.failures.insert(message, failures));
             }
-            ProgressChange::Consumed(sorted) => return self.consume(&sorted),
+            ProgressChange::Consumed(sorted) => return self.remove_consumed_messages(&sorted),
         }
         Vec::new()
     }
 
     /// Removes messages from the queue. The search goes inwards from both ends, because consumed messages are at the
     /// back if they have overtaken older messages whose key is blocked.
-    fn consume(&mut self, sorted: &[MessageId]) -> Vec<MessageId> {
+    fn remove_consumed_messages(&mut self, sorted: &[MessageId]) -> Vec<MessageId> {
         self.sent = 0;
         let is_wanted = |id| sorted.binary_search(&id).is_ok();
         let mut removed = Vec::with_capacity(sorted.len());
@@ -299,7 +299,7 @@ impl SessionRecord {
     /// Updates the offsets for messages that were added or removed. The messages of a stream only leave from the front:
     /// damaged ones stay in their pages.
     #[inline]
-    pub(crate) fn count_offsets(&mut self, added: u64, removed: u64) {
+    pub(crate) fn adjust_stream_offset_range(&mut self, added: u64, removed: u64) {
         if let Some(offsets) = self
             .progress
             .as_mut()
@@ -369,7 +369,7 @@ impl SessionRecord {
 
     /// Updates the session for an entry that has left the queue, and returns the ID of its message.
     fn note_entry_removed(&mut self, entry: QueueEntry) -> Option<MessageId> {
-        self.count_offsets(0, 1);
+        self.adjust_stream_offset_range(0, 1);
         if let (Some(progress), Some(message)) = (&self.progress, entry.message)
             && progress.failures.contains_key(&message)
         {

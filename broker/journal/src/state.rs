@@ -106,7 +106,7 @@ impl StoreState {
             self.apply_one(change, segment);
         }
         // Unreferenced messages are removed last, because a later change of the same record may add them to a queue.
-        self.drop_touched();
+        self.drop_unreferenced_changed_messages();
     }
 
     /// Like [`StoreState::apply`], for a record whose first change queues a message for very many sessions without
@@ -125,11 +125,11 @@ impl StoreState {
         let Some(id) = self.queueing else {
             return;
         };
-        self.queued(id, Cow::Borrowed(queued));
+        self.add_message_to_queues(id, Cow::Borrowed(queued));
         if is_last {
             self.queueing = None;
             self.release(id);
-            self.drop_touched();
+            self.drop_unreferenced_changed_messages();
         }
     }
 
@@ -159,15 +159,15 @@ impl StoreState {
         record.sent = 0;
         self.live_bytes += record.bytes;
         let feeds = &mut self.feeds;
-        feeds.count(session, after.iter().copied(), &self.messages, 1);
-        feeds.count(session, before.iter().copied(), &self.messages, -1);
+        feeds.adjust_tenant_bytes(session, after.iter().copied(), &self.messages, 1);
+        feeds.adjust_tenant_bytes(session, before.iter().copied(), &self.messages, -1);
         for id in after {
             self.add_references(id, 1);
         }
         for id in before {
             self.release(id);
         }
-        self.drop_touched();
+        self.drop_unreferenced_changed_messages();
     }
 
     pub(crate) fn apply_one(&mut self, change: Change<'_>, segment: u64) {
@@ -176,8 +176,8 @@ impl StoreState {
                 message,
                 retained,
                 queued,
-            } => self.published(&message, retained, queued, segment),
-            Change::Enqueued { message, queued } => self.queued(message, queued),
+            } => self.apply_published_message(&message, retained, queued, segment),
+            Change::Enqueued { message, queued } => self.add_message_to_queues(message, queued),
             Change::MessageSnapshot { message, retained } => {
                 let id = self.store_message(&message, segment, 0);
                 if retained && let Some(id) = id {
@@ -235,8 +235,12 @@ impl StoreState {
                     let removed = record.advance(change);
                     if record.arrivals().is_some() {
                         self.with_arrivals.insert(session);
-                        self.feeds
-                            .count(session, removed.iter().copied(), &self.messages, -1);
+                        self.feeds.adjust_tenant_bytes(
+                            session,
+                            removed.iter().copied(),
+                            &self.messages,
+                            -1,
+                        );
                         self.feeds.add(session, record, &self.messages);
                     }
                     self.live_bytes = self.live_bytes - before + record.bytes;
@@ -261,7 +265,7 @@ impl StoreState {
         }
     }
 
-    fn published(
+    fn apply_published_message(
         &mut self,
         message: &Message,
         retained: RetainedChange,
@@ -286,7 +290,7 @@ impl StoreState {
         }
     }
 
-    fn queued(&mut self, message: MessageId, queued: Cow<'_, [QueuedDelivery]>) {
+    fn add_message_to_queues(&mut self, message: MessageId, queued: Cow<'_, [QueuedDelivery]>) {
         let (references, in_tails) = self.push_entries(message, None, queued);
         if references > 0 {
             self.add_references(message, references);
@@ -332,7 +336,7 @@ impl StoreState {
                     if let Some(index) = self.feeds.get_mut(session) {
                         index.count_message(content, 1);
                         if entry.state == DeliveryState::Deferred {
-                            index.push_tail();
+                            index.assign_position_to_new_tail_entry();
                         }
                     }
                 }
@@ -406,7 +410,8 @@ impl StoreState {
         self.live_bytes = self.live_bytes - before + record.bytes;
         if let Some(message) = removed {
             if record.progress.is_some() {
-                self.feeds.count(id, [message], &self.messages, -1);
+                self.feeds
+                    .adjust_tenant_bytes(id, [message], &self.messages, -1);
             }
             self.release(message);
         }

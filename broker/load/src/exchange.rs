@@ -32,7 +32,7 @@ pub struct Exchange<'a> {
     payload: Vec<u8>,
     started: Instant,
     /// Number of messages sent so far in an open loop, which sends at a fixed rate.
-    due: u64,
+    sent_at_fixed_rate: u64,
     /// Index of the publisher that sends the next message, if publishers take turns.
     next_publisher: u32,
     is_sending: bool,
@@ -51,7 +51,7 @@ impl<'a> Exchange<'a> {
             latencies: Histogram::default(),
             acknowledgements: Histogram::default(),
             started: Instant::now(),
-            due: 0,
+            sent_at_fixed_rate: 0,
             next_publisher: 0,
             is_sending: true,
         }
@@ -83,11 +83,11 @@ impl<'a> Exchange<'a> {
             }
             self.send_due(now, fleet)?;
             if stall_detector.is_stalled(&self.ledger, self.plan.qos, now)? {
-                self.ledger.give_up();
+                self.ledger.count_outstanding_messages_as_lost();
                 self.fill_windows(fleet)?;
             }
             let wait = self.until_due(now).min(end - now).min(MAX_WAIT);
-            fleet.turn(wait, self)?;
+            fleet.poll_sockets_once(wait, self)?;
         }
     }
 
@@ -98,12 +98,12 @@ impl<'a> Exchange<'a> {
         let mut stall_detector = StallDetector::new(&self.ledger);
         while self.ledger.unfinished() > 0 {
             if stall_detector.is_stalled(&self.ledger, self.plan.qos, Instant::now())? {
-                self.ledger.give_up();
+                self.ledger.count_outstanding_messages_as_lost();
             }
-            fleet.turn(MAX_WAIT, self)?;
+            fleet.poll_sockets_once(MAX_WAIT, self)?;
         }
         // Waits once more, so that duplicate deliveries can arrive.
-        fleet.turn(MAX_WAIT, self)?;
+        fleet.poll_sockets_once(MAX_WAIT, self)?;
         Ok(())
     }
 
@@ -128,11 +128,11 @@ impl<'a> Exchange<'a> {
         let Pace::PerSecond(rate) = self.plan.pace else {
             return Ok(());
         };
-        while self.intended(self.due, rate) <= now {
+        while self.scheduled_send_time(self.sent_at_fixed_rate, rate) <= now {
             let publisher = self.take_next_publisher();
-            let intended = self.intended(self.due, rate);
+            let intended = self.scheduled_send_time(self.sent_at_fixed_rate, rate);
             self.publish(publisher, intended, &mut fleet.outbox())?;
-            self.due += 1;
+            self.sent_at_fixed_rate += 1;
         }
         Ok(())
     }
@@ -141,11 +141,13 @@ impl<'a> Exchange<'a> {
     fn until_due(&self, now: Instant) -> Duration {
         match self.plan.pace {
             Pace::Window(_) | Pace::Together(_) => Duration::MAX,
-            Pace::PerSecond(rate) => self.intended(self.due, rate).saturating_duration_since(now),
+            Pace::PerSecond(rate) => self
+                .scheduled_send_time(self.sent_at_fixed_rate, rate)
+                .saturating_duration_since(now),
         }
     }
 
-    fn intended(&self, message: u64, rate: f64) -> Instant {
+    fn scheduled_send_time(&self, message: u64, rate: f64) -> Instant {
         self.started + Duration::from_secs_f64(message as f64 / rate)
     }
 
@@ -233,7 +235,7 @@ impl<'a> Exchange<'a> {
         self.refill(stamp.publisher, finished, now, outbox)
     }
 
-    fn acknowledged(
+    fn on_publish_acknowledged(
         &mut self,
         client: usize,
         ack: &Ack<'_>,
@@ -269,10 +271,10 @@ impl PacketHandler for Exchange<'_> {
                 )))
             }
             Packet::Puback(ack) if publishes && self.plan.qos == Qos::AtLeastOnce => {
-                self.acknowledged(client, ack, now, outbox)
+                self.on_publish_acknowledged(client, ack, now, outbox)
             }
             Packet::Pubcomp(ack) if publishes && self.plan.qos == Qos::ExactlyOnce => {
-                self.acknowledged(client, ack, now, outbox)
+                self.on_publish_acknowledged(client, ack, now, outbox)
             }
             Packet::Pubrec(ack) if publishes => {
                 outbox.acknowledge(client, AckKind::Pubrel, ack.packet_id);

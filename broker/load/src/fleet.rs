@@ -1,7 +1,8 @@
 //! Clients of a benchmark run: connections to a broker or to nodes of a cluster, handled by a single thread.
 //!
-//! Each [`Fleet::turn`] waits for sockets, passes each received packet to a [`PacketHandler`], and sends the packets
-//! from its [`Outbox`] with a single write per connection. Clients send no PINGREQ, since the keep-alive interval is 0.
+//! Each [`Fleet::poll_sockets_once`] waits for sockets, passes each received packet to a [`PacketHandler`], and sends
+//! the packets from its [`Outbox`] with a single write per connection. Clients send no PINGREQ, since the keep-alive
+//! interval is 0.
 
 use crate::error::Error;
 use crate::histogram::Histogram;
@@ -183,7 +184,7 @@ impl Fleet {
         while connacks.accepted < count {
             while requested < count && requested - connacks.accepted < MAX_PENDING_REQUESTS {
                 if let Some(wait) = due.checked_duration_since(Instant::now()) {
-                    self.turn(wait, &mut connacks)?;
+                    self.poll_sockets_once(wait, &mut connacks)?;
                     continue;
                 }
                 due += interval;
@@ -223,7 +224,7 @@ impl Fleet {
 
     /// Sends pending output, waits up to `timeout` for sockets, and passes received packets to `handler`. Returns the
     /// number of received packets.
-    pub fn turn(
+    pub fn poll_sockets_once(
         &mut self,
         timeout: Duration,
         handler: &mut impl PacketHandler,
@@ -247,7 +248,7 @@ impl Fleet {
     /// Waits until at least one packet arrives, and passes it to `handler`.
     pub fn await_packets(&mut self, handler: &mut impl PacketHandler) -> Result<(), Error> {
         let deadline = Instant::now() + RESPONSE_TIMEOUT;
-        while self.turn(RESPONSE_TIMEOUT, handler)? == 0 {
+        while self.poll_sockets_once(RESPONSE_TIMEOUT, handler)? == 0 {
             if Instant::now() >= deadline {
                 return Err(Error::Broker(format!(
                     "did not respond for {RESPONSE_TIMEOUT:?}"

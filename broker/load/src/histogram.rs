@@ -1,11 +1,11 @@
-//! Histogram of latencies with bounded memory. Each octave is divided into 128 equal steps, so a percentile exceeds the
-//! recorded value by at most 0.8 %.
+//! Histogram of latencies with bounded memory. Each octave is divided into 128 equal buckets, so a percentile exceeds
+//! the recorded value by at most 0.8 %.
 
 use std::time::Duration;
 
-/// Number of steps per octave, which is a range from a value to its double. Must be a power of two.
-const STEPS: u64 = 1 << STEP_BITS;
-const STEP_BITS: u32 = 7;
+/// Number of buckets per octave, which is a range from a value to its double. Must be a power of two.
+const BUCKETS_PER_OCTAVE: u64 = 1 << LOG2_BUCKETS_PER_OCTAVE;
+const LOG2_BUCKETS_PER_OCTAVE: u32 = 7;
 
 /// Maximum latency, about 18 minutes. Longer latencies count as this value, which limits the histogram to 34 octaves.
 const LONGEST_NS: u64 = (1 << 40) - 1;
@@ -21,7 +21,7 @@ pub struct Histogram {
 impl Default for Histogram {
     fn default() -> Self {
         Histogram {
-            counts: vec![0; step_of(LONGEST_NS) + 1],
+            counts: vec![0; bucket_of(LONGEST_NS) + 1],
             total: 0,
             longest_ns: 0,
         }
@@ -32,7 +32,7 @@ impl Histogram {
     /// Records a latency in nanoseconds.
     pub fn record(&mut self, latency_ns: u64) {
         let latency_ns = latency_ns.min(LONGEST_NS);
-        self.counts[step_of(latency_ns)] += 1;
+        self.counts[bucket_of(latency_ns)] += 1;
         self.total += 1;
         self.longest_ns = self.longest_ns.max(latency_ns);
     }
@@ -62,12 +62,12 @@ impl Histogram {
         }
         let rank = ((self.total as f64 * share).ceil() as u64).clamp(1, self.total);
         let mut seen = 0;
-        let step = self.counts.iter().position(|count| {
+        let bucket = self.counts.iter().position(|count| {
             seen += count;
             seen >= rank
         })?;
         Some(Duration::from_nanos(
-            max_value_of_step(step).min(self.longest_ns),
+            max_value_of_bucket(bucket).min(self.longest_ns),
         ))
     }
 
@@ -77,25 +77,25 @@ impl Histogram {
     }
 }
 
-/// Returns the index of the histogram step that contains `value`. The steps of the first two octaves contain a single
-/// value each.
-fn step_of(value: u64) -> usize {
-    let octave = (value | (STEPS - 1)).ilog2() + 1 - STEP_BITS;
-    let base = u64::from(octave) * STEPS;
+/// Returns the index of the histogram bucket that contains `value`. The buckets of the first two octaves contain a
+/// single value each.
+fn bucket_of(value: u64) -> usize {
+    let octave = (value | (BUCKETS_PER_OCTAVE - 1)).ilog2() + 1 - LOG2_BUCKETS_PER_OCTAVE;
+    let base = u64::from(octave) * BUCKETS_PER_OCTAVE;
     if octave == 0 {
         return value as usize;
     }
-    (base + (value >> (octave - 1)) - STEPS) as usize
+    (base + (value >> (octave - 1)) - BUCKETS_PER_OCTAVE) as usize
 }
 
-/// Returns the largest value that the histogram step with this index contains.
-fn max_value_of_step(step: usize) -> u64 {
-    let step = step as u64;
-    if step < STEPS {
-        return step;
+/// Returns the largest value that the histogram bucket with this index contains.
+fn max_value_of_bucket(bucket: usize) -> u64 {
+    let bucket = bucket as u64;
+    if bucket < BUCKETS_PER_OCTAVE {
+        return bucket;
     }
-    let shift = step / STEPS - 1;
-    ((step % STEPS + STEPS + 1) << shift) - 1
+    let shift = bucket / BUCKETS_PER_OCTAVE - 1;
+    ((bucket % BUCKETS_PER_OCTAVE + BUCKETS_PER_OCTAVE + 1) << shift) - 1
 }
 
 #[cfg(test)]
@@ -104,16 +104,16 @@ mod tests {
 
     #[test]
     fn small_values_are_exact() {
-        for value in 0..2 * STEPS {
-            assert_eq!(max_value_of_step(step_of(value)), value);
+        for value in 0..2 * BUCKETS_PER_OCTAVE {
+            assert_eq!(max_value_of_bucket(bucket_of(value)), value);
         }
     }
 
     #[test]
     fn buckets_are_contiguous() {
-        for step in 0..step_of(LONGEST_NS) {
-            assert_eq!(step_of(max_value_of_step(step)), step);
-            assert_eq!(step_of(max_value_of_step(step) + 1), step + 1);
+        for bucket in 0..bucket_of(LONGEST_NS) {
+            assert_eq!(bucket_of(max_value_of_bucket(bucket)), bucket);
+            assert_eq!(bucket_of(max_value_of_bucket(bucket) + 1), bucket + 1);
         }
     }
 
@@ -121,8 +121,11 @@ mod tests {
     fn bucket_width_is_at_most_one_128th() {
         let mut value = 1;
         while value < LONGEST_NS {
-            let top = max_value_of_step(step_of(value));
-            assert!(top >= value && top - value <= value / STEPS, "{value}");
+            let top = max_value_of_bucket(bucket_of(value));
+            assert!(
+                top >= value && top - value <= value / BUCKETS_PER_OCTAVE,
+                "{value}"
+            );
             value = value * 3 / 2 + 1;
         }
     }

@@ -156,7 +156,9 @@ impl Ledger {
         subscriber: u32,
         sequence: u32,
     ) -> Result<u32, Error> {
-        let flow = self.topology.flow(publisher, subscriber)?;
+        let flow = self
+            .topology
+            .publisher_subscriber_pair_index(publisher, subscriber)?;
         let window = &mut self.publishers[publisher as usize];
         if sequence >= window.first + window.unfinished_messages.len() as u32 {
             return Err(Error::Broker(
@@ -189,11 +191,14 @@ impl Ledger {
     }
 
     /// Counts all outstanding deliveries as missing. Returns the number of abandoned messages for each publisher.
-    pub fn give_up(&mut self) -> Vec<u32> {
+    pub fn count_outstanding_messages_as_lost(&mut self) -> Vec<u32> {
         for (publisher, window) in self.publishers.iter().enumerate() {
             let next = window.first + window.unfinished_messages.len() as u32;
             for subscriber in 0..self.topology.subscribers() {
-                if let Ok(Some(flow)) = self.topology.flow(publisher as u32, subscriber) {
+                if let Ok(Some(flow)) = self
+                    .topology
+                    .publisher_subscriber_pair_index(publisher as u32, subscriber)
+                {
                     self.expected[flow] = next;
                 }
             }
@@ -336,7 +341,7 @@ mod tests {
         ledger.send(0, 7)?;
         ledger.send(0, 7)?;
         ledger.deliver(0, 1, 0)?;
-        assert_eq!(ledger.give_up(), [2, 0]);
+        assert_eq!(ledger.count_outstanding_messages_as_lost(), [2, 0]);
         assert_eq!((ledger.totals().lost, ledger.unfinished()), (5, 0));
         assert_eq!(ledger.deliver(0, 0, 1)?, 0);
         assert_eq!(

@@ -9,7 +9,7 @@ use dunlin_codec::{
 };
 use std::fmt::Display;
 
-/// Queues packets for the broker. [`Fleet::turn`](crate::fleet::Fleet::turn) sends them.
+/// Queues packets for the broker. [`Fleet::poll_sockets_once`](crate::fleet::Fleet::poll_sockets_once) sends them.
 #[derive(Debug)]
 pub struct Outbox<'a> {
     pub(crate) version: Version,

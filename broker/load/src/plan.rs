@@ -27,7 +27,7 @@ pub enum Pace {
 impl Pace {
     /// Returns how many unacknowledged messages of one publisher the broker must accept. An open loop has no fixed
     /// number, so this returns 1 for it.
-    pub(crate) fn max_unfinished(self) -> u32 {
+    pub(crate) fn required_receive_maximum(self) -> u32 {
         match self {
             Pace::Window(window) | Pace::Together(window) => window,
             Pace::PerSecond(_) => 1,

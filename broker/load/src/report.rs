@@ -70,7 +70,7 @@ pub struct IdleReport {
 
 /// Result of measuring short connections.
 #[derive(Debug, Serialize)]
-pub struct VisitReport {
+pub struct ShortConnectionsReport {
     /// Number of clients.
     pub clients: usize,
     /// Clients per second, from the first CONNECT to the last DISCONNECT.
@@ -182,7 +182,7 @@ impl Report for IdleReport {
     }
 }
 
-impl Report for VisitReport {
+impl Report for ShortConnectionsReport {
     fn columns(&self) -> Columns {
         let mut columns = vec![
             ("clients", self.clients.to_string()),

@@ -115,7 +115,7 @@ impl Topology {
     }
 
     /// Returns the number of flows. A flow consists of all messages from one publisher to one subscriber, see
-    /// [`flow`](Self::flow).
+    /// [`Self::publisher_subscriber_pair_index`].
     pub fn flows(&self) -> usize {
         match self.pattern {
             Pattern::Pairs | Pattern::Fleet => self.publishers as usize,
@@ -129,7 +129,11 @@ impl Topology {
     /// Returns the index of the flow from a publisher to a subscriber. The messages of a flow must arrive completely
     /// and in order. Returns `None` for shared subscriptions, and an error if the subscriber should not receive
     /// messages from this publisher.
-    pub fn flow(&self, publisher: u32, subscriber: u32) -> Result<Option<usize>, Error> {
+    pub fn publisher_subscriber_pair_index(
+        &self,
+        publisher: u32,
+        subscriber: u32,
+    ) -> Result<Option<usize>, Error> {
         let is_unknown = publisher >= self.publishers || subscriber >= self.subscribers;
         match self.pattern {
             Pattern::Pairs if publisher == subscriber && !is_unknown => {
@@ -164,8 +168,14 @@ mod tests {
         let fleet = topology(Pattern::Fleet, 10, 3);
         assert_eq!(fleet.topic(7), "load/fleet/1/7");
         assert_eq!(fleet.filter(1), "load/fleet/1/+");
-        assert!(matches!(fleet.flow(7, 1), Ok(Some(7))));
-        assert!(matches!(fleet.flow(7, 2), Err(Error::Broker(_))));
+        assert!(matches!(
+            fleet.publisher_subscriber_pair_index(7, 1),
+            Ok(Some(7))
+        ));
+        assert!(matches!(
+            fleet.publisher_subscriber_pair_index(7, 2),
+            Err(Error::Broker(_))
+        ));
     }
 
     #[test]
@@ -188,7 +198,7 @@ mod tests {
             let topology = topology(pattern, 3, 4);
             let mut places = HashSet::new();
             for (publisher, subscriber) in (0..3).flat_map(|p| (0..4).map(move |s| (p, s))) {
-                places.extend(topology.flow(publisher, subscriber)?);
+                places.extend(topology.publisher_subscriber_pair_index(publisher, subscriber)?);
             }
             assert_eq!(places, (0..topology.flows()).collect());
         }
@@ -198,11 +208,23 @@ mod tests {
     #[test]
     fn delivery_to_wrong_subscriber_is_a_broker_error() {
         let pairs = topology(Pattern::Pairs, 3, 3);
-        assert!(matches!(pairs.flow(1, 1), Ok(Some(1))));
-        assert!(matches!(pairs.flow(1, 2), Err(Error::Broker(_))));
-        assert!(matches!(pairs.flow(3, 3), Err(Error::Broker(_))));
+        assert!(matches!(
+            pairs.publisher_subscriber_pair_index(1, 1),
+            Ok(Some(1))
+        ));
+        assert!(matches!(
+            pairs.publisher_subscriber_pair_index(1, 2),
+            Err(Error::Broker(_))
+        ));
+        assert!(matches!(
+            pairs.publisher_subscriber_pair_index(3, 3),
+            Err(Error::Broker(_))
+        ));
         let fan = topology(Pattern::Fan, 2, 3);
-        assert!(matches!(fan.flow(2, 0), Err(Error::Broker(_))));
+        assert!(matches!(
+            fan.publisher_subscriber_pair_index(2, 0),
+            Err(Error::Broker(_))
+        ));
     }
 
     #[test]

@@ -66,7 +66,7 @@ fn connect(plan: &Plan) -> Result<Fleet, Error> {
         fleet.set_address(address)?;
     }
     fleet.connect(clients - publishers, subscribers)?;
-    if plan.qos > Qos::AtMostOnce && plan.pace.max_unfinished() > receive_maximum.into() {
+    if plan.qos > Qos::AtMostOnce && plan.pace.required_receive_maximum() > receive_maximum.into() {
         let message = format!(
             "the broker accepts only {receive_maximum} unacknowledged messages (Receive Maximum)"
         );

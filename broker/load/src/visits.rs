@@ -5,7 +5,7 @@ use crate::fleet::Target;
 use crate::histogram::Histogram;
 use crate::process::{Process, SPARE_FILES, allow_open_files};
 use crate::reactor::Reactor;
-use crate::report::{Latency, VisitReport};
+use crate::report::{Latency, ShortConnectionsReport};
 use crate::transport::Closing;
 use dunlin_codec::{Connect, Decoded, Disconnect, Packet, Version, decode, encode};
 use dunlin_net::client::ReadWrite;
@@ -34,7 +34,7 @@ pub fn run(
     process: Process,
     count: usize,
     concurrent: usize,
-) -> Result<VisitReport, Error> {
+) -> Result<ShortConnectionsReport, Error> {
     // A slow QUIC handshake uses a second socket.
     allow_open_files(2 * concurrent as u64 + SPARE_FILES)?;
     let reactor = (!target.transport.is_plain()).then(Reactor::new);
@@ -47,8 +47,12 @@ pub fn run(
     for first in (0..count).step_by(concurrent) {
         let clients = first..count.min(first + concurrent);
         let visited = match &reactor {
-            Some(reactor) => reactor.block_on(visit(&target, clients, &mut connacks)),
-            None => visit_plain(&target, clients, &mut connacks),
+            Some(reactor) => reactor.block_on(connect_and_disconnect_async(
+                &target,
+                clients,
+                &mut connacks,
+            )),
+            None => connect_and_disconnect_over_tcp(&target, clients, &mut connacks),
         };
         visited.map_err(Error::system("connect to the broker"))?;
     }
@@ -56,7 +60,7 @@ pub fn run(
     drop(reactor);
     sleep(SETTLE_TIME);
     let cpu = process.cpu_time()?.saturating_sub(before);
-    Ok(VisitReport {
+    Ok(ShortConnectionsReport {
         clients: count,
         clients_per_second: count as f64 / seconds,
         broker_cpu_us: cpu.as_secs_f64() * 1e6 / count as f64,
@@ -65,7 +69,11 @@ pub fn run(
 }
 
 /// Connects a group of clients with blocking TCP sockets, and then disconnects them.
-fn visit_plain(target: &Target, clients: Range<usize>, connacks: &mut Histogram) -> io::Result<()> {
+fn connect_and_disconnect_over_tcp(
+    target: &Target,
+    clients: Range<usize>,
+    connacks: &mut Histogram,
+) -> io::Result<()> {
     let sockets = clients.map(|client| {
         let started = Instant::now();
         let mut socket = TcpStream::connect(target.address())?;
@@ -87,7 +95,11 @@ fn visit_plain(target: &Target, clients: Range<usize>, connacks: &mut Histogram)
 }
 
 /// Connects a group of clients over TLS, WebSocket or QUIC, and then disconnects them.
-async fn visit(target: &Target, clients: Range<usize>, connacks: &mut Histogram) -> io::Result<()> {
+async fn connect_and_disconnect_async(
+    target: &Target,
+    clients: Range<usize>,
+    connacks: &mut Histogram,
+) -> io::Result<()> {
     let connecting = clients.map(|client| with_timeout(connect(target.clone(), client)));
     let connected = connecting.collect::<JoinSet<_>>().join_all().await;
     let mut disconnecting = JoinSet::new();

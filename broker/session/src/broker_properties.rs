@@ -10,11 +10,11 @@ use crate::Message;
 pub const BRIDGE_PROPERTY: &str = "dunlin-bridge";
 
 /// User Property with the source of a retained message. It occurs with the client ID, then with the user name or an
-/// empty string, and then with [`UNCHECKED_SOURCE_MARK`] or an empty string. Messages of Dunlin 0.2 lack the third one.
+/// empty string, and then with [`NO_ACCESS_RULES_MARK`] or an empty string. Messages of Dunlin 0.2 lack the third one.
 const SOURCE_PROPERTY: &str = "dunlin-source";
 /// Value of the third [`SOURCE_PROPERTY`] if the publisher could publish to all topics, because its listener had no
 /// access rules.
-const UNCHECKED_SOURCE_MARK: &str = "*";
+const NO_ACCESS_RULES_MARK: &str = "*";
 
 /// First bytes of the encoded User Property [`BRIDGE_PROPERTY`]: identifier 0x26 and name. The value follows them.
 const ENCODED_BRIDGE_PREFIX: &[u8] = b"\x26\x00\x0ddunlin-bridge";
@@ -50,11 +50,7 @@ impl Message {
         let mut properties = PropertiesBuf::new();
         // The third property is always written. Otherwise, a publisher could send a property with the same name, which
         // would take its place.
-        let mark = if is_checked {
-            ""
-        } else {
-            UNCHECKED_SOURCE_MARK
-        };
+        let mark = if is_checked { "" } else { NO_ACCESS_RULES_MARK };
         for name in [client_id, username.unwrap_or_default(), mark] {
             // `push` can't fail, because a client ID or user name from a CONNECT packet is always short enough.
             let _ = properties.push(Property::UserProperty(SOURCE_PROPERTY, name));
@@ -76,7 +72,7 @@ impl Message {
         let mut values = properties.take_while(|(name, _)| *name == SOURCE_PROPERTY);
         values
             .nth(2)
-            .is_some_and(|(_, mark)| mark == UNCHECKED_SOURCE_MARK)
+            .is_some_and(|(_, mark)| mark == NO_ACCESS_RULES_MARK)
     }
 }
 

@@ -223,7 +223,7 @@ impl Inbound {
     }
 
     /// Returns whether packet IDs that were restored from a store may still be in use.
-    pub(crate) fn is_recovered(&self) -> bool {
+    pub(crate) fn has_unreleased_restored_ids(&self) -> bool {
         self.received
             .as_ref()
             .is_some_and(|it| it.is_recovered && it.resumed > 0)
@@ -231,7 +231,10 @@ impl Inbound {
 
     /// Returns the PUBREC for a retransmitted PUBLISH whose packet ID may have been restored from a store, or `None`
     /// for other packets.
-    pub(crate) fn recovered_pubrec(&self, packet_id: PacketId) -> Option<Acknowledgement> {
+    pub(crate) fn pubrec_for_id_restored_from_store(
+        &self,
+        packet_id: PacketId,
+    ) -> Option<Acknowledgement> {
         let received = self.received.as_ref().filter(|it| it.is_recovered)?;
         let kind = AckKind::Pubrec;
         (*received.ids.get(&packet_id)? && !self.is_pubrec_deferred(packet_id))

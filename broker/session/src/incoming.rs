@@ -52,7 +52,7 @@ pub(crate) struct PublishRules {
 
 /// Whether a received PUBLISH is a new message or a retransmission.
 #[derive(Debug)]
-pub(crate) enum OpenedFlow {
+pub(crate) enum NewOrDuplicatePublish {
     /// A new message, with the acknowledgement it needs above QoS 0.
     New(Option<Acknowledgement>),
     /// A retransmitted QoS 2 message that has already arrived. It must not be delivered again.
@@ -94,25 +94,27 @@ impl PublishRules {
 
     /// Records the packet ID of a received PUBLISH, and detects retransmitted QoS 2 messages.
     #[inline]
-    pub fn open_flow(
+    pub fn register_incoming_packet_id(
         &self,
         publish: &Publish<'_>,
         inbound: &mut Inbound,
         out: &mut Vec<u8>,
-    ) -> Result<OpenedFlow, Failure> {
+    ) -> Result<NewOrDuplicatePublish, Failure> {
         let kind = match publish.qos {
-            Qos::AtMostOnce => return Ok(OpenedFlow::New(None)),
+            Qos::AtMostOnce => return Ok(NewOrDuplicatePublish::New(None)),
             Qos::AtLeastOnce => AckKind::Puback,
             Qos::ExactlyOnce => AckKind::Pubrec,
         };
         // The decoder ensures that PUBLISH packets above QoS 0 have a packet ID [MQTT-2.2.1-3].
         let Some(packet_id) = publish.packet_id else {
-            return Ok(OpenedFlow::New(None));
+            return Ok(NewOrDuplicatePublish::New(None));
         };
         let received = inbound.publish(kind, packet_id, self.receive_maximum, self.version, out)?;
         Ok(match received {
-            ReceivedPublish::New(acknowledgement) => OpenedFlow::New(Some(acknowledgement)),
-            ReceivedPublish::Duplicate => OpenedFlow::Duplicate,
+            ReceivedPublish::New(acknowledgement) => {
+                NewOrDuplicatePublish::New(Some(acknowledgement))
+            }
+            ReceivedPublish::Duplicate => NewOrDuplicatePublish::Duplicate,
         })
     }
 }

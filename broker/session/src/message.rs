@@ -280,7 +280,7 @@ impl Message {
         if !self.has_any_flag(EXPIRES) {
             return None;
         }
-        let bytes = self.0.slice[self.forwarded_end()..].first_chunk()?;
+        let bytes = self.0.slice[self.properties_end_offset()..].first_chunk()?;
         Some(WallTime(u64::from_le_bytes(*bytes)))
     }
 
@@ -308,7 +308,7 @@ impl Message {
 
     /// Returns the encoded [`Provenance`](crate::Provenance), which is empty if it is unknown.
     pub fn provenance(&self) -> &[u8] {
-        &self.0.slice[self.forwarded_end() + self.expiry_length()..self.payload_start()]
+        &self.0.slice[self.properties_end_offset() + self.expiry_length()..self.payload_start()]
     }
 
     /// Returns the properties that are forwarded to subscribers. Empty if they are malformed, which callers of
@@ -334,7 +334,7 @@ impl Message {
     /// Returns topic name and payload if the message has nothing else: no properties and no time of expiry. Faster than
     /// the separate methods.
     #[inline(always)]
-    pub(crate) fn as_plain(&self) -> Option<(&[u8], &[u8])> {
+    pub(crate) fn topic_and_payload_if_no_properties(&self) -> Option<(&[u8], &[u8])> {
         let header = &self.0.header.header;
         if header.shared_payload.is_some() || self.has_any_flag(HAS_PROPERTIES | EXPIRES | BURST) {
             return None;
@@ -382,7 +382,7 @@ impl Message {
         }
     }
 
-    fn forwarded_end(&self) -> usize {
+    fn properties_end_offset(&self) -> usize {
         match self.forwarded().len() {
             0 => self.topic_length(),
             length => self.topic_length() + size_of::<u32>() + length,

@@ -84,7 +84,7 @@ impl Outbound {
 
     /// Counts the inflight messages as sent, like [`Outbound::resume`], because another server has sent them on this
     /// connection.
-    pub(crate) fn mark_sent(&mut self) {
+    pub(crate) fn mark_inflight_as_already_sent(&mut self) {
         let count = u16::try_from(self.inflight.messages.len()).unwrap_or(u16::MAX);
         self.sent = count.min(self.window);
     }
@@ -220,7 +220,7 @@ impl Outbound {
     /// Retransmits packets that an earlier connection has left unacknowledged: as many messages as the window permits,
     /// and all PUBREL packets. Call it once per connection.
     pub fn resume(&mut self, mut context: SendContext<'_>, out: &mut Vec<u8>) {
-        self.mark_sent();
+        self.mark_inflight_as_already_sent();
         for (at, entry) in self.inflight.messages.iter().enumerate() {
             if at < usize::from(self.sent) || entry.delivery.is_none() {
                 retransmit(entry, &mut context, out);

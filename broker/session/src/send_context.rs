@@ -52,7 +52,7 @@ impl PacketFit {
             return PacketFit::WithAlias;
         }
         let packet_id = Some(PacketId::MIN).filter(|_| delivery.qos != Qos::AtMostOnce);
-        let forwarded = forwarded(delivery, context);
+        let forwarded = encoded_properties_for_peer(delivery, context);
         let length = publish_parts(
             delivery,
             &forwarded,
@@ -103,7 +103,10 @@ fn publish_parts<'d>(
 
 /// Returns the encoded properties of the message that the peer gets.
 #[inline(always)]
-fn forwarded<'d>(delivery: &'d Delivery, context: &SendContext<'_>) -> Cow<'d, [u8]> {
+fn encoded_properties_for_peer<'d>(
+    delivery: &'d Delivery,
+    context: &SendContext<'_>,
+) -> Cow<'d, [u8]> {
     let message = &delivery.message;
     let visible = visible_properties(message.forwarded(), context.is_bridge);
     if !context.shares_provenance {
@@ -128,7 +131,7 @@ pub(crate) fn plain_publish<'d>(
     delivery: &'d Delivery,
     context: &SendContext<'_>,
 ) -> Option<PublishParts<'d>> {
-    let (topic, payload) = delivery.message.as_plain()?;
+    let (topic, payload) = delivery.message.topic_and_payload_if_no_properties()?;
     let is_plain = matches!(delivery.identifiers, Identifiers::None)
         && context.aliases.is_none()
         && context.mount_point_bytes == 0
@@ -179,7 +182,7 @@ pub(crate) fn write_publish_head(
         .as_mut()
         .filter(|_| size == PacketFit::WithAlias);
     let alias = aliases.and_then(|aliases| aliases.for_topic(delivery.message.topic_bytes()));
-    let forwarded = forwarded(delivery, context);
+    let forwarded = encoded_properties_for_peer(delivery, context);
     let mut parts = publish_parts(delivery, &forwarded, payload, packet_id, dup, context);
     if let Some(alias) = alias {
         parts.topic_alias = Some(alias.alias);

@@ -159,7 +159,7 @@ impl Server {
         delivery: Delivery,
         out: &mut Vec<u8>,
     ) -> SendOutcome {
-        let (outbound, context) = self.outbound(wall);
+        let (outbound, context) = self.outbound_and_send_context(wall);
         outbound.send(delivery, context, out)
     }
 
@@ -171,7 +171,7 @@ impl Server {
         delivery: Delivery,
         out: &mut Vec<u8>,
     ) -> SendOutcome {
-        let (outbound, mut context) = self.outbound(wall);
+        let (outbound, mut context) = self.outbound_and_send_context(wall);
         context.omits_payload = true;
         outbound.send(delivery, context, out)
     }
@@ -184,7 +184,7 @@ impl Server {
         delivery: Delivery,
         out: &mut Vec<u8>,
     ) -> SendOutcome {
-        let (outbound, mut context) = self.outbound(wall);
+        let (outbound, mut context) = self.outbound_and_send_context(wall);
         context.aliases = None;
         outbound.send(delivery, context, out)
     }
@@ -211,7 +211,7 @@ impl Server {
 
     /// Sends a message again that the client has refused.
     pub fn resend_refused(&mut self, wall: WallTime, packet_id: PacketId, out: &mut Vec<u8>) {
-        let (outbound, context) = self.outbound(wall);
+        let (outbound, context) = self.outbound_and_send_context(wall);
         outbound.resend_refused(packet_id, context, out);
     }
 
@@ -250,7 +250,7 @@ impl Server {
     /// Retransmits unacknowledged messages of an earlier connection. Call it once after CONNACK. Returns dropped
     /// messages, which exceed the client's Maximum Packet Size [MQTT-3.1.2-25].
     pub fn resume(&mut self, wall: WallTime, out: &mut Vec<u8>) -> Vec<(PacketId, Delivery)> {
-        let (outbound, context) = self.outbound(wall);
+        let (outbound, context) = self.outbound_and_send_context(wall);
         let dropped = outbound.take_too_large(&context);
         outbound.resume(context, out);
         dropped
@@ -388,7 +388,7 @@ impl Server {
     pub fn into_state(self) -> SessionState {
         SessionState {
             outbound: self.outbound,
-            is_recovered: self.inbound.is_recovered(),
+            is_recovered: self.inbound.has_unreleased_restored_ids(),
             received: self.inbound.into_received(),
         }
     }
@@ -398,11 +398,11 @@ impl Server {
     }
 
     fn resend(&mut self, wall: WallTime, out: &mut Vec<u8>) {
-        let (outbound, context) = self.outbound(wall);
+        let (outbound, context) = self.outbound_and_send_context(wall);
         outbound.resend(context, out);
     }
 
-    fn outbound(&mut self, wall: WallTime) -> (&mut Outbound, SendContext<'_>) {
+    fn outbound_and_send_context(&mut self, wall: WallTime) -> (&mut Outbound, SendContext<'_>) {
         let context = SendContext {
             version: self.version,
             maximum_packet_size: self.maximum_packet_size,

@@ -14,29 +14,29 @@ use crate::Identifiers;
 pub const REQUEST_IDENTIFIER: NonZeroU32 = NonZeroU32::new(2).unwrap();
 
 /// Number of bits of the time in each identifier. The two bits above them tell the parts apart.
-const PART_BITS: u32 = 26;
-const PART_MASK: u32 = (1 << PART_BITS) - 1;
-const LOW_PART_TAG: NonZeroU32 = NonZeroU32::new(1 << PART_BITS).unwrap();
-const HIGH_PART_TAG: NonZeroU32 = NonZeroU32::new(2 << PART_BITS).unwrap();
+const TIMESTAMP_BITS_PER_IDENTIFIER: u32 = 26;
+const PART_MASK: u32 = (1 << TIMESTAMP_BITS_PER_IDENTIFIER) - 1;
+const LOW_PART_TAG: NonZeroU32 = NonZeroU32::new(1 << TIMESTAMP_BITS_PER_IDENTIFIER).unwrap();
+const HIGH_PART_TAG: NonZeroU32 = NonZeroU32::new(2 << TIMESTAMP_BITS_PER_IDENTIFIER).unwrap();
 
 /// Encodes a time in milliseconds since 1970.
-pub fn encode(ms: u64) -> Identifiers {
+pub fn encode(timestamp_ms: u64) -> Identifiers {
     let part = |bits: u64| bits as u32 & PART_MASK;
     let parts = [
-        HIGH_PART_TAG | part(ms >> PART_BITS),
-        LOW_PART_TAG | part(ms),
+        HIGH_PART_TAG | part(timestamp_ms >> TIMESTAMP_BITS_PER_IDENTIFIER),
+        LOW_PART_TAG | part(timestamp_ms),
     ];
     Identifiers::Many(ThinArc::from_header_and_slice((), &parts))
 }
 
 /// Returns the time in the Subscription Identifiers of a PUBLISH, or `None` if it has none.
-pub fn decode(identifiers: impl IntoIterator<Item = u32>) -> Option<u64> {
-    let mut identifiers = identifiers.into_iter();
+pub fn decode(subscription_ids_with_timestamp: impl IntoIterator<Item = u32>) -> Option<u64> {
+    let mut identifiers = subscription_ids_with_timestamp.into_iter();
     let mut part = |tag: NonZeroU32| {
         let identifier = identifiers.next()?;
         (identifier & !PART_MASK == tag.get()).then_some(u64::from(identifier & PART_MASK))
     };
-    Some(part(HIGH_PART_TAG)? << PART_BITS | part(LOW_PART_TAG)?)
+    Some(part(HIGH_PART_TAG)? << TIMESTAMP_BITS_PER_IDENTIFIER | part(LOW_PART_TAG)?)
 }
 
 #[cfg(test)]

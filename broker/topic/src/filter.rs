@@ -92,7 +92,7 @@ impl<'a> TopicFilter<'a> {
             return false;
         }
         let mut wide = self.levels();
-        let mut narrow = other.normalized().split('/');
+        let mut narrow = other.with_bare_hash_expanded().split('/');
         loop {
             match (wide.next(), narrow.next()) {
                 (Some(MULTI_LEVEL), _) | (None, None) => return true,
@@ -111,8 +111,8 @@ impl<'a> TopicFilter<'a> {
         {
             return false;
         }
-        let mut left = self.normalized().split('/');
-        let mut right = other.normalized().split('/');
+        let mut left = self.with_bare_hash_expanded().split('/');
+        let mut right = other.with_bare_hash_expanded().split('/');
         loop {
             match (left.next(), right.next()) {
                 (Some(MULTI_LEVEL), _) | (_, Some(MULTI_LEVEL)) | (None, None) => return true,
@@ -125,7 +125,7 @@ impl<'a> TopicFilter<'a> {
 
     /// Returns an equivalent filter in which `#` can match zero levels: `#` becomes `+/#`, and `/#` becomes `/+/#`. In
     /// these two filters, `#` always matches at least one level, because no topic name is empty.
-    fn normalized(self) -> &'a str {
+    fn with_bare_hash_expanded(self) -> &'a str {
         match self.0 {
             MULTI_LEVEL => "+/#",
             "/#" => "/+/#",

@@ -62,7 +62,7 @@ pub struct SubscriptionIndex<T: Target> {
 }
 
 /// Number of cache slots that are checked for outdated results whenever a lookup misses the cache.
-const SWEPT_PER_MISS: usize = 2;
+const SLOTS_CHECKED_PER_CACHE_MISS: usize = 2;
 
 impl<T: Target> SubscriptionIndex<T> {
     /// Creates an empty index, which takes less than 100 KiB.
@@ -82,11 +82,11 @@ impl<T: Target> SubscriptionIndex<T> {
             self.shards.insert(filter, target)
         } else {
             let inserted = self.exact.insert(filter.as_str(), target);
-            self.shards.advance(filter);
+            self.shards.invalidate_cached_lookups(filter);
             inserted
         };
         if inserted.replaced.is_some() {
-            self.subtract_one();
+            self.decrement_subscription_count();
         }
         inserted
     }
@@ -97,14 +97,14 @@ impl<T: Target> SubscriptionIndex<T> {
             self.shards.remove(filter, key)?
         } else {
             let removed = self.exact.remove(filter.as_str(), key)?;
-            self.shards.advance(filter);
+            self.shards.invalidate_cached_lookups(filter);
             removed
         };
-        self.subtract_one();
+        self.decrement_subscription_count();
         Some(removed)
     }
 
-    fn subtract_one(&self) {
+    fn decrement_subscription_count(&self) {
         let before = self.len.fetch_sub(1, Ordering::Relaxed);
         debug_assert!(before > 0, "removed more subscriptions than were added");
     }
@@ -172,10 +172,10 @@ impl<T: Target> SubscriptionIndex<T> {
         hash: u64,
         cache: &'c mut MatchCache<T>,
     ) -> &'c Matches<T> {
-        self.sweep(cache, SWEPT_PER_MISS);
+        self.sweep(cache, SLOTS_CHECKED_PER_CACHE_MISS);
         let indexes = self.shards.shard_indexes(topic);
         let (found, limit) = (&mut cache.found, cache.list_limit);
-        let matches = Stamped::read(self.shards.generations(indexes), || {
+        let matches = Stamped::compute_and_stamp(self.shards.generations(indexes), || {
             self.read(topic, indexes, limit, found)
         });
         cache.insert(CacheEntry {

@@ -24,16 +24,16 @@ pub struct NameTree<V> {
 const SEPARATOR: char = '\0';
 /// Successor of [`SEPARATOR`]. Appending it to the key of a topic yields a key greater than those of all topics below
 /// it.
-const PAST_SEPARATOR: char = '\u{1}';
+const CHAR_AFTER_LEVEL_SEPARATOR: char = '\u{1}';
 
 /// Position at which a scan of a [`NameTree`] continues. Stays valid when names are inserted or removed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cursor(Box<str>);
 
 impl Cursor {
-    /// Creates a cursor with which a scan continues at the topic `name`, including it.
-    pub fn at(name: TopicName<'_>) -> Self {
-        Cursor(key(name).into())
+    /// Creates a cursor with which a scan continues at `first_topic_to_scan`, including that topic.
+    pub fn at(first_topic_to_scan: TopicName<'_>) -> Self {
+        Cursor(key(first_topic_to_scan).into())
     }
 
     /// Creates a cursor with which a scan continues after the topic `name`.
@@ -105,7 +105,7 @@ impl<V: Clone> NameTree<V> {
     pub fn list(&self, from: Option<&Cursor>, limit: usize) -> ScanPage<V> {
         let mut names = self.from(from.map_or("", |cursor| &cursor.0));
         let found = names.by_ref().take(limit);
-        let matches = found.map(|(key, value)| (name(key), value.clone()));
+        let matches = found.map(|(key, value)| (topic_name_from_key(key), value.clone()));
         let matches = matches.collect();
         let next = names.next().map(|(key, _)| Cursor(key.clone()));
         ScanPage { matches, next }
@@ -134,7 +134,7 @@ impl<V: Clone> NameTree<V> {
                 };
             };
             match next_action(filter, key) {
-                ScanAction::Match => matches.push((name(key), value.clone())),
+                ScanAction::Match => matches.push((topic_name_from_key(key), value.clone())),
                 ScanAction::SkipTo(target) => names = self.from(&target),
                 ScanAction::Stop => {
                     return ScanPage {
@@ -183,7 +183,7 @@ fn next_action(filter: TopicFilter<'_>, key: &str) -> ScanAction {
         let rest = filter_levels.clone();
         let skip_subtree = |start: usize| {
             if passed_wildcard {
-                ScanAction::SkipTo(format!("{}{PAST_SEPARATOR}", &key[..start - 1]))
+                ScanAction::SkipTo(format!("{}{CHAR_AFTER_LEVEL_SEPARATOR}", &key[..start - 1]))
             } else {
                 ScanAction::Stop
             }
@@ -231,7 +231,7 @@ fn key(name: TopicName<'_>) -> String {
     name.as_str().replace('/', SEPARATOR.encode_utf8(&mut [0]))
 }
 
-fn name(key: &str) -> String {
+fn topic_name_from_key(key: &str) -> String {
     key.chars()
         .map(|c| if c == SEPARATOR { '/' } else { c })
         .collect()

@@ -40,14 +40,14 @@ pub fn split(name: &str) -> Option<(&str, &str)> {
 
 /// Returns the tenant that a topic or client ID belongs to.
 #[inline]
-pub fn of(name: &str) -> Option<&str> {
-    split(name).map(|(tenant, _)| tenant)
+pub fn of(tenant_prefixed_name: &str) -> Option<&str> {
+    split(tenant_prefixed_name).map(|(tenant, _)| tenant)
 }
 
 /// Returns a topic or client ID without its tenant.
 #[inline]
-pub fn local(name: &str) -> &str {
-    split(name).map_or(name, |(_, local)| local)
+pub fn local(tenant_prefixed_name: &str) -> &str {
+    split(tenant_prefixed_name).map_or(tenant_prefixed_name, |(_, local)| local)
 }
 
 /// Splits the user name `NAME@TENANT` into the tenant and the name.

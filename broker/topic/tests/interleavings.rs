@@ -36,7 +36,7 @@ fn generations(parts: &Parts) -> [&Generation; 3] {
 }
 
 fn read(parts: &Parts) -> Stamped<[u64; 3]> {
-    Stamped::read(generations(parts), || {
+    Stamped::compute_and_stamp(generations(parts), || {
         parts
             .each_ref()
             .map(|part| part.data.load(Ordering::Relaxed))
@@ -115,7 +115,7 @@ fn lookup_sees_both_inserts_into_one_shard() {
             move || parts[0].insert()
         });
         let read = || {
-            Stamped::read(generations(&parts), || {
+            Stamped::compute_and_stamp(generations(&parts), || {
                 (
                     other.load(Ordering::Relaxed),
                     parts[0].data.load(Ordering::Relaxed),

@@ -27,7 +27,7 @@ impl TopicQueues {
         self.memory_bytes
     }
 
-    pub fn has_free_topic(&self) -> bool {
+    pub fn has_topic_without_open_request(&self) -> bool {
         !self.free.is_empty()
     }
 

@@ -23,7 +23,7 @@ pub(super) struct SharedState<P> {
 }
 
 impl<P: BatchProtocol> SharedState<P> {
-    fn skip(&mut self, now: Now, message: &TransitMessage, error: &str) {
+    fn drop_or_dead_letter(&mut self, now: Now, message: &TransitMessage, error: &str) {
         let server = self.protocol.address();
         self.context.status.set_remote_error(&server, error);
         let intake = &mut self.source.intake;
@@ -84,7 +84,7 @@ impl<P: BatchProtocol> Lane<P> {
         self.is_failing && !self.is_idle()
     }
 
-    pub fn is_searching(&self) -> bool {
+    pub fn is_searching_for_message_to_skip(&self) -> bool {
         self.search.is_some()
     }
 
@@ -121,7 +121,7 @@ impl<P: BatchProtocol> Lane<P> {
     }
 
     /// Starts the search for the message that an operator wants to skip.
-    pub fn start_search(&mut self, now: Monotonic) {
+    pub fn start_search_for_message_to_skip(&mut self, now: Monotonic) {
         // Retries the whole batch once before splitting it, because the remote system may have recovered.
         self.search
             .get_or_insert(self.batches.len().saturating_sub(1));
@@ -131,43 +131,44 @@ impl<P: BatchProtocol> Lane<P> {
     /// Divides new messages into requests. Skips those that the protocol can't send.
     pub fn add_requests(
         &mut self,
-        ends: &mut SharedState<P>,
+        shared: &mut SharedState<P>,
         now: Now,
         mut messages: Vec<TransitMessage>,
     ) {
         messages.retain(|message| {
-            let checked = ends.protocol.check(message);
+            let checked = shared.protocol.check(message);
             checked
-                .inspect_err(|error| ends.skip(now, message, error))
+                .inspect_err(|error| shared.drop_or_dead_letter(now, message, error))
                 .is_ok()
         });
         let mut starts = Vec::new();
         let mut start = 0;
         while start < messages.len() {
             starts.push(start);
-            start += ends.protocol.request_len(&messages[start..]).max(1);
+            start += shared.protocol.request_len(&messages[start..]).max(1);
         }
         // `add_batch` prepends to the queue, so iterate in reverse to keep the order of the messages.
         for start in starts.into_iter().rev() {
-            self.add_batch(ends, now, messages.drain(start..).collect());
+            self.add_batch(shared, now, messages.drain(start..).collect());
         }
     }
 
     /// Creates the batch to send next from new messages or half of a rejected batch. Skips messages that can't be
     /// encoded.
-    fn add_batch(&mut self, ends: &mut SharedState<P>, now: Now, messages: Vec<TransitMessage>) {
+    fn add_batch(&mut self, shared: &mut SharedState<P>, now: Now, messages: Vec<TransitMessage>) {
         if messages.is_empty() {
             return;
         }
-        match ends.protocol.encode(&messages) {
+        match shared.protocol.encode(&messages) {
             Ok(request) => self.batches.push_front(Batch { messages, request }),
-            Err(error) => self.on_rejected(ends, now, messages, &error, true),
+            Err(error) => self.on_rejected(shared, now, messages, &error, true),
         }
     }
 
     /// Handles the outcome of a request.
-    pub fn on_answered(&mut self, ends: &mut SharedState<P>, now: Now, outcome: Outcome) {
-        ends.context
+    pub fn on_answered(&mut self, shared: &mut SharedState<P>, now: Now, outcome: Outcome) {
+        shared
+            .context
             .status
             .outgoing()
             .record_latency(now.monotonic - self.sent_at);
@@ -181,33 +182,33 @@ impl<P: BatchProtocol> Lane<P> {
         };
         (self.is_failing, self.blocking_error) = (false, None);
         match outcome {
-            Outcome::Delivered => self.on_delivered(ends, batch.messages),
+            Outcome::Delivered => self.on_delivered(shared, batch.messages),
             Outcome::Retry { error, after } => {
                 self.batches.push_front(batch);
-                self.on_failed(ends, now, &error, after);
+                self.on_failed(shared, now, &error, after);
             }
             Outcome::Unreachable(error) => {
                 self.batches.push_front(batch);
-                self.schedule_retry(ends, now, &error, None);
-                self.end_search(ends, &SkipOutcome::Unreachable(error));
+                self.schedule_retry(shared, now, &error, None);
+                self.end_search_for_message_to_skip(shared, &SkipOutcome::Unreachable(error));
             }
             Outcome::Rejected { error, divisible } => {
                 self.backoff.reset();
-                self.on_rejected(ends, now, batch.messages, &error, divisible);
+                self.on_rejected(shared, now, batch.messages, &error, divisible);
             }
             Outcome::PerMessage(outcomes) => {
-                self.on_each_answered(ends, now, batch.messages, &outcomes)
+                self.on_per_message_outcomes(shared, now, batch.messages, &outcomes)
             }
         }
         if self.search.is_some_and(|later| self.batches.len() <= later) {
-            self.end_search(ends, &SkipOutcome::NotBlocked);
+            self.end_search_for_message_to_skip(shared, &SkipOutcome::NotBlocked);
         }
     }
 
     /// Handles a separate outcome for each message of a request.
-    fn on_each_answered(
+    fn on_per_message_outcomes(
         &mut self,
-        ends: &mut SharedState<P>,
+        shared: &mut SharedState<P>,
         now: Now,
         messages: Vec<TransitMessage>,
         outcomes: &[Outcome],
@@ -217,7 +218,9 @@ impl<P: BatchProtocol> Lane<P> {
         for (index, message) in messages.into_iter().enumerate() {
             match outcomes.get(index) {
                 Some(Outcome::Delivered) => delivered.push(message),
-                Some(Outcome::Rejected { error, .. }) => ends.skip(now, &message, error),
+                Some(Outcome::Rejected { error, .. }) => {
+                    shared.drop_or_dead_letter(now, &message, error)
+                }
                 Some(Outcome::Retry { error, after }) => {
                     retry = (error, *after);
                     remaining.push(message);
@@ -228,19 +231,19 @@ impl<P: BatchProtocol> Lane<P> {
             }
         }
         if !delivered.is_empty() {
-            self.on_delivered(ends, delivered);
+            self.on_delivered(shared, delivered);
         }
         if !remaining.is_empty() {
-            self.add_batch(ends, now, remaining);
-            self.on_failed(ends, now, retry.0, retry.1);
+            self.add_batch(shared, now, remaining);
+            self.on_failed(shared, now, retry.0, retry.1);
         }
     }
 
-    fn on_delivered(&mut self, ends: &mut SharedState<P>, messages: Vec<TransitMessage>) {
+    fn on_delivered(&mut self, shared: &mut SharedState<P>, messages: Vec<TransitMessage>) {
         self.backoff.reset();
         for message in messages {
             let bytes = message.content_bytes();
-            ends.source.intake.deliver_message(message.origin, bytes);
+            shared.source.intake.deliver_message(message.origin, bytes);
         }
     }
 
@@ -248,7 +251,7 @@ impl<P: BatchProtocol> Lane<P> {
     /// that message, splits the batch or skips its only message. Otherwise schedules a retry.
     fn on_failed(
         &mut self,
-        ends: &mut SharedState<P>,
+        shared: &mut SharedState<P>,
         now: Now,
         error: &str,
         after: Option<Duration>,
@@ -256,15 +259,15 @@ impl<P: BatchProtocol> Lane<P> {
         self.blocking_error = Some(error.to_owned());
         let is_searched = self.search.is_some_and(|later| self.batches.len() > later);
         let Some(blocking) = self.blocking_batch().filter(|_| is_searched) else {
-            return self.schedule_retry(ends, now, error, after);
+            return self.schedule_retry(shared, now, error, after);
         };
         if let Some(batch) = self.batches.pop_front() {
-            self.on_rejected(ends, now, batch.messages, &blocking.skip_reason(), true);
+            self.on_rejected(shared, now, batch.messages, &blocking.skip_reason(), true);
         }
         if blocking.messages == 1 {
             self.blocking_error = None;
             self.backoff.reset();
-            self.end_search(ends, &SkipOutcome::Skipped(blocking));
+            self.end_search_for_message_to_skip(shared, &SkipOutcome::Skipped(blocking));
         }
     }
 
@@ -280,42 +283,42 @@ impl<P: BatchProtocol> Lane<P> {
         ))
     }
 
-    fn end_search(&mut self, ends: &SharedState<P>, outcome: &SkipOutcome) {
+    fn end_search_for_message_to_skip(&mut self, shared: &SharedState<P>, outcome: &SkipOutcome) {
         if self.search.take().is_some() {
-            ends.context.status.answer_skip(outcome);
+            shared.context.status.reply_to_skip_requests(outcome);
         }
     }
 
     /// Schedules another attempt after a failed request.
     fn schedule_retry(
         &mut self,
-        ends: &SharedState<P>,
+        shared: &SharedState<P>,
         now: Now,
         error: &str,
         after: Option<Duration>,
     ) {
         self.is_failing = true;
         let pause = match after {
-            Some(after) => after.max(ends.source.settings.restart.base),
+            Some(after) => after.max(shared.source.settings.restart.base),
             None => self.backoff.next(),
         };
         self.retry_at = now.monotonic + pause;
-        ends.context.status.set_disconnected();
-        let server = &ends.protocol.address();
-        ends.context.id.log(&LogEvent::DeliveryFailed {
+        shared.context.status.set_disconnected();
+        let server = &shared.protocol.address();
+        shared.context.id.log(&LogEvent::DeliveryFailed {
             server,
             error,
             pause,
             blocking: self.blocking_batch().as_ref(),
         });
-        ends.context.status.set_remote_error(server, error);
+        shared.context.status.set_remote_error(server, error);
     }
 
     /// Handles messages that the remote system rejects or that can't be encoded: splits them into two batches if they
     /// are `divisible`, and otherwise skips them.
     fn on_rejected(
         &mut self,
-        ends: &mut SharedState<P>,
+        shared: &mut SharedState<P>,
         now: Now,
         mut messages: Vec<TransitMessage>,
         error: &str,
@@ -323,11 +326,11 @@ impl<P: BatchProtocol> Lane<P> {
     ) {
         if divisible && messages.len() > 1 {
             let second = messages.split_off(messages.len() / 2);
-            self.add_batch(ends, now, second);
-            return self.add_batch(ends, now, messages);
+            self.add_batch(shared, now, second);
+            return self.add_batch(shared, now, messages);
         }
         for message in &messages {
-            ends.skip(now, message, error);
+            shared.drop_or_dead_letter(now, message, error);
         }
     }
 }

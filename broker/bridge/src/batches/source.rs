@@ -36,14 +36,14 @@ impl BatchSource {
         BatchSource {
             local: LocalSession::new(context),
             intake: Intake::new(context, BrokerSide::Local),
-            topics: topics.with_existing_filters(context.broker.subscriptions()),
+            topics: topics.with_filters_already_subscribed_locally(context.broker.subscriptions()),
             context: context.clone(),
             settings,
         }
     }
 
     /// Keeps the connection to the local broker alive, and opens it again unless the remote system `is_stopping`.
-    pub fn stay_connected(&mut self, now: Now, is_stopping: bool) {
+    pub fn keep_alive_or_reconnect_to_local_broker(&mut self, now: Now, is_stopping: bool) {
         self.local.keep_alive(now);
         if !is_stopping {
             let (settings, id) = (&self.settings, &self.context.id);
@@ -140,7 +140,7 @@ impl BatchSource {
     /// Returns the time at which the next batch is due unless more messages arrive, or `None` if there are no messages.
     pub fn next_batch_at(&self) -> Option<Monotonic> {
         let arrived = self.intake.oldest_arrival()?;
-        let (_, is_full) = self.next_batch_len();
+        let (_, is_full) = self.next_batch_len_and_is_full();
         let full_at = if is_full {
             arrived
         } else {
@@ -151,13 +151,14 @@ impl BatchSource {
 
     /// Returns the next batch, after the mapper plugin has processed it. It may be empty.
     pub fn take_batch(&mut self, now: Now) -> Vec<TransitMessage> {
-        let (count, _) = self.next_batch_len();
+        let (count, _) = self.next_batch_len_and_is_full();
         self.intake.map(now, count, &*self.context.map)
     }
 
-    fn next_batch_len(&self) -> (usize, bool) {
+    fn next_batch_len_and_is_full(&self) -> (usize, bool) {
         let most = usize::from(self.settings.batch_messages);
-        self.intake.next_batch_len(most, self.settings.batch_bytes)
+        self.intake
+            .next_batch_len_and_is_full(most, self.settings.batch_bytes)
     }
 
     /// Publishes dead letters, and acknowledges the finished messages to the local broker. Returns whether it has
@@ -170,7 +171,7 @@ impl BatchSource {
 
     /// Acknowledges finished messages without waiting for earlier ones, so that a slow topic doesn't keep the messages
     /// of other topics unacknowledged and exhaust the Receive Maximum.
-    pub fn acknowledge_out_of_order(&mut self) {
+    pub fn send_acknowledgements_out_of_order(&mut self) {
         // Waits until all dead letters are stored, because their skipped messages are still unacknowledged. After a
         // crash, such a message would otherwise be redelivered without the later messages of its topic.
         if !self.has_dead_letters()
@@ -182,12 +183,14 @@ impl BatchSource {
         }
     }
 
-    /// Makes the local broker refuse QoS 0 messages if the remote system `is_failing` and the broker may send no more
-    /// QoS 1 and 2 messages. Until then, QoS 0 messages are queued here, up to `pending_bytes`.
-    pub fn update_broker(&mut self, is_failing: bool) {
+    /// Makes the local broker refuse QoS 0 messages if the remote system `is_remote_failing` and the broker may send no
+    /// more QoS 1 and 2 messages. Until then, QoS 0 messages are queued here, up to `pending_bytes`.
+    pub fn update_qos_0_admission(&mut self, is_remote_failing: bool) {
         let unacknowledged = self.intake.acknowledgements().unacknowledged();
-        let is_stuck = is_failing && unacknowledged >= self.settings.window().into();
-        let refused = self.local.update_broker(!is_stuck);
+        let is_stuck = is_remote_failing && unacknowledged >= self.settings.window().into();
+        let refused = self
+            .local
+            .report_readiness_and_count_refused_qos_0(!is_stuck);
         self.intake
             .log_dropped_qos_0(self.context.clock.now().monotonic, refused);
     }

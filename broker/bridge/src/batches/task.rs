@@ -20,7 +20,7 @@ use crate::topics::Topics;
 
 /// The state of a running remote system that receives messages in batches.
 pub(super) struct BatchTask<P: BatchProtocol> {
-    ends: SharedState<P>,
+    shared: SharedState<P>,
     lanes: Vec<Lane<P>>,
     /// Messages that the mapper plugin has processed and that wait to be assigned to a request. Always empty if
     /// `concurrency` is 1.
@@ -39,7 +39,7 @@ impl<P: BatchProtocol> BatchTask<P> {
     pub fn new(context: Context, settings: BatchSettings, topics: Topics, protocol: P) -> Self {
         BatchTask {
             lanes: Vec::from_iter((0..settings.concurrency).map(|_| Lane::new(settings.restart))),
-            ends: SharedState {
+            shared: SharedState {
                 source: BatchSource::new(&context, settings, topics),
                 context,
                 protocol,
@@ -53,12 +53,12 @@ impl<P: BatchProtocol> BatchTask<P> {
         let messages = self.lanes.iter().flat_map(Lane::messages);
         let in_lanes: usize = messages.map(TransitMessage::memory_bytes).sum();
         let ahead = in_lanes + self.waiting.memory_bytes();
-        self.ends.source.on_event(now, event, ahead, |_, _| {});
+        self.shared.source.on_event(now, event, ahead, |_, _| {});
     }
 
     /// Returns the time at which the next batch is taken from the source, if there are messages and room for them.
     fn next_batch_at(&self) -> Option<Monotonic> {
-        let source = &self.ends.source;
+        let source = &self.shared.source;
         let has_room = self.lanes.iter().any(Lane::is_idle)
             && self.waiting.len() < source.settings.window().into();
         has_room.then(|| source.next_batch_at())?
@@ -67,28 +67,28 @@ impl<P: BatchProtocol> BatchTask<P> {
     /// Gives new batches to idle lanes, and sends the requests that are due.
     fn send_next(&mut self, now: Now) {
         while self.next_batch_at().is_some_and(|at| at <= now.monotonic) {
-            let messages = self.ends.source.take_batch(now);
+            let messages = self.shared.source.take_batch(now);
             if let [lane] = &mut self.lanes[..] {
-                lane.add_requests(&mut self.ends, now, messages);
+                lane.add_requests(&mut self.shared, now, messages);
                 break;
             }
             messages.into_iter().for_each(|it| self.waiting.push(it));
         }
-        while self.waiting.has_free_topic()
-            && let Some(index) = self.lanes.iter().position(Lane::is_idle)
+        while self.waiting.has_topic_without_open_request()
+            && let Some(lane_index) = self.lanes.iter().position(Lane::is_idle)
         {
-            self.fill_lane(now, index);
+            self.assign_messages_to_idle_lane(now, lane_index);
         }
         for lane in &mut self.lanes {
-            lane.send_if_due(&mut self.ends.protocol, now.monotonic);
+            lane.send_if_due(&mut self.shared.protocol, now.monotonic);
         }
     }
 
     /// Moves the waiting messages for one request into an idle lane.
-    fn fill_lane(&mut self, now: Now, index: usize) {
+    fn assign_messages_to_idle_lane(&mut self, now: Now, lane_index: usize) {
         let SharedState {
             source, protocol, ..
-        } = &mut self.ends;
+        } = &mut self.shared;
         let idle = self.lanes.iter().filter(|it| it.is_idle()).count();
         let mut bytes = 0;
         let (topics, mut messages) = self.waiting.take(idle, |batch| {
@@ -100,13 +100,13 @@ impl<P: BatchProtocol> BatchTask<P> {
                     .is_none_or(|pair| protocol.request_len(pair) == 2)
         });
         source.intake.drop_expired(now.monotonic, &mut messages);
-        self.lanes[index].topics = topics;
-        self.lanes[index].add_requests(&mut self.ends, now, messages);
-        self.release_if_idle(index);
+        self.lanes[lane_index].topics = topics;
+        self.lanes[lane_index].add_requests(&mut self.shared, now, messages);
+        self.release_topics_if_lane_is_idle(lane_index);
     }
 
-    fn release_if_idle(&mut self, index: usize) {
-        let lane = &mut self.lanes[index];
+    fn release_topics_if_lane_is_idle(&mut self, lane_index: usize) {
+        let lane = &mut self.lanes[lane_index];
         if lane.is_idle() {
             lane.topics
                 .drain(..)
@@ -114,7 +114,7 @@ impl<P: BatchProtocol> BatchTask<P> {
         }
     }
 
-    fn on_answered(&mut self, now: Now, index: usize, outcome: Outcome) {
+    fn on_answered(&mut self, now: Now, lane_index: usize, outcome: Outcome) {
         let has_delivered = match &outcome {
             Outcome::PerMessage(outcomes) => outcomes.contains(&Outcome::Delivered),
             outcome => *outcome == Outcome::Delivered,
@@ -122,30 +122,31 @@ impl<P: BatchProtocol> BatchTask<P> {
         // Reports the remote system as connected only if no other request is failing, so that a success on one topic
         // doesn't hide that another topic is stuck.
         let mut lanes = self.lanes.iter().enumerate();
-        let others_fail = lanes.any(|(other, lane)| other != index && lane.is_failing());
-        if has_delivered && !others_fail && self.ends.context.status.set_connected() {
-            let server = &self.ends.protocol.address();
-            self.ends.context.id.log(&LogEvent::Delivering { server });
+        let others_fail = lanes.any(|(other, lane)| other != lane_index && lane.is_failing());
+        if has_delivered && !others_fail && self.shared.context.status.set_connected() {
+            let server = &self.shared.protocol.address();
+            self.shared.context.id.log(&LogEvent::Delivering { server });
         }
-        self.lanes[index].on_answered(&mut self.ends, now, outcome);
-        self.release_if_idle(index);
+        self.lanes[lane_index].on_answered(&mut self.shared, now, outcome);
+        self.release_topics_if_lane_is_idle(lane_index);
     }
 
     /// Returns the index of the lane whose blocking message operators see and can skip. Prefers a lane that is already
     /// searching for the message to skip, then failing lanes in which a message can be the cause, then the lane with
     /// the oldest message.
-    fn blocked_lane(&self) -> Option<usize> {
+    fn lane_with_failing_request(&self) -> Option<usize> {
         let lanes = self.lanes.iter().enumerate();
-        let blocked = lanes.filter(|(_, it)| it.is_searching() || it.is_failing());
+        let blocked =
+            lanes.filter(|(_, it)| it.is_searching_for_message_to_skip() || it.is_failing());
         let first = blocked.min_by_key(|(_, lane)| {
             let oldest = lane.messages().next().map(|it| it.origin.number);
             (
-                !lane.is_searching(),
+                !lane.is_searching_for_message_to_skip(),
                 lane.blocking_batch().is_none(),
                 oldest,
             )
         });
-        first.map(|(index, _)| index)
+        first.map(|(lane_index, _)| lane_index)
     }
 
     fn in_flight(&self) -> usize {
@@ -156,28 +157,31 @@ impl<P: BatchProtocol> BatchTask<P> {
 impl<P: BatchProtocol> Task for BatchTask<P> {
     type Event = BatchEvent;
 
-    fn advance(&mut self, now: Now) -> Duration {
-        self.ends.source.stay_connected(now, self.is_stopping);
+    fn run_due_work_and_get_max_wait(&mut self, now: Now) -> Duration {
+        self.shared
+            .source
+            .keep_alive_or_reconnect_to_local_broker(now, self.is_stopping);
         let mut next_at = None;
         if !self.is_stopping {
             self.send_next(now);
             let retries = self.lanes.iter().filter_map(Lane::next_request_at);
             next_at = retries.chain(self.next_batch_at()).min();
         }
-        self.ends.context.status.set_in_flight(self.in_flight());
-        let source = &mut self.ends.source;
+        self.shared.context.status.set_in_flight(self.in_flight());
+        let source = &mut self.shared.source;
         source.acknowledge(now);
         if self.lanes.len() > 1 {
-            source.acknowledge_out_of_order();
+            source.send_acknowledgements_out_of_order();
         }
-        source.update_broker(self.lanes.iter().any(Lane::is_failing));
+        source.update_qos_0_admission(self.lanes.iter().any(Lane::is_failing));
         source.max_wait(now, [next_at])
     }
 
     async fn next_event(&mut self) -> BatchEvent {
         let answered = poll_fn(|context| {
             let lanes = self.lanes.iter_mut().enumerate();
-            let outcomes = lanes.filter_map(|(index, it)| Some((index, it.poll_outcome(context)?)));
+            let outcomes =
+                lanes.filter_map(|(lane_index, it)| Some((lane_index, it.poll_outcome(context)?)));
             let outcomes = Vec::from_iter(outcomes);
             if outcomes.is_empty() {
                 Poll::Pending
@@ -186,7 +190,7 @@ impl<P: BatchProtocol> Task for BatchTask<P> {
             }
         });
         tokio::select! {
-            event = self.ends.source.local.next_event() => BatchEvent::Local(event),
+            event = self.shared.source.local.next_event() => BatchEvent::Local(event),
             outcomes = answered => BatchEvent::Answered(outcomes),
         }
     }
@@ -195,8 +199,8 @@ impl<P: BatchProtocol> Task for BatchTask<P> {
         match event {
             BatchEvent::Local(event) => self.on_local_event(now, event),
             BatchEvent::Answered(outcomes) => {
-                for (index, outcome) in outcomes {
-                    self.on_answered(now, index, outcome);
+                for (lane_index, outcome) in outcomes {
+                    self.on_answered(now, lane_index, outcome);
                 }
             }
         }
@@ -204,22 +208,30 @@ impl<P: BatchProtocol> Task for BatchTask<P> {
     }
 
     fn unacknowledged_count(&mut self) -> usize {
-        self.ends.source.intake.acknowledgements().unacknowledged()
+        self.shared
+            .source
+            .intake
+            .acknowledgements()
+            .unacknowledged()
     }
 
-    fn blocking(&self, _: Monotonic) -> Option<BlockingMessage> {
+    fn message_blocking_delivery(&self, _: Monotonic) -> Option<BlockingMessage> {
         let batch = self
-            .blocked_lane()
+            .lane_with_failing_request()
             .and_then(|it| self.lanes[it].blocking_batch());
-        batch.or_else(|| self.ends.source.intake.blocking())
+        batch.or_else(|| self.shared.source.intake.message_blocking_delivery())
     }
 
-    fn skip_blocking(&mut self, now: Now) -> Option<SkipOutcome> {
-        let Some(index) = self.blocked_lane() else {
-            let skipped = self.ends.source.intake.skip_blocking(now.monotonic);
+    fn skip_message_blocking_delivery(&mut self, now: Now) -> Option<SkipOutcome> {
+        let Some(lane_index) = self.lane_with_failing_request() else {
+            let skipped = self
+                .shared
+                .source
+                .intake
+                .skip_message_blocking_delivery(now.monotonic);
             return skipped.or(Some(SkipOutcome::NotBlocked));
         };
-        self.lanes[index].start_search(now.monotonic);
+        self.lanes[lane_index].start_search_for_message_to_skip(now.monotonic);
         None
     }
 
@@ -228,13 +240,13 @@ impl<P: BatchProtocol> Task for BatchTask<P> {
     }
 
     fn is_drained(&mut self) -> bool {
-        self.in_flight() == 0 && !self.ends.source.has_dead_letters()
+        self.in_flight() == 0 && !self.shared.source.has_dead_letters()
     }
 
     async fn disconnect(mut self) {
         let SharedState {
             context, source, ..
-        } = &mut self.ends;
+        } = &mut self.shared;
         source.count_lost(self.lanes.iter().flat_map(Lane::messages));
         source.count_lost(self.waiting.messages());
         source.disconnect().await;

@@ -29,7 +29,8 @@ pub(crate) struct Connection {
     /// Subscriptions that were requested on this connection.
     pub subscriptions: PendingSubscriptions,
     /// Number of PUBCOMP packets that must arrive before a message with QoS 1 or 2 can be published. They answer the
-    /// PUBREL packets with which [`Connection::release_packet_ids`] frees the packet IDs of a previous process.
+    /// PUBREL packets with which [`Connection::send_pubrel_for_all_packet_ids`] frees the packet IDs of a previous
+    /// process.
     pending_releases: u32,
     /// Number of PINGREQ packets that were sent.
     pings_sent: u64,
@@ -37,8 +38,8 @@ pub(crate) struct Connection {
     pings_answered: u64,
     /// Whether the broker has sent a PUBREC or PUBCOMP, which shows that it supports QoS 2.
     has_answered_qos_2: bool,
-    /// Packet ID of the message from [`Connection::publish_control`], until the broker has answered it.
-    unanswered_control: Option<PacketId>,
+    /// Packet ID of the message from [`Connection::publish_status_probe`], until the broker has answered it.
+    unanswered_status_probe: Option<PacketId>,
 }
 
 impl Connection {
@@ -62,7 +63,7 @@ impl Connection {
             pings_sent: 0,
             pings_answered: 0,
             has_answered_qos_2: false,
-            unanswered_control: None,
+            unanswered_status_probe: None,
         }
     }
 
@@ -87,8 +88,8 @@ impl Connection {
             };
             at += length;
             match packet {
-                Packet::Puback(ack) if self.unanswered_control == Some(ack.packet_id) => {
-                    self.unanswered_control = None;
+                Packet::Puback(ack) if self.unanswered_status_probe == Some(ack.packet_id) => {
+                    self.unanswered_status_probe = None;
                 }
                 Packet::Pingresp => self.pings_answered += 1,
                 Packet::Pubrec(_) | Packet::Pubcomp(_) => self.has_answered_qos_2 = true,
@@ -125,7 +126,7 @@ impl Connection {
 
     /// Publishes a message with QoS 1, even while the connection is paused, to see whether the broker accepts any
     /// message. It is never sent again. No other message may be in flight on this connection.
-    pub fn publish_control(&mut self, topic: &str, payload: &[u8], retain: bool) {
+    pub fn publish_status_probe(&mut self, topic: &str, payload: &[u8], retain: bool) {
         let packet_id = Some(self.client.reserve_packet_id());
         let publish = Packet::Publish(Publish {
             qos: Qos::AtLeastOnce,
@@ -137,11 +138,11 @@ impl Connection {
         });
         let sent = encode(&publish, self.version, &mut self.wire.output);
         debug_assert!(sent.is_ok(), "the message was sent before");
-        self.unanswered_control = packet_id;
+        self.unanswered_status_probe = packet_id;
     }
 
     /// Counts a PINGREQ that [`client`](Self::client) has sent to keep the connection alive.
-    pub fn count_ping(&mut self) {
+    pub fn count_sent_keep_alive_ping(&mut self) {
         self.pings_sent += 1;
     }
 
@@ -150,9 +151,9 @@ impl Connection {
         self.has_answered_qos_2
     }
 
-    /// Whether the broker has answered the last message from [`Connection::publish_control`].
-    pub fn has_answered_control(&self) -> bool {
-        self.unanswered_control.is_none()
+    /// Whether the broker has answered the last message from [`Connection::publish_status_probe`].
+    pub fn is_status_probe_acknowledged(&self) -> bool {
+        self.unanswered_status_probe.is_none()
     }
 
     /// Whether the broker has answered the PINGREQ with this number.
@@ -168,7 +169,7 @@ impl Connection {
         }
     }
 
-    /// Whether the broker has answered every PUBREL that [`Connection::release_packet_ids`] sent.
+    /// Whether the broker has answered every PUBREL that [`Connection::send_pubrel_for_all_packet_ids`] sent.
     pub fn has_released_ids(&self) -> bool {
         self.pending_releases == 0
     }
@@ -180,7 +181,7 @@ impl Connection {
     /// would take a new message with this ID for a duplicate and drop it. The PUBREL packets and their responses need
     /// half a megabyte. They are normally sent only once per bridge and broker while the process runs, and only if QoS
     /// 2 is used.
-    pub fn release_packet_ids(&mut self) {
+    pub fn send_pubrel_for_all_packet_ids(&mut self) {
         for id in 1..=u16::MAX {
             let Some(id) = PacketId::new(id) else {
                 continue;
@@ -284,7 +285,7 @@ impl Connection {
     /// Unsubscribes from topic filters that an earlier configuration may have subscribed to on this broker, and that
     /// are no longer needed.
     pub fn unsubscribe(&mut self, now: Now, topics: &Topics, side: BrokerSide) {
-        for chunk in topics.stale_filters(side).chunks(MAX_FILTERS) {
+        for chunk in topics.filters_to_unsubscribe(side).chunks(MAX_FILTERS) {
             let mut filters = UnsubscribeFiltersBuf::new();
             for filter in chunk {
                 // Can't fail: the filters come from validated settings or existing subscriptions.

@@ -88,10 +88,10 @@ impl ConnectionError {
     }
 
     /// Whether this error can mean that the broker rejects an optional part of CONNECT.
-    pub fn may_reject_connect(&self) -> bool {
+    pub fn suggests_broker_rejects_connect_option(&self) -> bool {
         match self {
             ConnectionError::NoConnack(error) => is_closed_by_peer(error),
-            ConnectionError::Refused(failure) => may_be_caused_by_packet(failure.reason),
+            ConnectionError::Refused(failure) => can_blame_content_of_sent_packet(failure.reason),
             ConnectionError::RefusedWithCode(_) => true,
             _ => false,
         }
@@ -99,10 +99,12 @@ impl ConnectionError {
 
     /// Whether this error can mean that the broker rejects a published message. An MQTT 3 broker can only reject a
     /// message by closing the connection [MQTT-3.3.5-2].
-    pub fn may_reject_message(&self) -> bool {
+    pub fn suggests_broker_rejects_message(&self) -> bool {
         match self {
             ConnectionError::Lost(error) => is_closed_by_peer(error),
-            ConnectionError::Disconnected { reason, .. } => may_be_caused_by_packet(*reason),
+            ConnectionError::Disconnected { reason, .. } => {
+                can_blame_content_of_sent_packet(*reason)
+            }
             ConnectionError::IgnoresQos2 => true,
             _ => false,
         }
@@ -119,7 +121,7 @@ fn is_closed_by_peer(error: &io::Error) -> bool {
 
 /// Whether the content of a packet can be the cause of this reason code. Other codes describe the state of the broker
 /// or of the session, such as a shutdown, an exceeded quota or a takeover.
-fn may_be_caused_by_packet(reason: ReasonCode) -> bool {
+fn can_blame_content_of_sent_packet(reason: ReasonCode) -> bool {
     matches!(
         reason,
         ReasonCode::UnspecifiedError

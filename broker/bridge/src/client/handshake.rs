@@ -33,7 +33,7 @@ pub(crate) struct Handshake {
     options: Options,
     capabilities: Capabilities,
     /// Whether to release packet IDs that a previous process may have left in use, unless this process has already done
-    /// so. See [`Connection::release_packet_ids`].
+    /// so. See [`Connection::send_pubrel_for_all_packet_ids`].
     pub release_packet_ids: bool,
     /// Whether the connection sends no QoS 1 and 2 messages until [`Client::unpause`] is called.
     pub starts_paused: bool,
@@ -215,7 +215,7 @@ impl AcceptedHandshake {
         let mut connection = Connection::new(wire, self.client, options, maximum_qos, retain);
         let resumed = self.session_present || unsure;
         if handshake.release_packet_ids && resumed && connection.maximum_qos == Qos::ExactlyOnce {
-            connection.release_packet_ids();
+            connection.send_pubrel_for_all_packet_ids();
         }
         Established {
             connection,

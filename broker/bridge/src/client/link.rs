@@ -141,7 +141,7 @@ impl Link {
     }
 
     /// Whether it is time for the next connection attempt.
-    pub fn is_due(&self, now: Now) -> bool {
+    pub fn is_connection_attempt_due(&self, now: Now) -> bool {
         !self.is_idle
             && matches!(self.stage, Stage::Disconnected { retry_at } if retry_at <= now.monotonic)
     }
@@ -193,7 +193,7 @@ impl Link {
         let output = &mut connection.wire.output;
         let before = output.len();
         match connection.client.timeout(now, output) {
-            Ok(()) if output.len() > before => connection.count_ping(),
+            Ok(()) if output.len() > before => connection.count_sent_keep_alive_ping(),
             Ok(()) => {}
             Err(failure) => self.failure = Some(ConnectionError::KeepAliveTimeout(failure)),
         }

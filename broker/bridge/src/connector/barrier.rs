@@ -24,7 +24,11 @@ pub(super) enum Barrier {
 impl Barrier {
     /// Sends a PINGREQ after the acknowledgements, and changes to `Recorded` when the local broker has answered it.
     /// Changes back to `Closed` if there is no connection.
-    pub fn advance(&mut self, local: Option<&mut Connection>, broker: &dyn LocalBroker) {
+    pub fn confirm_acknowledgements_with_ping(
+        &mut self,
+        local: Option<&mut Connection>,
+        broker: &dyn LocalBroker,
+    ) {
         match (&*self, local) {
             (_, None) => *self = Barrier::Closed,
             (Barrier::Closed, Some(local)) => *self = Barrier::Pinged(local.ping()),

@@ -116,7 +116,7 @@ impl Batch {
     }
 
     /// Describes the messages of the next attempt, after the last one has failed with `error`.
-    pub fn blocking(&self, error: &str) -> Option<BlockingMessage> {
+    pub fn message_blocking_delivery(&self, error: &str) -> Option<BlockingMessage> {
         let unsettled = self.unsettled();
         let first = &self.messages[*unsettled.first()?];
         Some(BlockingMessage::new(first, unsettled.len(), error))
@@ -125,7 +125,7 @@ impl Batch {
     /// Narrows down which message blocks the delivery, after a failed attempt. If several messages have failed, splits
     /// them into two deliveries. If only one has failed, marks it as rejected and returns it.
     pub fn split_or_reject(&mut self, error: &str) -> Option<BlockingMessage> {
-        let (blocking, unsettled) = (self.blocking(error)?, self.unsettled());
+        let (blocking, unsettled) = (self.message_blocking_delivery(error)?, self.unsettled());
         if let [alone] = unsettled[..] {
             self.reject_last(alone, blocking.skip_reason());
             return Some(blocking);

@@ -89,20 +89,20 @@ impl Publisher {
     }
 
     /// Returns the message that the local broker keeps refusing, or on which the mapper plugin fails.
-    pub fn blocking(&self) -> Option<BlockingMessage> {
+    pub fn message_blocking_delivery(&self) -> Option<BlockingMessage> {
         let refused = self
             .oldest_refused()
             .map(|(_, message)| self.describe(message));
-        refused.or_else(|| self.intake.blocking())
+        refused.or_else(|| self.intake.message_blocking_delivery())
     }
 
     /// Handles an operator's request to skip the blocking message. Returns `None` if the outcome follows later.
-    pub fn skip_blocking(&mut self, now: Monotonic) -> Option<SkipOutcome> {
+    pub fn skip_message_blocking_delivery(&mut self, now: Monotonic) -> Option<SkipOutcome> {
         self.to_skip = self.oldest_refused().map(|(position, _)| position);
         if self.to_skip.is_some() {
             return None;
         }
-        let skipped = self.intake.skip_blocking(now);
+        let skipped = self.intake.skip_message_blocking_delivery(now);
         skipped.or(Some(SkipOutcome::NotBlocked))
     }
 
@@ -142,7 +142,9 @@ impl Publisher {
         }
         if self.to_skip.is_some() && self.to_skip != self.oldest_refused().map(|(at, _)| at) {
             self.to_skip = None;
-            self.context.status.answer_skip(&SkipOutcome::NotBlocked);
+            self.context
+                .status
+                .reply_to_skip_requests(&SkipOutcome::NotBlocked);
         }
         self.intake.publish_dead_letters(now, local);
         // Polled messages have no packet ID to acknowledge, so this call only clears the list of finished messages.
@@ -241,7 +243,7 @@ impl Publisher {
                 return self
                     .context
                     .status
-                    .answer_skip(&SkipOutcome::Skipped(blocking));
+                    .reply_to_skip_requests(&SkipOutcome::Skipped(blocking));
             }
             if self.retry_at.is_none() {
                 let (topic, reason) = (&message.topic, reason.name());

@@ -86,13 +86,16 @@ impl Receiver {
         }
         // After the plugin is replaced, start with a poll: the new instance can't commit the messages that the old one
         // has polled. The remote system sends them again.
-        if self.step != Step::Publish && self.runner.replace_if_due(now, self.step == Step::Commit)
+        if self.step != Step::Publish
+            && self
+                .runner
+                .switch_to_new_plugin_version_if_ready(now, self.step == Step::Commit)
         {
             self.step = Step::Poll;
         }
         match self.step {
             Step::Poll if may_call && !is_stopping && self.poll_at <= now => self.poll(now),
-            Step::Commit if may_call && self.runner.prepare(now) => {
+            Step::Commit if may_call && self.runner.ensure_plugin_is_callable(now) => {
                 self.runner
                     .call(Box::new(|it| it.commit().map(|()| Vec::new())));
             }
@@ -104,7 +107,7 @@ impl Receiver {
     }
 
     fn poll(&mut self, now: Monotonic) {
-        if self.runner.prepare(now) {
+        if self.runner.ensure_plugin_is_callable(now) {
             let limits = self.limits;
             self.runner.call(Box::new(move |it| it.poll(limits)));
             self.poll_at = now + MIN_POLL_INTERVAL;

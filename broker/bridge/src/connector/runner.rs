@@ -85,7 +85,7 @@ impl<T: Send + 'static> Runner<T> {
         self.thread.as_ref().is_some_and(InstanceThread::is_busy)
     }
 
-    /// Announces a new version of the plugin, which [`Runner::replace_if_due`] starts to use.
+    /// Announces a new version of the plugin, which [`Runner::switch_to_new_plugin_version_if_ready`] starts to use.
     pub fn set_replacement(&mut self, now: Monotonic, plugin: Arc<dyn ConnectorPlugin>) {
         let earlier = self.replacement.take().map(|(_, at)| at);
         self.replacement = Some((plugin, earlier.unwrap_or(now + REPLACEMENT_GRACE)));
@@ -95,7 +95,11 @@ impl<T: Send + 'static> Runner<T> {
     /// Switches to the new version of the plugin, unless the old instance `has_unfinished_work` and
     /// [`REPLACEMENT_GRACE`] has not passed yet. Never interrupts a call other than `open`. Returns whether it has
     /// switched.
-    pub fn replace_if_due(&mut self, now: Monotonic, has_unfinished_work: bool) -> bool {
+    pub fn switch_to_new_plugin_version_if_ready(
+        &mut self,
+        now: Monotonic,
+        has_unfinished_work: bool,
+    ) -> bool {
         let (is_calling, may_finish) = (self.is_calling(), self.is_open && has_unfinished_work);
         let is_due = |(_, at): &mut (_, Monotonic)| !is_calling && (!may_finish || *at <= now);
         let Some((plugin, _)) = self.replacement.take_if(is_due) else {
@@ -119,7 +123,7 @@ impl<T: Send + 'static> Runner<T> {
     }
 
     /// Returns whether the instance can be called now. Starts to open it if that is due.
-    pub fn prepare(&mut self, now: Monotonic) -> bool {
+    pub fn ensure_plugin_is_callable(&mut self, now: Monotonic) -> bool {
         if self.is_busy() || now < self.retry_at {
             return false;
         }
@@ -143,7 +147,7 @@ impl<T: Send + 'static> Runner<T> {
         }
     }
 
-    /// Calls the instance after [`Runner::prepare`] has returned `true`.
+    /// Calls the instance after [`Runner::ensure_plugin_is_callable`] has returned `true`.
     pub fn call(&mut self, call: Call<T>) {
         debug_assert!(self.is_open, "only open instances are called");
         if let Some(thread) = &mut self.thread {

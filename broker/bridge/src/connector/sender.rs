@@ -24,7 +24,7 @@ pub(super) struct Sender {
     /// Whether the next batch is due, and only waits until the acknowledgements of the previous batch are durable.
     waits_for_barrier: bool,
     blocking: Option<BlockingMessage>,
-    search: Option<Search>,
+    search: Option<FailingMessageSearch>,
 }
 
 /// Search for the message that an operator wants to skip, by delivering halves of the failed messages.
@@ -32,7 +32,7 @@ pub(super) struct Sender {
 /// Only an operator can start the search, because it can cause duplicates: the halves get new delivery IDs, so the
 /// plugin can't recognize messages that an earlier, unanswered attempt has already stored.
 #[derive(Clone, Copy)]
-struct Search {
+struct FailingMessageSearch {
     /// Number of parts of the batch that follow the failed part. The search ends when only these are left.
     later_parts: usize,
     /// Whether the instance was opened during the search, which shows that the remote system is reachable.
@@ -81,7 +81,8 @@ impl Sender {
             self.barrier = Barrier::Closed;
         }
         let local = source.local.connection();
-        self.barrier.advance(local, &*self.context.broker);
+        self.barrier
+            .confirm_acknowledgements_with_ping(local, &*self.context.broker);
     }
 
     /// Makes the next call if it is due and this node `may_call` the plugin. Starts no new batch if the connector
@@ -94,9 +95,10 @@ impl Sender {
         is_stopping: bool,
     ) -> Option<Monotonic> {
         self.waits_for_barrier = false;
-        self.runner.replace_if_due(now.monotonic, self.has_batch());
+        self.runner
+            .switch_to_new_plugin_version_if_ready(now.monotonic, self.has_batch());
         let has_work = self.has_batch() || !is_stopping;
-        if !may_call || !has_work || !self.runner.prepare(now.monotonic) {
+        if !may_call || !has_work || !self.runner.ensure_plugin_is_callable(now.monotonic) {
             return None;
         }
         if !self.has_batch() {
@@ -154,7 +156,7 @@ impl Sender {
             return;
         };
         if let Reply::Opened(Err(error)) = &reply {
-            self.end_search(&SkipOutcome::Unreachable(error.text().into()));
+            self.end_search_for_message_to_skip(&SkipOutcome::Unreachable(error.text().into()));
         }
         let (Some(result), Some(batch)) = (self.runner.on_reply(now, reply), &mut self.batch)
         else {
@@ -188,16 +190,16 @@ impl Sender {
         if let Some(skipped) = skipped {
             self.blocking = None;
             self.runner.on_skipped();
-            self.end_search(&SkipOutcome::Skipped(skipped));
+            self.end_search_for_message_to_skip(&SkipOutcome::Skipped(skipped));
         } else if self.search.is_some_and(|it| parts_left <= it.later_parts) {
-            self.end_search(&SkipOutcome::NotBlocked);
+            self.end_search_for_message_to_skip(&SkipOutcome::NotBlocked);
         }
     }
 
     /// Handles a failed delivery. Returns the message that a search has found and rejected.
     fn on_failure(&mut self, now: Monotonic, error: &CallError) -> Option<BlockingMessage> {
         let (batch, text) = (self.batch.as_mut()?, error.text());
-        let blocking = batch.blocking(text);
+        let blocking = batch.message_blocking_delivery(text);
         let keeps_dead_letters = self.context.dead_letter_topic.is_some();
         let has_other_messages = self.search.is_none()
             && matches!(error, CallError::Trapped(_))
@@ -219,18 +221,18 @@ impl Sender {
     }
 
     /// Returns the first message of the last delivery, if that has failed.
-    pub fn blocking(&self) -> Option<&BlockingMessage> {
+    pub fn message_blocking_delivery(&self) -> Option<&BlockingMessage> {
         self.blocking.as_ref()
     }
 
     /// Starts the search for the message that an operator wants to skip. Returns `false` if no delivery has failed.
-    pub fn start_search(&mut self) -> bool {
+    pub fn start_search_for_message_to_skip(&mut self) -> bool {
         if let (None, Some(_), Some(batch)) = (self.search, &self.blocking, &self.batch) {
             let has_new_instance = !self.runner.is_calling();
             if has_new_instance {
                 self.runner.restart();
             }
-            self.search = Some(Search {
+            self.search = Some(FailingMessageSearch {
                 later_parts: batch.parts_left() - 1,
                 has_new_instance,
             });
@@ -238,9 +240,9 @@ impl Sender {
         self.search.is_some()
     }
 
-    fn end_search(&mut self, outcome: &SkipOutcome) {
+    fn end_search_for_message_to_skip(&mut self, outcome: &SkipOutcome) {
         if self.search.take().is_some() {
-            self.context.status.answer_skip(outcome);
+            self.context.status.reply_to_skip_requests(outcome);
         }
     }
 

@@ -114,16 +114,16 @@ impl ConnectorTask {
         }
         let published = receiver.as_ref().map_or(0, |it| it.publisher.in_flight());
         status.set_in_flight(sender.as_ref().map_or(0, Sender::in_flight) + published);
-        self.source.update_broker(!works(sending));
+        self.source.update_qos_0_admission(!works(sending));
     }
 }
 
 impl Task for ConnectorTask {
     type Event = ConnectorEvent;
 
-    fn advance(&mut self, now: Now) -> Duration {
+    fn run_due_work_and_get_max_wait(&mut self, now: Now) -> Duration {
         let (source, is_stopping) = (&mut self.source, self.is_stopping);
-        source.stay_connected(now, is_stopping);
+        source.keep_alive_or_reconnect_to_local_broker(now, is_stopping);
         // Calls the plugin only while the local broker is connected and this node has its cluster lease. Otherwise,
         // another node may already run the connector.
         let may_call = source.local.is_up() && self.context.broker.may_serve();
@@ -185,19 +185,37 @@ impl Task for ConnectorTask {
         self.source.intake.acknowledgements().unacknowledged()
     }
 
-    fn blocking(&self, _: Monotonic) -> Option<BlockingMessage> {
-        let sent = self.sender.as_ref().and_then(Sender::blocking).cloned();
-        sent.or_else(|| self.source.intake.blocking())
-            .or_else(|| self.receiver.as_ref()?.publisher.blocking())
+    fn message_blocking_delivery(&self, _: Monotonic) -> Option<BlockingMessage> {
+        let sent = self
+            .sender
+            .as_ref()
+            .and_then(Sender::message_blocking_delivery)
+            .cloned();
+        sent.or_else(|| self.source.intake.message_blocking_delivery())
+            .or_else(|| {
+                self.receiver
+                    .as_ref()?
+                    .publisher
+                    .message_blocking_delivery()
+            })
     }
 
-    fn skip_blocking(&mut self, now: Now) -> Option<SkipOutcome> {
-        if self.sender.as_mut().is_some_and(Sender::start_search) {
+    fn skip_message_blocking_delivery(&mut self, now: Now) -> Option<SkipOutcome> {
+        if self
+            .sender
+            .as_mut()
+            .is_some_and(Sender::start_search_for_message_to_skip)
+        {
             return None;
         }
-        let skipped = self.source.intake.skip_blocking(now.monotonic);
+        let skipped = self
+            .source
+            .intake
+            .skip_message_blocking_delivery(now.monotonic);
         match (skipped, &mut self.receiver) {
-            (None, Some(receiver)) => receiver.publisher.skip_blocking(now.monotonic),
+            (None, Some(receiver)) => receiver
+                .publisher
+                .skip_message_blocking_delivery(now.monotonic),
             (skipped, _) => skipped.or(Some(SkipOutcome::NotBlocked)),
         }
     }

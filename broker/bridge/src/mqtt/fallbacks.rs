@@ -13,7 +13,7 @@ use super::features::{Feature, Features};
 const FIRST_DURATION: Duration = Duration::from_secs(600);
 const MAX_DURATION: Duration = Duration::from_secs(24 * 3600);
 /// Factor by which the time without a feature grows each time the remote broker rejects that feature again.
-const DURATION_GROWTH_FACTOR: u32 = 4;
+const FEATURE_OFF_TIME_GROWTH_FACTOR: u32 = 4;
 
 /// MQTT features that a bridge has turned off temporarily, because the remote broker has rejected them.
 #[derive(Default)]
@@ -32,7 +32,7 @@ impl Fallbacks {
         let fallback = &mut self.0[feature as usize];
         let duration = match *fallback {
             Some(last) if now < last.until => return false,
-            Some(last) => (last.duration * DURATION_GROWTH_FACTOR).min(MAX_DURATION),
+            Some(last) => (last.duration * FEATURE_OFF_TIME_GROWTH_FACTOR).min(MAX_DURATION),
             None => FIRST_DURATION,
         };
         let until = now + duration;
@@ -40,7 +40,7 @@ impl Fallbacks {
     }
 
     /// Returns the features that are turned off.
-    pub fn omitted(&self, now: Monotonic) -> Features {
+    pub fn turned_off_features(&self, now: Monotonic) -> Features {
         Feature::ALL
             .into_iter()
             .fold(Features::NONE, |all, feature| {
@@ -60,9 +60,9 @@ mod tests {
         for minutes in [10, 40, 160, 640, 1440, 1440] {
             assert_eq!(fallbacks.add(now, Feature::Retain), minutes == 10);
             now = now + Duration::from_secs(minutes * 60 - 1);
-            assert_eq!(fallbacks.omitted(now), Feature::Retain.into());
+            assert_eq!(fallbacks.turned_off_features(now), Feature::Retain.into());
             now = now + Duration::from_secs(1);
-            assert_eq!(fallbacks.omitted(now), Features::NONE);
+            assert_eq!(fallbacks.turned_off_features(now), Features::NONE);
         }
     }
 }

@@ -40,7 +40,7 @@ impl Feature {
     }
 
     /// Describes what the bridge does instead of using the feature.
-    pub fn fallback(self) -> &'static str {
+    pub fn describe_behavior_without_feature(self) -> &'static str {
         match self {
             Feature::Retain => "sending messages without RETAIN",
             Feature::Qos2 => "sending QoS 2 messages with QoS 1",
@@ -58,7 +58,7 @@ impl Feature {
     }
 
     /// Returns the setting that turns the feature off permanently.
-    pub fn setting(self) -> &'static str {
+    pub fn config_line_that_disables_feature(self) -> &'static str {
         match self {
             Feature::Retain => "outgoing_retain = false",
             Feature::Qos2 => "qos = 1 in topics",

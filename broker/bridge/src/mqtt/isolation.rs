@@ -32,8 +32,8 @@ use super::outbound::OutboundMessage;
 use crate::client::connection::Connection;
 use control::StatusProbe;
 use history::TopicHistory;
-use qos_2_watch::Qos2Watch;
-use search::Search;
+use qos_2_watch::Qos2SupportDetector;
+use search::RejectedMessageSearch;
 use skip_limit::SkipLimit;
 use suspect::{FailedTrial, SuspectMessage};
 
@@ -72,12 +72,12 @@ enum Step {
     Pinging(u64),
     /// The next message must be sent alone, and waits until the broker has acknowledged the bridge's status message
     /// ([`StatusProbe`]), which shows that the broker accepts messages at all.
-    Controlling,
-    Sent(Trial),
+    AwaitingStatusProbe,
+    Sent(SingleMessageTrial),
 }
 
 /// A message that was sent alone, to test whether it makes the remote broker close the connection.
-struct Trial {
+struct SingleMessageTrial {
     sequence: u64,
     message: Message,
     is_status: bool,
@@ -85,12 +85,12 @@ struct Trial {
     features: Features,
     /// Optional MQTT features that were removed from the message, to test whether the broker rejects one of them.
     omitted: Features,
-    confirmation: Confirmation,
+    confirmation: AcceptanceSignal,
 }
 
 /// Packet that shows that the broker has accepted a message that was sent alone.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Confirmation {
+enum AcceptanceSignal {
     Acknowledgement,
     /// The PINGRESP to a PINGREQ that will be sent at this time.
     PingAt(Monotonic),
@@ -99,12 +99,12 @@ enum Confirmation {
 }
 
 /// State of the search for messages that the remote broker rejects.
-pub(super) struct Isolation {
-    search: Search,
+pub(super) struct RejectedMessageFinder {
+    search: RejectedMessageSearch,
     control: StatusProbe,
     history: TopicHistory,
     skip_limit: SkipLimit,
-    qos_2: Qos2Watch,
+    qos_2: Qos2SupportDetector,
     step: Step,
     /// Time at which the current `step` or the connection began. The timeout for the broker's answer counts from here.
     step_since: Monotonic,
@@ -119,11 +119,12 @@ pub(super) struct Isolation {
     suspect: Option<SuspectMessage>,
     /// Message that was sent alone when the last connection ended, with the error. The failure only counts against the
     /// message if the next connection attempt succeeds.
-    failed: Option<(Trial, FailedTrial, String)>,
+    failed: Option<(SingleMessageTrial, FailedTrial, String)>,
     /// Sequence number of a message that has been tested alone, and the decision whether it is skipped or counts as
     /// delivered.
     decided: Option<(u64, Admission)>,
-    /// Features that the broker was found to reject, until [`Isolation::take_rejected`] returns them.
+    /// Features that the broker was found to reject, until [`RejectedMessageFinder::take_features_rejected_by_broker`]
+    /// returns them.
     rejected: Features,
     answer_timeout: Duration,
     trial_timeout: Duration,
@@ -132,16 +133,16 @@ pub(super) struct Isolation {
     is_suspended: bool,
 }
 
-impl Isolation {
+impl RejectedMessageFinder {
     /// Creates the state for a bridge that publishes its status on `status_topic`.
     pub fn new(keep_alive: Duration, status_topic: String) -> Self {
         let answer_timeout = ANSWER_TIMEOUT.min(keep_alive);
-        Isolation {
-            search: Search::default(),
+        RejectedMessageFinder {
+            search: RejectedMessageSearch::default(),
             control: StatusProbe::new(status_topic),
             history: TopicHistory::default(),
             skip_limit: SkipLimit::default(),
-            qos_2: Qos2Watch::default(),
+            qos_2: Qos2SupportDetector::default(),
             step: Step::Idle,
             step_since: Monotonic(0),
             connected_at: Monotonic(0),
@@ -159,13 +160,13 @@ impl Isolation {
     }
 
     /// Whether the message with this sequence number was unanswered when a connection ended, and must be sent alone.
-    pub fn isolates(&self, sequence: u64) -> bool {
+    pub fn must_be_sent_alone(&self, sequence: u64) -> bool {
         !self.is_suspended && sequence <= self.search.alone_through
     }
 
     /// Decides whether the next message is sent, held back or skipped. `fallbacks` are the features that all messages
     /// omit.
-    pub fn admit(
+    pub fn decide_whether_to_send(
         &mut self,
         now: Monotonic,
         outbound: &OutboundMessage,
@@ -181,19 +182,22 @@ impl Isolation {
         }
         let (message, is_qos_0) = (&outbound.message, outbound.qos(to) == Qos::AtMostOnce);
         let was_rejected = self.history.was_rejected(message);
-        if is_qos_0 && was_rejected && self.history.is_forbidden(now, message) {
+        if is_qos_0 && was_rejected && self.history.is_topic_repeatedly_rejected(now, message) {
             self.step = Step::Idle;
             let reason = "the broker closed the connection at the previous messages on this topic";
             return Admission::Skip(reason.into());
         }
         let is_untested = is_qos_0
             && !self.search.qos_0_time.is_zero()
-            && (self.search.tests_all_qos_0() || !self.history.was_accepted(message));
-        if self.isolates(outbound.sequence) || !self.is_suspended && (was_rejected || is_untested) {
-            if !self.is_ready_for_trial(now, outbound, fallbacks, to) {
+            && (self.search.sends_every_qos_0_message_alone()
+                || !self.history.was_accepted(message));
+        if self.must_be_sent_alone(outbound.sequence)
+            || !self.is_suspended && (was_rejected || is_untested)
+        {
+            if !self.is_ready_to_send_message_alone(now, outbound, fallbacks, to) {
                 return Admission::Wait;
             }
-            return self.start_trial(now, outbound, fallbacks, to);
+            return self.start_single_message_trial(now, outbound, fallbacks, to);
         }
         (self.step, self.proven_at) = (Step::Idle, None);
         if is_qos_0 {
@@ -216,7 +220,8 @@ impl Isolation {
         }
     }
 
-    /// Cancels the test of a message that [`Isolation::admit`] has allowed, but that could not be sent.
+    /// Cancels the test of a message that [`RejectedMessageFinder::decide_whether_to_send`] has allowed, but that could
+    /// not be sent.
     pub fn on_not_sent(&mut self) {
         self.step = Step::Idle;
     }
@@ -233,28 +238,33 @@ impl Isolation {
             self.history.add_accepted(&trial.message);
             self.rejected = self.rejected.union(trial.omitted);
             if trial.omitted != Features::NONE {
-                self.search.on_result();
+                self.search.on_rejected_message_or_feature_found();
             }
         }
         // A QoS 0 message doesn't show that the broker accepts messages with a higher QoS.
-        let is_proof = trial.confirmation == Confirmation::Acknowledgement;
+        let is_proof = trial.confirmation == AcceptanceSignal::Acknowledgement;
         self.proven_at = is_proof.then_some(now);
         self.suspect.take_if(|it| it.sequence == sequence);
         (self.step, self.step_since, self.control.has_failed) = (Step::Idle, now, false);
     }
 
     /// Performs the actions that are due. Returns `false` if the broker ignores QoS 2 and the connection must be closed.
-    pub fn advance(&mut self, now: Monotonic, to: &mut Connection) -> bool {
-        self.search.end_if_stable(self.connected_at, now);
+    pub fn run_timers_and_check_connection_usable(
+        &mut self,
+        now: Monotonic,
+        to: &mut Connection,
+    ) -> bool {
+        self.search
+            .end_search_if_connection_is_stable(self.connected_at, now);
         if self.quiet_until.take_if(|until| *until <= now).is_some() {
             self.step_since = now;
         }
         let is_overdue = self.timeout_at(to).is_some_and(|at| at <= now);
         if let Step::Sent(trial) = &mut self.step {
-            if matches!(trial.confirmation, Confirmation::PingAt(at) if at <= now) {
-                trial.confirmation = Confirmation::Ping(to.ping());
+            if matches!(trial.confirmation, AcceptanceSignal::PingAt(at) if at <= now) {
+                trial.confirmation = AcceptanceSignal::Ping(to.ping());
             }
-            if let Confirmation::Ping(number) = trial.confirmation
+            if let AcceptanceSignal::Ping(number) = trial.confirmation
                 && (is_overdue || to.has_answered_ping(number))
             {
                 let sequence = trial.sequence;
@@ -271,14 +281,15 @@ impl Isolation {
             (self.step, self.suspect, self.is_suspended) = (Step::Idle, None, true);
             self.trial_timeout = (self.trial_timeout * 2).min(MAX_TRIAL_TIMEOUT);
         }
-        !self.qos_2.advance(now, to)
+        !self.qos_2.detect_ignored_qos_2(now, to)
     }
 
-    /// Returns when [`Isolation::advance`] must be called for this connection.
+    /// Returns when [`RejectedMessageFinder::run_timers_and_check_connection_usable`] must be called for this
+    /// connection.
     pub fn deadline(&self, to: &Connection) -> Option<Monotonic> {
         let ping_at = match self.step {
-            Step::Sent(Trial {
-                confirmation: Confirmation::PingAt(at),
+            Step::Sent(SingleMessageTrial {
+                confirmation: AcceptanceSignal::PingAt(at),
                 ..
             }) => Some(at),
             _ => None,
@@ -293,7 +304,7 @@ impl Isolation {
     }
 
     /// Returns the features that the broker was found to reject since the last call.
-    pub fn take_rejected(&mut self) -> Features {
+    pub fn take_features_rejected_by_broker(&mut self) -> Features {
         std::mem::take(&mut self.rejected)
     }
 
@@ -313,15 +324,15 @@ impl Isolation {
 
     /// Prepares for sending a message alone, by checking the connection with a PINGREQ or the status message. Returns
     /// `true` once nothing else is in flight and the broker has just answered.
-    fn is_ready_for_trial(
+    fn is_ready_to_send_message_alone(
         &mut self,
         now: Monotonic,
         outbound: &OutboundMessage,
         fallbacks: Features,
         to: &mut Connection,
     ) -> bool {
-        if matches!(self.step, Step::Controlling) {
-            let is_answered = to.has_answered_control();
+        if matches!(self.step, Step::AwaitingStatusProbe) {
+            let is_answered = to.is_status_probe_acknowledged();
             if is_answered {
                 self.skip_limit.on_accepted();
             }
@@ -347,16 +358,16 @@ impl Isolation {
         if is_proven {
             return true;
         }
-        let needs_control = !outbound.is_status && outbound.qos(to) != Qos::AtMostOnce;
-        self.step = if needs_control && self.control.publish(fallbacks, to) {
-            Step::Controlling
+        let needs_status_probe = !outbound.is_status && outbound.qos(to) != Qos::AtMostOnce;
+        self.step = if needs_status_probe && self.control.try_publish_status_probe(fallbacks, to) {
+            Step::AwaitingStatusProbe
         } else {
             Step::Pinging(to.ping())
         };
         false
     }
 
-    fn start_trial(
+    fn start_single_message_trial(
         &mut self,
         now: Monotonic,
         outbound: &OutboundMessage,
@@ -368,16 +379,19 @@ impl Isolation {
         let omitted = suspect.map_or(Features::NONE, SuspectMessage::omitted);
         let all_omitted = fallbacks.union(omitted);
         let (confirmation, admission) = if outbound.qos(to) == Qos::AtMostOnce {
-            let ping = Confirmation::PingAt(now + self.search.settle_time);
+            let ping = AcceptanceSignal::PingAt(now + self.search.settle_time);
             (ping, Admission::SendAndKeep(all_omitted))
         } else {
-            (Confirmation::Acknowledgement, Admission::Send(all_omitted))
+            (
+                AcceptanceSignal::Acknowledgement,
+                Admission::Send(all_omitted),
+            )
         };
-        self.step = Step::Sent(Trial {
+        self.step = Step::Sent(SingleMessageTrial {
             sequence: outbound.sequence,
             message: outbound.message.clone(),
             is_status: outbound.is_status,
-            features: outbound.features(to).without(fallbacks),
+            features: outbound.optional_mqtt_features_on(to).without(fallbacks),
             omitted,
             confirmation,
         });

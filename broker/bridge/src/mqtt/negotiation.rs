@@ -13,11 +13,11 @@ use super::features::Features;
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 /// Delay between connection attempts when the search for an accepted CONNECT is repeated. Long enough for brokers that
 /// limit the rate of connections.
-const LATER_PAUSE: Duration = Duration::from_secs(2);
+const REPEATED_EXPERIMENT_PAUSE: Duration = Duration::from_secs(2);
 /// Number of refused connections after which the bridge tries again to connect without optional parts of CONNECT. Most
 /// refusals have other causes, such as a wrong password, and additional attempts can get a client banned. The number is
 /// prime, so that these attempts rotate through all addresses of the remote broker.
-const SEARCH_INTERVAL: u32 = 7;
+const REFUSALS_BETWEEN_CONNECT_EXPERIMENTS: u32 = 7;
 
 /// State of the search for a CONNECT that the remote broker accepts.
 #[derive(Default)]
@@ -34,12 +34,12 @@ pub(super) struct Negotiation {
 
 impl Negotiation {
     /// Returns the features to omit in the next attempt.
-    pub fn omitted(&self) -> Features {
+    pub fn features_omitted_from_connect(&self) -> Features {
         self.omitted
     }
 
     /// Whether the current connection attempt is part of a search for the CONNECT features that the broker rejects.
-    pub fn is_searching(&self) -> bool {
+    pub fn is_testing_optional_connect_parts(&self) -> bool {
         self.omitted != Features::NONE || self.candidate.is_some()
     }
 
@@ -51,7 +51,8 @@ impl Negotiation {
                 vec![candidate]
             } else {
                 self.refusals += 1;
-                let is_due = self.refusals == 1 || self.refusals % SEARCH_INTERVAL == 3;
+                let is_due =
+                    self.refusals == 1 || self.refusals % REFUSALS_BETWEEN_CONNECT_EXPERIMENTS == 3;
                 let subsets = optional.subsets().into_iter().skip(1).rev();
                 subsets.filter(|_| is_due).collect()
             };
@@ -61,7 +62,7 @@ impl Negotiation {
             return None;
         };
         self.omitted = next;
-        Some(self.pause())
+        Some(self.delay_before_next_attempt())
     }
 
     /// Ends the search, because an attempt has failed for another reason.
@@ -74,19 +75,19 @@ impl Negotiation {
     /// # Errors
     /// The reduced CONNECT may have succeeded by coincidence, so the test must be repeated. Close the connection, and
     /// connect again after this delay.
-    pub fn on_accepted(&mut self) -> Result<Features, Duration> {
+    pub fn rejected_features_or_retest_delay(&mut self) -> Result<Features, Duration> {
         if self.omitted != Features::NONE && self.candidate.is_none() {
             self.candidate = Some(std::mem::take(&mut self.omitted));
-            return Err(self.pause());
+            return Err(self.delay_before_next_attempt());
         }
         Ok(std::mem::take(self).omitted)
     }
 
-    fn pause(&self) -> Duration {
+    fn delay_before_next_attempt(&self) -> Duration {
         if self.refusals <= 1 {
             FIRST_PAUSE
         } else {
-            LATER_PAUSE
+            REPEATED_EXPERIMENT_PAUSE
         }
     }
 }
@@ -102,9 +103,9 @@ mod tests {
         let optional = Features::from(Feature::ConnectProperty).with_if(Feature::Status, true);
         let mut negotiation = Negotiation::default();
         for attempt in 1..100 {
-            if !accepts(attempt, negotiation.omitted()) {
+            if !accepts(attempt, negotiation.features_omitted_from_connect()) {
                 negotiation.on_refused(optional);
-            } else if let Ok(rejected) = negotiation.on_accepted() {
+            } else if let Ok(rejected) = negotiation.rejected_features_or_retest_delay() {
                 return (rejected, attempt);
             }
         }

@@ -101,7 +101,7 @@ impl OutboundMessage {
     }
 
     /// Whether the message must still be counted in the traffic statistics and acknowledged to its source.
-    pub fn is_counted(&self) -> bool {
+    pub fn needs_outcome_recorded(&self) -> bool {
         !self.is_status && !self.is_discarded
     }
 
@@ -112,7 +112,7 @@ impl OutboundMessage {
 
     /// Returns the optional MQTT features that the message uses on the connection `to`, including those that the broker
     /// has rejected.
-    pub fn features(&self, to: &Connection) -> Features {
+    pub fn optional_mqtt_features_on(&self, to: &Connection) -> Features {
         let first = self.message.properties().iter().next();
         let has_marks = to.version.has_properties() && first.as_ref().is_some_and(is_loop_mark);
         Features::NONE

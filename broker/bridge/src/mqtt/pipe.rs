@@ -143,14 +143,14 @@ impl Pipe {
     }
 
     fn deliver_message(&mut self, outbound: &OutboundMessage) {
-        if outbound.is_counted() {
+        if outbound.needs_outcome_recorded() {
             let bytes = outbound.message.content_bytes();
             self.intake.deliver_message(outbound.origin, bytes);
         }
     }
 
     fn skip_message(&mut self, now: Now, outbound: &OutboundMessage, reason: &str) {
-        if outbound.is_counted() {
+        if outbound.needs_outcome_recorded() {
             self.intake
                 .skip_message(now.monotonic, outbound.skipped(), reason);
         }
@@ -247,7 +247,7 @@ impl Pipe {
         let intake = &mut self.intake;
         intake.discard_queued();
         let mut stays = |outbound: &OutboundMessage| {
-            if outbound.is_counted() {
+            if outbound.needs_outcome_recorded() {
                 intake.drop_message(outbound.origin);
             }
             outbound.is_status
@@ -262,11 +262,11 @@ impl Pipe {
 
     /// Prepares for retained messages that the bridge requests from the source broker again. Messages that are still on
     /// their way to the destination broker aren't forwarded a second time.
-    pub fn expect_retained(&mut self) {
+    pub fn prepare_for_resent_retained_messages(&mut self) {
         let outbound = self.pending.iter().chain(&self.deferred);
         let outbound = outbound.chain(self.in_flight.values().filter(|it| !it.is_discarded));
         self.intake
-            .expect_retained(outbound.map(|it| it.origin.number));
+            .prepare_for_resent_retained_messages(outbound.map(|it| it.origin.number));
     }
 
     /// Whether a status notification is queued or in flight.
@@ -317,9 +317,14 @@ impl Pipe {
     }
 
     /// Returns when to publish refused messages again, or to call a failed mapper plugin again, or to handle dead
-    /// letters. `publishes` is set if the bridge can publish to the destination broker.
-    pub fn deadline(&self, publishes: bool, is_local_up: bool) -> Option<Monotonic> {
-        let deferred = (publishes && !self.deferred.is_empty()).then_some(self.retry_at);
+    /// letters. `can_publish_to_destination` is set if the bridge can publish to the destination broker.
+    pub fn next_retry_deadline(
+        &self,
+        can_publish_to_destination: bool,
+        is_local_up: bool,
+    ) -> Option<Monotonic> {
+        let deferred =
+            (can_publish_to_destination && !self.deferred.is_empty()).then_some(self.retry_at);
         let dead_letters = self.intake.dead_letter_deadline(is_local_up);
         [self.intake.deadline(), deferred, dead_letters]
             .into_iter()

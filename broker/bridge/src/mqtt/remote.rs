@@ -138,8 +138,8 @@ impl RemoteBroker {
                 tracing::warn!(
                     bridge = self.settings.name,
                     feature = feature.name(),
-                    fallback = feature.fallback(),
-                    setting = feature.setting(),
+                    fallback = feature.describe_behavior_without_feature(),
+                    setting = feature.config_line_that_disables_feature(),
                     "remote broker rejects a feature, bridge continues without it and tries it again later: to turn the feature off permanently, use the setting named in this log entry"
                 );
             }
@@ -148,19 +148,19 @@ impl RemoteBroker {
 
     /// Returns the features that are turned off because the broker has rejected them, and updates their list in the
     /// status of the bridge.
-    pub fn fallbacks(&mut self, now: Now) -> Features {
-        let omitted = self.fallbacks.omitted(now.monotonic);
+    pub fn refresh_turned_off_features(&mut self, now: Now) -> Features {
+        let omitted = self.fallbacks.turned_off_features(now.monotonic);
         // Features that CONNECT has omitted stay off until the connection ends, even if they are due to be tried again.
         let omitted = omitted.union(self.accepted_without.unwrap_or_default());
         if std::mem::replace(&mut self.reported_fallbacks, omitted) != omitted {
             self.status
-                .set_fallbacks(omitted.iter().map(Feature::name).collect());
+                .set_turned_off_features(omitted.iter().map(Feature::name).collect());
         }
         omitted
     }
 
-    /// Returns the features that were turned off at the last call of [`RemoteBroker::fallbacks`].
-    pub fn last_fallbacks(&self) -> Features {
+    /// Returns the features that were turned off at the last call of [`RemoteBroker::refresh_turned_off_features`].
+    pub fn last_turned_off_features(&self) -> Features {
         self.reported_fallbacks
     }
 
@@ -169,19 +169,19 @@ impl RemoteBroker {
         self.link.keep_alive(now);
     }
 
-    /// Starts a connection attempt if one is due. `may_release` is `false` if the broker rejects PUBREL.
-    pub fn connect_if_due(&mut self, now: Now, topics: &Topics, may_release: bool) {
-        if !self.link.is_due(now) {
+    /// Starts a connection attempt if one is due. `broker_accepts_pubrel` is `false` if the broker rejects PUBREL.
+    pub fn connect_if_due(&mut self, now: Now, topics: &Topics, broker_accepts_pubrel: bool) {
+        if !self.link.is_connection_attempt_due(now) {
             return;
         }
-        let fallbacks = self.fallbacks.omitted(now.monotonic);
-        let omitted = fallbacks.union(self.negotiation.omitted());
-        let optional = self.optional_in_connect();
+        let fallbacks = self.fallbacks.turned_off_features(now.monotonic);
+        let omitted = fallbacks.union(self.negotiation.features_omitted_from_connect());
+        let optional = self.optional_connect_features();
         self.omitted_in_connect = optional.intersection(omitted);
         let mut handshake = self
             .settings
             .handshake(BrokerSide::Remote, self.capabilities, omitted);
-        handshake.release_packet_ids = may_release
+        handshake.release_packet_ids = broker_accepts_pubrel
             && !omitted.contains(Feature::Qos2)
             && topics.uses_exactly_once(BrokerSide::Local);
         handshake.starts_paused = true;
@@ -191,7 +191,7 @@ impl RemoteBroker {
     }
 
     /// Returns the configured parts of CONNECT that the bridge can do without.
-    fn optional_in_connect(&self) -> Features {
+    fn optional_connect_features(&self) -> Features {
         let settings = &self.settings;
         Features::NONE
             .with_if(
@@ -218,10 +218,10 @@ impl RemoteBroker {
         (uses_other && self.probe.is_none()).then_some(self.probe_at)
     }
 
-    /// Returns when [`RemoteBroker::connect_if_due`] or [`RemoteBroker::keep_alive`] must be called. `reads` is set if
-    /// the bridge reads from the connection.
-    pub fn deadline(&self, reads: bool) -> Option<Monotonic> {
-        self.link.deadline(reads)
+    /// Returns when [`RemoteBroker::connect_if_due`] or [`RemoteBroker::keep_alive`] must be called.
+    /// `is_reading_from_connection` is set if the bridge reads from the connection.
+    pub fn deadline(&self, is_reading_from_connection: bool) -> Option<Monotonic> {
+        self.link.deadline(is_reading_from_connection)
     }
 
     /// Returns when [`RemoteBroker::probe_if_due`] must be called.
@@ -251,12 +251,16 @@ impl RemoteBroker {
 
     /// Returns the newly accepted connection, unless it only served to test which CONNECT features the broker rejects.
     /// In that case, closes it and schedules a reconnect.
-    pub fn keep_connection(&mut self, now: Now, mut connection: Connection) -> Option<Connection> {
-        match self.negotiation.on_accepted() {
+    pub fn close_if_only_a_connect_test(
+        &mut self,
+        now: Now,
+        mut connection: Connection,
+    ) -> Option<Connection> {
+        match self.negotiation.rejected_features_or_retest_delay() {
             Ok(rejected) => {
                 self.accepted_without = Some(self.omitted_in_connect);
                 self.fall_back(now, rejected);
-                self.fallbacks(now);
+                self.refresh_turned_off_features(now);
                 Some(connection)
             }
             Err(pause) => {

@@ -3,7 +3,7 @@
 use dunlin_time::Now;
 
 use super::features::{Feature, Features};
-use super::isolation::{Admission, Isolation};
+use super::isolation::{Admission, RejectedMessageFinder};
 use super::outbound::OutboundMessage;
 use crate::client::connection::Connection;
 
@@ -14,12 +14,12 @@ pub(super) struct SendRules<'i> {
     pub largest: Option<u32>,
     /// Features that all messages omit.
     pub fallbacks: Features,
-    pub isolation: Option<&'i mut Isolation>,
+    pub isolation: Option<&'i mut RejectedMessageFinder>,
 }
 
 impl SendRules<'_> {
     /// Decides whether the next message for the remote broker is sent, held back or skipped.
-    pub fn admit(
+    pub fn decide_whether_to_send(
         &mut self,
         now: Now,
         outbound: &OutboundMessage,
@@ -30,7 +30,9 @@ impl SendRules<'_> {
             return Admission::Skip(String::new());
         }
         match &mut self.isolation {
-            Some(isolation) => isolation.admit(now.monotonic, outbound, self.fallbacks, to),
+            Some(isolation) => {
+                isolation.decide_whether_to_send(now.monotonic, outbound, self.fallbacks, to)
+            }
             None => Admission::Send(self.fallbacks),
         }
     }

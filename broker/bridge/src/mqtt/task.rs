@@ -19,7 +19,7 @@ use dunlin_time::{Monotonic, Now};
 
 use super::dialer::Dialer;
 use super::features::Features;
-use super::isolation::Isolation;
+use super::isolation::RejectedMessageFinder;
 use super::pipe::Pipe;
 use super::remote::{RemoteBroker, RemoteEvent};
 use super::settings::{BridgeSettings, StartMode};
@@ -49,7 +49,7 @@ pub(super) struct BridgeTask {
     egress: Pipe,
     /// Messages from the remote to the local broker.
     ingress: Pipe,
-    isolation: Isolation,
+    isolation: RejectedMessageFinder,
     /// Whether the bridge reconnects without backoff, to find out whether a message has ended the last connection.
     is_reconnecting_fast: bool,
     /// Whether the search for a rejected message was already logged since the bridge last logged a successful
@@ -82,12 +82,12 @@ impl BridgeTask {
         let mut task = BridgeTask {
             identity: settings.remote_id(),
             notification_topic: settings.notification_topic(),
-            topics: topics.with_existing_filters(context.broker.subscriptions()),
+            topics: topics.with_filters_already_subscribed_locally(context.broker.subscriptions()),
             local: LocalSession::new(&context).without_timestamps(),
             remote: RemoteBroker::new(&context, settings.clone(), dialer),
             egress: Pipe::new(&context, BrokerSide::Local),
             ingress: Pipe::new(&context, BrokerSide::Remote),
-            isolation: Isolation::new(
+            isolation: RejectedMessageFinder::new(
                 Duration::from_secs(settings.keep_alive.into()),
                 settings.notification_topic(),
             ),
@@ -188,7 +188,7 @@ impl BridgeTask {
             return;
         }
         if let Some(local) = self.local.connection() {
-            self.egress.expect_retained();
+            self.egress.prepare_for_resent_retained_messages();
             local.request_retained(now, &self.topics, RETAINED_REQUEST_ID);
             self.resend_retained = false;
         }
@@ -242,9 +242,9 @@ impl BridgeTask {
         let (is_local_up, remote) = (self.local.is_up(), self.remote.connection_ref());
         [
             self.egress
-                .deadline(is_running && self.remote.is_up(), is_local_up),
+                .next_retry_deadline(is_running && self.remote.is_up(), is_local_up),
             self.ingress
-                .deadline(is_running && is_local_up, is_local_up),
+                .next_retry_deadline(is_running && is_local_up, is_local_up),
             remote
                 .and_then(|it| self.isolation.deadline(it))
                 .filter(|_| is_running),
@@ -258,7 +258,7 @@ impl BridgeTask {
 impl Task for BridgeTask {
     type Event = BridgeEvent;
 
-    fn advance(&mut self, now: Now) -> Duration {
+    fn run_due_work_and_get_max_wait(&mut self, now: Now) -> Duration {
         self.local.keep_alive(now);
         if self.should_read_remote() {
             self.remote.keep_alive(now);
@@ -268,7 +268,8 @@ impl Task for BridgeTask {
         }
         self.transfer(now);
         let accepts_qos_0 = self.accepts_qos_0();
-        self.local.update_broker(accepts_qos_0);
+        self.local
+            .report_readiness_and_count_refused_qos_0(accepts_qos_0);
         self.local.max_wait(now, self.deadlines())
     }
 
@@ -295,14 +296,24 @@ impl Task for BridgeTask {
         self.egress.acknowledgements().unacknowledged()
     }
 
-    fn blocking(&self, now: Monotonic) -> Option<BlockingMessage> {
-        let outgoing = self.egress.blocking(now, self.remote.is_up());
-        outgoing.or_else(|| self.ingress.blocking(now, self.local.is_up()))
+    fn message_blocking_delivery(&self, now: Monotonic) -> Option<BlockingMessage> {
+        let outgoing = self
+            .egress
+            .message_blocking_delivery(now, self.remote.is_up());
+        outgoing.or_else(|| {
+            self.ingress
+                .message_blocking_delivery(now, self.local.is_up())
+        })
     }
 
-    fn skip_blocking(&mut self, now: Now) -> Option<SkipOutcome> {
-        let outgoing = self.egress.skip_blocking(now, self.remote.is_up());
-        let skipped = outgoing.or_else(|| self.ingress.skip_blocking(now, self.local.is_up()));
+    fn skip_message_blocking_delivery(&mut self, now: Now) -> Option<SkipOutcome> {
+        let outgoing = self
+            .egress
+            .skip_message_blocking_delivery(now, self.remote.is_up());
+        let skipped = outgoing.or_else(|| {
+            self.ingress
+                .skip_message_blocking_delivery(now, self.local.is_up())
+        });
         skipped.or(Some(SkipOutcome::NotBlocked))
     }
 

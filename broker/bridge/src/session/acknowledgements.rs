@@ -37,7 +37,7 @@ struct Unacknowledged {
     deferred_ack: Option<DeferredAck>,
     /// Whether the message was delivered or dropped while the source broker was disconnected and couldn't get the
     /// acknowledgement.
-    arrived: bool,
+    finished_while_disconnected: bool,
 }
 
 impl Acknowledgements {
@@ -58,7 +58,7 @@ impl Acknowledgements {
             && known.fingerprint == fingerprint
         {
             known.deferred_ack = deferred_ack;
-            if known.arrived {
+            if known.finished_while_disconnected {
                 self.finished.push(MessageOrigin {
                     number: known.number,
                     packet_id: Some(id),
@@ -74,7 +74,7 @@ impl Acknowledgements {
             fingerprint,
             qos: publish.qos,
             deferred_ack,
-            arrived: false,
+            finished_while_disconnected: false,
         };
         self.unacknowledged.insert(id, unacknowledged);
         true
@@ -82,7 +82,11 @@ impl Acknowledgements {
 
     /// Makes the acknowledgement of a message wait for the messages that the mapper plugin has added after it. `added`
     /// contains their sequence numbers.
-    pub fn wait_for_added(&mut self, origin: MessageOrigin, added: Range<u64>) {
+    pub fn delay_ack_until_plugin_messages_finish(
+        &mut self,
+        origin: MessageOrigin,
+        added: Range<u64>,
+    ) {
         if let Some(message) = self.find(origin) {
             message.unfinished += added.end - added.start;
             message.added = added;
@@ -123,7 +127,7 @@ impl Acknowledgements {
                         .acknowledge_deferred(deferred_ack, ReasonCode::Success, output);
                     self.unacknowledged.remove(&id);
                 }
-                _ => unacknowledged.arrived = true,
+                _ => unacknowledged.finished_while_disconnected = true,
             }
         }
         self.unacknowledged.len() < before

@@ -204,7 +204,7 @@ impl DeadLetters {
 
     /// Publishes queued dead letters on the connection to the local broker, and drops those that have timed out.
     pub fn publish(&mut self, now: Now, local: Option<&mut Connection>) {
-        self.log.advance(now.monotonic);
+        self.log.end_rate_limit_interval_if_due(now.monotonic);
         self.retry_at.take_if(|at| *at <= now.monotonic);
         let Some(local) = local else {
             return;

@@ -122,11 +122,13 @@ impl Intake {
             .ok()
             .and_then(|topic| policy.topics.rename(self.source, topic));
         let retained = self.retained.as_mut();
-        let is_copy = retained.is_some_and(|it| it.is_copy(incoming.topic.as_str(), publish));
+        let is_already_being_forwarded = retained
+            .is_some_and(|it| it.is_already_being_forwarded(incoming.topic.as_str(), publish));
         let dead_letter_topic = self.dead_letters.topic();
         let is_own_dead_letter =
             self.source == BrokerSide::Local && dead_letter_topic == Some(incoming.topic.as_str());
-        let is_filtered = is_copy || is_own_dead_letter || policy.has_crossed(publish);
+        let is_filtered =
+            is_already_being_forwarded || is_own_dead_letter || policy.is_forwarding_loop(publish);
         let Some(renamed) = renamed.filter(|_| !is_filtered) else {
             self.traffic.count_filtered();
             if let Some(acknowledgement) = incoming.acknowledgement {
@@ -168,7 +170,7 @@ impl Intake {
             payload: publish.payload.to_vec(),
             qos: publish.qos,
             retain: publish.retain && policy.keep_retain,
-            properties: policy.properties(publish),
+            properties: policy.properties_to_forward(publish),
             expiry: publish.properties.message_expiry_interval(),
             timestamp: self.clock.as_ref().map_or(0, |clock| {
                 let old_form = || timestamp::decode(publish.properties.subscription_identifiers());
@@ -193,7 +195,8 @@ impl Intake {
 
     /// Logs QoS 0 messages that were dropped for lack of space.
     pub fn log_dropped_qos_0(&mut self, now: Monotonic, messages: u32) {
-        self.dropped_qos_0.add(&self.id, now, messages);
+        self.dropped_qos_0
+            .count_and_log_dropped_messages(&self.id, now, messages);
     }
 
     /// Queues a message whose source is not an MQTT broker, and which therefore needs no acknowledgement.
@@ -231,11 +234,19 @@ impl Intake {
         }
     }
 
-    /// Prepares for retained messages that are requested from the source broker again. `outbound` contains the sequence
-    /// numbers of the messages that have left this queue, but haven't reached the destination.
-    pub fn expect_retained(&mut self, outbound: impl Iterator<Item = u64>) {
+    /// Prepares for retained messages that are requested from the source broker again. `undelivered_numbers` contains
+    /// the sequence numbers of the messages that have left this queue, but haven't reached the destination.
+    pub fn prepare_for_resent_retained_messages(
+        &mut self,
+        undelivered_numbers: impl Iterator<Item = u64>,
+    ) {
         if let Some(retained) = &mut self.retained {
-            retained.keep_only(self.queue.iter().map(|it| it.origin.number).chain(outbound));
+            retained.keep_only(
+                self.queue
+                    .iter()
+                    .map(|it| it.origin.number)
+                    .chain(undelivered_numbers),
+            );
         }
     }
 
@@ -320,7 +331,7 @@ impl Intake {
 impl Intake {
     /// Returns the number of messages in the next batch, and whether the batch is full. A batch has at most `most`
     /// messages, and at most `most_bytes` of payload unless a single message is larger.
-    pub fn next_batch_len(&self, most: usize, most_bytes: usize) -> (usize, bool) {
+    pub fn next_batch_len_and_is_full(&self, most: usize, most_bytes: usize) -> (usize, bool) {
         // Avoids a scan for each message while the batch fills.
         if self.queue.len() < most && self.bytes <= most_bytes {
             return (self.queue.len().max(1), false);
@@ -371,7 +382,11 @@ mod tests {
             (&[11, 1], (1, true)),
         ] {
             sizes(&mut intake, queue);
-            assert_eq!(intake.next_batch_len(3, 10), expected, "{queue:?}");
+            assert_eq!(
+                intake.next_batch_len_and_is_full(3, 10),
+                expected,
+                "{queue:?}"
+            );
         }
     }
 }

@@ -77,7 +77,7 @@ impl LocalSession {
 
     /// Starts a connection attempt if one is due.
     pub fn connect_if_due(&mut self, now: Now, handshake: impl FnOnce() -> Handshake) {
-        if !self.link.is_due(now) {
+        if !self.link.is_connection_attempt_due(now) {
             return;
         }
         let stream = self.broker.connect().and_then(|stream| {
@@ -152,13 +152,13 @@ impl LocalSession {
 
     /// Tells the local broker when all subscriptions are complete, and whether to queue QoS 0 messages. Returns the
     /// number of QoS 0 messages that it has refused since the last call.
-    pub fn update_broker(&mut self, accepts_qos_0: bool) -> u32 {
+    pub fn report_readiness_and_count_refused_qos_0(&mut self, accepts_qos_0: bool) -> u32 {
         if !self.is_subscribed && self.link.is_subscribed() {
             self.is_subscribed = true;
             self.broker.on_subscribed();
         }
         self.qos_0
-            .accept_qos_0(accepts_qos_0, self.status.outgoing())
+            .set_accepting_and_count_refused(accepts_qos_0, self.status.outgoing())
     }
 
     pub fn is_up(&self) -> bool {
@@ -169,8 +169,9 @@ impl LocalSession {
         self.link.connection()
     }
 
-    /// Returns how long the task may sleep before this session has work to do, such as [`LocalSession::update_broker`],
-    /// or before the earliest of the caller's deadlines in `others`.
+    /// Returns how long the task may sleep before this session has work to do, such as
+    /// [`LocalSession::report_readiness_and_count_refused_qos_0`], or before the earliest of the caller's deadlines in
+    /// `others`.
     pub fn max_wait(
         &self,
         now: Now,

@@ -18,12 +18,12 @@ const SHORT_RETRY_DELAY: Duration = Duration::from_millis(10);
 const RECENT_SKIP_PERIOD: Duration = Duration::from_secs(60);
 /// Number of times in a row that the mapper plugin must fail on a message, while accepting a different test message in
 /// between, before the failing message is skipped.
-const REQUIRED_FAILURES: u32 = 3;
+const FAILURES_BEFORE_SKIPPING_MESSAGE: u32 = 3;
 /// Number of failures after which a message becomes a dead letter if the plugin has never accepted any message.
-const MAX_FAILURES_WITHOUT_CONTROL: u32 = 10;
+const MAX_FAILURES_IF_PLUGIN_NEVER_SUCCEEDED: u32 = 10;
 /// Interval at which the stored test message, which checks whether the mapper plugin works at all, is replaced by a
 /// newer one.
-const CONTROL_INTERVAL: Duration = Duration::from_secs(10);
+const TEST_MESSAGE_REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Failures of the mapper plugin in one direction.
 #[derive(Default)]
@@ -41,7 +41,7 @@ pub(super) struct MapperFailures {
     confirmed_failures: u32,
     /// Copy of a message that the plugin has accepted, and the time of the copy. After a failure, it tests whether the
     /// plugin works at all.
-    control: Option<(TransitMessage, Monotonic)>,
+    test_message: Option<(TransitMessage, Monotonic)>,
     last_skip: Option<Monotonic>,
 }
 
@@ -57,25 +57,29 @@ impl MapperFailures {
     }
 
     /// Whether a message must be mapped without others.
-    pub fn isolates(&self, message: &TransitMessage) -> bool {
+    pub fn must_be_mapped_alone(&self, message: &TransitMessage) -> bool {
         message.origin.number <= self.alone_through
     }
 
     /// Returns a copy of the smallest message in a batch, if the stored test message, which checks whether the plugin
     /// works at all, is missing or due for replacement. Pass it to [`MapperFailures::on_success`].
-    pub fn next_control(&self, now: Monotonic, batch: &[TransitMessage]) -> Option<TransitMessage> {
-        let control = self.control.as_ref();
-        if control.is_some_and(|(_, at)| now - *at < CONTROL_INTERVAL) {
+    pub fn choose_new_test_message(
+        &self,
+        now: Monotonic,
+        batch: &[TransitMessage],
+    ) -> Option<TransitMessage> {
+        let test_message = self.test_message.as_ref();
+        if test_message.is_some_and(|(_, at)| now - *at < TEST_MESSAGE_REFRESH_INTERVAL) {
             return None;
         }
         let smallest = batch.iter().min_by_key(|it| it.payload.len());
         smallest.map(TransitMessage::detached_copy)
     }
 
-    pub fn on_success(&mut self, now: Monotonic, control: Option<TransitMessage>) {
+    pub fn on_success(&mut self, now: Monotonic, test_message: Option<TransitMessage>) {
         self.reset();
-        if let Some(control) = control {
-            self.control = Some((control, now));
+        if let Some(test_message) = test_message {
+            self.test_message = Some((test_message, now));
         }
     }
 
@@ -91,12 +95,12 @@ impl MapperFailures {
 
     /// Returns a message that shows whether the plugin works at all. Alternates between the last accepted message and
     /// the queued ones, because the plugin may have accepted none yet, or may have been replaced.
-    pub fn control<'m>(
+    pub fn message_to_test_plugin_with<'m>(
         &self,
         mut queued: impl ExactSizeIterator<Item = &'m TransitMessage>,
     ) -> Option<TransitMessage> {
         let unconfirmed = (self.failures - self.confirmed_failures) as usize;
-        let accepted = self.control.as_ref().map(|(message, _)| message);
+        let accepted = self.test_message.as_ref().map(|(message, _)| message);
         let accepted = accepted.filter(|_| unconfirmed.is_multiple_of(2) || queued.len() == 0);
         if let Some(accepted) = accepted {
             return Some(accepted.detached_copy());
@@ -105,8 +109,9 @@ impl MapperFailures {
         queued.nth(at).map(TransitMessage::detached_copy)
     }
 
-    /// Handles the failure of a single message. `accepted` is the test message from [`MapperFailures::control`], if the
-    /// plugin has accepted it afterwards. Returns whether to skip the message.
+    /// Handles the failure of a single message. `accepted` is the test message from
+    /// [`MapperFailures::message_to_test_plugin_with`], if the plugin has accepted it afterwards. Returns whether to
+    /// skip the message.
     pub fn on_message_failed(
         &mut self,
         now: Monotonic,
@@ -120,13 +125,13 @@ impl MapperFailures {
         if let Some(accepted) = accepted {
             self.confirmed_failures += 1;
             self.failures = self.confirmed_failures;
-            self.control = Some((accepted, now));
+            self.test_message = Some((accepted, now));
         } else {
             self.confirmed_failures = 0;
         }
-        let has_no_control = has_dead_letters && self.control.is_none();
-        if self.confirmed_failures >= REQUIRED_FAILURES
-            || has_no_control && self.failures >= MAX_FAILURES_WITHOUT_CONTROL
+        let has_no_test_message = has_dead_letters && self.test_message.is_none();
+        if self.confirmed_failures >= FAILURES_BEFORE_SKIPPING_MESSAGE
+            || has_no_test_message && self.failures >= MAX_FAILURES_IF_PLUGIN_NEVER_SUCCEEDED
         {
             self.reset();
             self.last_skip = Some(now);

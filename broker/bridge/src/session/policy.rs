@@ -29,7 +29,7 @@ pub(crate) struct IntakePolicy<'g> {
 
 impl IntakePolicy<'_> {
     /// Whether the message has already crossed this bridge, or too many bridges.
-    pub fn has_crossed(&self, publish: &Publish<'_>) -> bool {
+    pub fn is_forwarding_loop(&self, publish: &Publish<'_>) -> bool {
         if !self.loop_detection || publish.properties.is_empty() {
             return false;
         }
@@ -46,7 +46,7 @@ impl IntakePolicy<'_> {
     }
 
     /// Returns the properties with which the message is forwarded.
-    pub fn properties(&self, publish: &Publish<'_>) -> PropertiesBuf {
+    pub fn properties_to_forward(&self, publish: &Publish<'_>) -> PropertiesBuf {
         let mut properties = PropertiesBuf::new();
         let own = self
             .loop_detection

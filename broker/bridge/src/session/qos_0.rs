@@ -28,7 +28,8 @@ impl Qos0Admission {
         }
     }
 
-    /// Returns the time after which [`Qos0Admission::accept_qos_0`] must be called again at the latest.
+    /// Returns the time after which [`Qos0Admission::set_accepting_and_count_refused`] must be called again at the
+    /// latest.
     pub fn max_wait(&self) -> Duration {
         if self.accepts {
             Duration::from_secs(3600)
@@ -39,7 +40,11 @@ impl Qos0Admission {
 
     /// Sets whether the local broker queues QoS 0 messages, and counts and returns those that it has refused. Call this
     /// repeatedly, because the broker may create a new queue when the remote system reconnects.
-    pub fn accept_qos_0(&mut self, accepts: bool, traffic: &TrafficCounters) -> u32 {
+    pub fn set_accepting_and_count_refused(
+        &mut self,
+        accepts: bool,
+        traffic: &TrafficCounters,
+    ) -> u32 {
         if accepts && self.accepts {
             return 0;
         }
@@ -62,7 +67,7 @@ pub(super) struct Qos0DropLog {
 }
 
 impl Qos0DropLog {
-    pub fn add(&mut self, id: &SystemId, now: Monotonic, messages: u32) {
+    pub fn count_and_log_dropped_messages(&mut self, id: &SystemId, now: Monotonic, messages: u32) {
         self.unlogged += u64::from(messages);
         if self.unlogged > 0 && self.next_line_at <= now {
             let messages = std::mem::take(&mut self.unlogged);
@@ -101,7 +106,7 @@ mod tests {
         let traffic = TrafficCounters::default();
         let mut admission = Qos0Admission::new(broker.clone());
         for accepts in [true, false, false, true, true] {
-            admission.accept_qos_0(accepts, &traffic);
+            admission.set_accepting_and_count_refused(accepts, &traffic);
         }
         assert_eq!(broker.0.load(Ordering::Relaxed), 3);
         assert_eq!(traffic.snapshot().dropped, 9);

@@ -40,7 +40,7 @@ impl RecentRetained {
 
     /// Returns whether a message answers the bridge's request for retained messages, and duplicates one that the bridge
     /// is already forwarding.
-    pub fn is_copy(&mut self, topic: &str, publish: &Publish<'_>) -> bool {
+    pub fn is_already_being_forwarded(&mut self, topic: &str, publish: &Publish<'_>) -> bool {
         // A message with DUP may have been accepted before, and must then be acknowledged like the original.
         if !publish.retain || publish.dup || !is_requested(publish) {
             return false;

@@ -28,7 +28,7 @@ impl SkipLog {
     }
 
     pub fn log(&mut self, now: Monotonic, event: &LogEvent<'_>) {
-        self.advance(now);
+        self.end_rate_limit_interval_if_due(now);
         if self.events == 0 {
             self.interval_end = now + INTERVAL;
         }
@@ -39,7 +39,7 @@ impl SkipLog {
     }
 
     /// Ends the interval if it is over.
-    pub fn advance(&mut self, now: Monotonic) {
+    pub fn end_rate_limit_interval_if_due(&mut self, now: Monotonic) {
         if self.interval_end <= now {
             self.end_interval();
         }
@@ -52,7 +52,7 @@ impl SkipLog {
         }
     }
 
-    /// Returns when [`SkipLog::advance`] must be called.
+    /// Returns when [`SkipLog::end_rate_limit_interval_if_due`] must be called.
     pub fn deadline(&self) -> Option<Monotonic> {
         (self.events > MAX_LINES).then_some(self.interval_end)
     }

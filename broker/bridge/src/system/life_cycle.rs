@@ -18,7 +18,7 @@ use super::status::SystemStatus;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Minimum time between two updates of the blocking message in the status. Looking it up after every event would be too
 /// slow.
-const BLOCKING_UPDATE_INTERVAL: Duration = Duration::from_millis(250);
+const STUCK_MESSAGE_LOOKUP_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Reason why a remote system has stopped without being told to. It is not restarted before its configuration is loaded
 /// again.
@@ -64,7 +64,7 @@ pub(crate) trait Task {
     type Event;
 
     /// Performs all actions that are due. Returns the maximum time until the next call.
-    fn advance(&mut self, now: Now) -> Duration;
+    fn run_due_work_and_get_max_wait(&mut self, now: Now) -> Duration;
 
     /// Waits for the next event. Cancel safe.
     async fn next_event(&mut self) -> Self::Event;
@@ -79,11 +79,11 @@ pub(crate) trait Task {
     fn unacknowledged_count(&mut self) -> usize;
 
     /// Returns the message whose delivery has failed and is retried.
-    fn blocking(&self, now: Monotonic) -> Option<BlockingMessage>;
+    fn message_blocking_delivery(&self, now: Monotonic) -> Option<BlockingMessage>;
 
     /// Handles an operator's request to skip the blocking message. Returns `None` if the task has to find the message
-    /// first, and calls [`SystemStatus::answer_skip`] later.
-    fn skip_blocking(&mut self, now: Now) -> Option<SkipOutcome>;
+    /// first, and calls [`SystemStatus::reply_to_skip_requests`] later.
+    fn skip_message_blocking_delivery(&mut self, now: Now) -> Option<SkipOutcome>;
 
     /// Stops sending messages and opening connections.
     fn start_draining(&mut self);
@@ -112,8 +112,8 @@ pub(crate) async fn run(
     // After a timeout or another failure, unconfirmed QoS 1 and 2 messages remain in the session on their source.
     let _ = timeout(DRAIN_TIMEOUT, drained).await;
     task.disconnect().await;
-    status.set_taken(0);
-    status.answer_skip(&SkipOutcome::Unreachable("it has stopped".into()));
+    status.set_unacknowledged_from_local_broker(0);
+    status.reply_to_skip_requests(&SkipOutcome::Unreachable("it has stopped".into()));
     ended
 }
 
@@ -128,12 +128,12 @@ async fn run_until(
     let mut search_at = Monotonic(0);
     loop {
         let now = clock.now();
-        let mut wait = task.advance(now);
-        status.record_time(now.wall);
-        status.set_taken(task.unacknowledged_count());
+        let mut wait = task.run_due_work_and_get_max_wait(now);
+        status.record_last_delivery_time(now.wall);
+        status.set_unacknowledged_from_local_broker(task.unacknowledged_count());
         if search_at <= now.monotonic {
-            status.set_blocking(task.blocking(now.monotonic));
-            search_at = now.monotonic + BLOCKING_UPDATE_INTERVAL;
+            status.set_message_blocking_delivery(task.message_blocking_delivery(now.monotonic));
+            search_at = now.monotonic + STUCK_MESSAGE_LOOKUP_INTERVAL;
         } else {
             wait = wait.min(search_at - now.monotonic);
         }
@@ -144,8 +144,8 @@ async fn run_until(
             () = &mut stop => return Ok(()),
             event = task.next_event() => event,
             () = status.skip_requests.next() => {
-                if let Some(outcome) = task.skip_blocking(clock.now()) {
-                    status.answer_skip(&outcome);
+                if let Some(outcome) = task.skip_message_blocking_delivery(clock.now()) {
+                    status.reply_to_skip_requests(&outcome);
                 }
                 continue;
             }
@@ -171,7 +171,7 @@ mod tests {
     impl Task for Silent {
         type Event = ();
 
-        fn advance(&mut self, _: Now) -> Duration {
+        fn run_due_work_and_get_max_wait(&mut self, _: Now) -> Duration {
             Duration::MAX
         }
 
@@ -189,11 +189,11 @@ mod tests {
             0
         }
 
-        fn blocking(&self, _: Monotonic) -> Option<BlockingMessage> {
+        fn message_blocking_delivery(&self, _: Monotonic) -> Option<BlockingMessage> {
             None
         }
 
-        fn skip_blocking(&mut self, _: Now) -> Option<SkipOutcome> {
+        fn skip_message_blocking_delivery(&mut self, _: Now) -> Option<SkipOutcome> {
             Some(SkipOutcome::NotBlocked)
         }
 

@@ -109,7 +109,7 @@ pub(crate) struct TrafficCounters {
     dead_letters: AtomicU64,
     filtered: AtomicU64,
     latency: Histogram,
-    /// Value of `messages` at the last call of [`TrafficCounters::record_time`].
+    /// Value of `messages` at the last call of [`TrafficCounters::record_last_delivery_time`].
     timed_messages: AtomicU64,
     /// Milliseconds of the [`WallTime`] of the last delivery; 0 if there was none.
     last_delivered: AtomicU64,
@@ -141,16 +141,16 @@ impl SystemStatus {
     }
 
     /// Answers the open calls of [`SystemStatus::request_skip`].
-    pub(crate) fn answer_skip(&self, outcome: &SkipOutcome) {
-        self.set_blocking(None);
+    pub(crate) fn reply_to_skip_requests(&self, outcome: &SkipOutcome) {
+        self.set_message_blocking_delivery(None);
         self.skip_requests.answer(outcome);
     }
 
-    pub(super) fn set_blocking(&self, message: Option<BlockingMessage>) {
+    pub(super) fn set_message_blocking_delivery(&self, message: Option<BlockingMessage>) {
         self.links.lock().blocking = message;
     }
 
-    pub(super) fn set_taken(&self, messages: usize) {
+    pub(super) fn set_unacknowledged_from_local_broker(&self, messages: usize) {
         self.taken.store(messages as u64, Ordering::Relaxed);
     }
 
@@ -166,9 +166,9 @@ impl SystemStatus {
 
     /// Records `now` as the time of the last delivery, for each direction that has delivered messages since the last
     /// call.
-    pub(crate) fn record_time(&self, now: WallTime) {
-        self.outgoing.record_time(now);
-        self.incoming.record_time(now);
+    pub(crate) fn record_last_delivery_time(&self, now: WallTime) {
+        self.outgoing.record_last_delivery_time(now);
+        self.incoming.record_last_delivery_time(now);
     }
 
     /// Records that the remote system has accepted a connection or a batch of messages. Returns whether it was
@@ -208,7 +208,7 @@ impl SystemStatus {
         self.links.lock().last_skipped = Some(message);
     }
 
-    pub(crate) fn set_fallbacks(&self, names: Vec<&'static str>) {
+    pub(crate) fn set_turned_off_features(&self, names: Vec<&'static str>) {
         self.links.lock().fallbacks = names;
     }
 
@@ -223,7 +223,7 @@ impl TrafficCounters {
         add(&self.bytes, bytes as u64);
     }
 
-    fn record_time(&self, now: WallTime) {
+    fn record_last_delivery_time(&self, now: WallTime) {
         let messages = self.messages.load(Ordering::Relaxed);
         if self.timed_messages.load(Ordering::Relaxed) != messages {
             self.timed_messages.store(messages, Ordering::Relaxed);

@@ -39,8 +39,8 @@ impl Encoder {
     }
 
     /// Returns whether the URL or the headers depend on the message.
-    pub fn changes_target(&self) -> bool {
-        self.templates.changes_target()
+    pub fn url_or_headers_depend_on_message(&self) -> bool {
+        self.templates.url_or_headers_depend_on_message()
     }
 
     /// Checks that a message fits all templates.
@@ -48,11 +48,11 @@ impl Encoder {
     /// # Errors
     /// The message doesn't fit a template. The error says why.
     pub fn check(&self, message: &TransitMessage) -> Result<(), String> {
-        if !self.templates.changes_target() && !self.templates.has_body() {
+        if !self.templates.url_or_headers_depend_on_message() && !self.templates.has_body() {
             return Ok(());
         }
         with_input(message, |input| {
-            if self.templates.changes_target() {
+            if self.templates.url_or_headers_depend_on_message() {
                 self.templates.target(&self.base, input)?;
             }
             self.templates.append_body(input, &mut Vec::new())
@@ -64,7 +64,7 @@ impl Encoder {
         if matches!(self.format, BodyFormat::Single | BodyFormat::Raw) {
             return 1;
         }
-        if !self.templates.changes_target() {
+        if !self.templates.url_or_headers_depend_on_message() {
             return messages.len();
         }
         let mut targets = messages.iter().map(|message| self.target(message));

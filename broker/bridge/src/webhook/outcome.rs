@@ -9,22 +9,27 @@ use crate::batches::protocol::Outcome;
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(600);
 
 /// Interprets a status code and the header Retry-After (RFC 9110, sections 15 and 10.2.3). A date in Retry-After is
-/// ignored, so that the default delay applies. `changes_target` is set if the URL or the headers depend on the message.
+/// ignored, so that the default delay applies. `url_or_headers_depend_on_message` is set if the URL or the headers
+/// depend on the message.
 ///
 /// Messages are rejected permanently only for statuses that their content can cause. All other error statuses are
 /// retried, because they come from the configuration, the server or a proxy, and end when the cause is fixed.
-pub(crate) fn interpret(status: u16, retry_after: Option<&str>, changes_target: bool) -> Outcome {
+pub(crate) fn interpret(
+    status: u16,
+    retry_after: Option<&str>,
+    url_or_headers_depend_on_message: bool,
+) -> Outcome {
     let mut error = format!("the server answered {status}");
     let divisible = match status {
         200..=299 => return Outcome::Delivered,
         400 | 413 | 422 => true,
         // These statuses concern the URL or the headers. All messages of a request share those, so splitting the batch
         // wouldn't help.
-        403 | 404 | 410 | 412 | 414 | 431 if changes_target => false,
+        403 | 404 | 410 | 412 | 414 | 431 if url_or_headers_depend_on_message => false,
         // With a URL or headers from the message, 409 (Conflict) means that the resource already exists, which is
         // permanent. In other cases, the server is still processing a request with this Idempotency-Key, so the request
         // is retried.
-        409 if changes_target && retry_after.is_none() => false,
+        409 if url_or_headers_depend_on_message && retry_after.is_none() => false,
         _ => {
             if let 301..=303 | 307 | 308 = status {
                 error += "; redirects are not followed, so set url to the new address";
@@ -73,13 +78,13 @@ mod tests {
 
     #[test]
     fn errors_are_retried_unless_the_message_can_cause_them() {
-        for (changes_target, expected) in [
+        for (url_or_headers_depend_on_message, expected) in [
             (false, &[400, 413, 422][..]),
             (true, &[400, 403, 404, 409, 410, 412, 413, 414, 422, 431]),
         ] {
             let mut rejected = Vec::new();
             for status in 100..=999 {
-                match interpret(status, None, changes_target) {
+                match interpret(status, None, url_or_headers_depend_on_message) {
                     Outcome::Delivered => assert_eq!(status / 100, 2),
                     Outcome::Rejected { divisible, .. } => {
                         assert_eq!(divisible, matches!(status, 400 | 413 | 422));

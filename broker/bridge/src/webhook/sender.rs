@@ -105,8 +105,10 @@ impl BatchProtocol for HttpSender {
     /// Sends the request on a thread for blocking calls.
     fn send(&mut self, request: &Request) -> PendingOutcome {
         let (agent, method, request) = (self.agent.clone(), self.method.clone(), request.clone());
-        let changes_target = self.encoder.changes_target();
-        let open = spawn_blocking(move || exchange(&agent, method, request, changes_target));
+        let url_or_headers_depend_on_message = self.encoder.url_or_headers_depend_on_message();
+        let open = spawn_blocking(move || {
+            exchange(&agent, method, request, url_or_headers_depend_on_message)
+        });
         Box::pin(async {
             open.await
                 .unwrap_or_else(|error| no_response(format!("the request was aborted: {error}")))
@@ -120,7 +122,12 @@ impl Drop for HttpSender {
     }
 }
 
-fn exchange(agent: &Agent, method: Method, contents: Request, changes_target: bool) -> Outcome {
+fn exchange(
+    agent: &Agent,
+    method: Method,
+    contents: Request,
+    url_or_headers_depend_on_message: bool,
+) -> Outcome {
     let Target { url, headers } = contents.target;
     let mut request = http::Request::new(&contents.body[..]);
     *request.method_mut() = method;
@@ -131,7 +138,11 @@ fn exchange(agent: &Agent, method: Method, contents: Request, changes_target: bo
         Err(error) => return no_response(error.to_string()),
     };
     match agent.run(request) {
-        Ok(response) => read_response(response, contents.bulk_items, changes_target),
+        Ok(response) => read_response(
+            response,
+            contents.bulk_items,
+            url_or_headers_depend_on_message,
+        ),
         Err(error) => failed(&error),
     }
 }
@@ -139,7 +150,7 @@ fn exchange(agent: &Agent, method: Method, contents: Request, changes_target: bo
 fn read_response(
     response: Response<Body>,
     bulk_items: Option<usize>,
-    changes_target: bool,
+    url_or_headers_depend_on_message: bool,
 ) -> Outcome {
     let (head, mut body) = response.into_parts();
     if let Some(count) = bulk_items.filter(|_| head.status.is_success()) {
@@ -147,7 +158,11 @@ fn read_response(
     }
     let retry_after = head.headers.get(RETRY_AFTER);
     let retry_after = retry_after.and_then(|value| value.to_str().ok());
-    let outcome = interpret(head.status.as_u16(), retry_after, changes_target);
+    let outcome = interpret(
+        head.status.as_u16(),
+        retry_after,
+        url_or_headers_depend_on_message,
+    );
     // The status determines the outcome. The body is read only to reuse the connection.
     let rest = io::copy(&mut body.as_reader().take(MAX_BODY_BYTES), &mut io::sink());
     if let Err(error) = rest {

@@ -38,7 +38,7 @@ impl Templates {
     }
 
     /// Returns whether the URL or the headers depend on the message.
-    pub fn changes_target(&self) -> bool {
+    pub fn url_or_headers_depend_on_message(&self) -> bool {
         self.path.is_some() || !self.headers.is_empty()
     }
 

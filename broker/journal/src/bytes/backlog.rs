@@ -64,7 +64,7 @@ impl Change<'_> {
         if !selection.is_empty() && selected.sum::<u64>() != u64::from(page.messages) {
             return Err(RecordError("invalid page"));
         }
-        page.details = PageDetails { selection, tenants }.shared();
+        page.details = PageDetails { selection, tenants }.into_arc_unless_empty();
         Ok(change)
     }
 

@@ -77,12 +77,12 @@ impl FormatVersion {
 
     /// Returns the oldest format version with the given kind of change.
     pub(crate) fn of_kind(kind: u8) -> Self {
-        kind::since(kind).map_or(FormatVersion::OLDEST, FormatVersion)
+        kind::format_version_that_introduced(kind).map_or(FormatVersion::OLDEST, FormatVersion)
     }
 
     /// Whether records of this format version may contain the given kind of change.
     pub(super) fn supports(self, kind: u8) -> bool {
-        kind::since(kind).is_some_and(|since| since <= self.0)
+        kind::format_version_that_introduced(kind).is_some_and(|since| since <= self.0)
     }
 }
 

@@ -6,7 +6,7 @@ macro_rules! kinds {
         $($($(#[$doc])* pub const $name: u8 = $number;)*)*
 
         /// Returns the format version that introduced a kind of change, or `None` for an unknown kind.
-        pub const fn since(kind: u8) -> Option<u16> {
+        pub const fn format_version_that_introduced(kind: u8) -> Option<u16> {
             match kind {
                 $($($number => Some($format),)*)*
                 _ => None,
@@ -80,8 +80,8 @@ mod tests {
 
     #[test]
     fn kinds_are_declared_with_their_format_version() {
-        assert_eq!(later::since(later::OLD), Some(1));
-        assert_eq!(later::since(later::NEW), Some(2));
-        assert_eq!(later::since(3), None);
+        assert_eq!(later::format_version_that_introduced(later::OLD), Some(1));
+        assert_eq!(later::format_version_that_introduced(later::NEW), Some(2));
+        assert_eq!(later::format_version_that_introduced(3), None);
     }
 }

@@ -2,7 +2,7 @@
 
 use super::format::FormatVersion;
 use super::number::put_number;
-use super::parts::{begin_deferred, put_queued_delivery};
+use super::parts::{put_backlog_change_header, put_queued_delivery};
 use crate::{Change, QueuedDelivery};
 
 /// Encoded list of the sessions to whose queues a message is added.
@@ -46,7 +46,7 @@ impl EncodedDeliveries {
         put_number(out, self.direct.count as u64);
         out.extend_from_slice(&self.direct.bytes);
         if self.deferred.count > 0 {
-            begin_deferred(out, change.queued_message(), self.deferred.count);
+            put_backlog_change_header(out, change.queued_message(), self.deferred.count);
             out.extend_from_slice(&self.deferred.bytes);
         }
     }

@@ -70,7 +70,11 @@ pub(super) fn put_identity(out: &mut Vec<u8>, identity: &str) {
         flags: SubscriptionFlags::from_byte(0),
         identifier: None,
     };
-    put_subscription(out, &identity::to_filter(identity), &subscription);
+    put_subscription(
+        out,
+        &identity::to_pseudo_subscription_filter(identity),
+        &subscription,
+    );
 }
 
 pub(super) fn read_subscription<'a>(
@@ -151,7 +155,7 @@ pub(super) fn read_message_id(reader: &mut RecordReader<'_>) -> Result<MessageId
 }
 
 /// Maximum capacity reserved for a list before its elements are read, because its encoded length may be invalid.
-const MAX_RESERVED_ENTRIES: u64 = 1024;
+const MAX_PREALLOCATED_LIST_ELEMENTS: u64 = 1024;
 
 /// Writes the list at the end of a change that queues a message. Entries for backlogs follow as a change of their own.
 pub(super) fn put_queued(out: &mut Vec<u8>, message: Option<MessageId>, queued: &[QueuedDelivery]) {
@@ -162,7 +166,7 @@ pub(super) fn put_queued(out: &mut Vec<u8>, message: Option<MessageId>, queued: 
         put_queued_delivery(out, delivery);
     }
     if count > 0 {
-        begin_deferred(out, message, count);
+        put_backlog_change_header(out, message, count);
         for delivery in deferred() {
             put_queued_delivery(out, delivery);
         }
@@ -170,7 +174,11 @@ pub(super) fn put_queued(out: &mut Vec<u8>, message: Option<MessageId>, queued: 
 }
 
 /// Writes the start of a change that adds a message to `count` backlogs.
-pub(super) fn begin_deferred(out: &mut Vec<u8>, message: Option<MessageId>, count: usize) {
+pub(super) fn put_backlog_change_header(
+    out: &mut Vec<u8>,
+    message: Option<MessageId>,
+    count: usize,
+) {
     out.push(kind::DEFERRED);
     put_number(out, message.map_or(0, MessageId::get));
     put_number(out, count as u64);
@@ -185,7 +193,7 @@ pub(super) fn read_queued(
     reader: &mut RecordReader<'_>,
 ) -> Result<Vec<QueuedDelivery>, RecordError> {
     let count = reader.number()?;
-    let mut queued = Vec::with_capacity(count.min(MAX_RESERVED_ENTRIES) as usize);
+    let mut queued = Vec::with_capacity(count.min(MAX_PREALLOCATED_LIST_ELEMENTS) as usize);
     for _ in 0..count {
         let session = SessionId::from_u64(reader.number()?);
         let entry = read_entry(reader)?;

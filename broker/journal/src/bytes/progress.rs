@@ -8,7 +8,7 @@ use super::format::FormatVersion;
 use super::kind;
 use super::number::{RecordError, RecordReader, put_bytes, put_number};
 use super::parts::read_message_id;
-use crate::arrivals::{AcceptanceRange, Arrivals, MAX_SPANS, Span};
+use crate::arrivals::{AcceptanceRange, Arrivals, MAX_TIME_RANGES_PER_SESSION, Span};
 use crate::gaps::{Gap, Gaps};
 use crate::{Cursor, ProgressChange, StreamPosition};
 
@@ -123,11 +123,11 @@ fn put_arrivals(out: &mut Vec<u8>, arrivals: &Arrivals) {
     put_number(out, arrivals.read_at.0);
     put_number(out, arrivals.recent.len() as u64);
     for accepted in &arrivals.recent {
-        put_accepted(out, *accepted);
+        put_acceptance_time_range(out, *accepted);
     }
     put_number(out, arrivals.spans.len() as u64);
     for span in &arrivals.spans {
-        put_accepted(out, span.accepted);
+        put_acceptance_time_range(out, span.accepted);
         put_number(out, span.shift_ms.cast_unsigned());
         put_number(out, span.until.0);
     }
@@ -140,27 +140,29 @@ fn read_arrivals(reader: &mut RecordReader<'_>) -> Result<Arrivals, RecordError>
         ..Arrivals::default()
     };
     for _ in 0..reader.number()? {
-        arrivals.recent.push(read_accepted(reader)?);
+        arrivals.recent.push(read_acceptance_time_range(reader)?);
     }
     for _ in 0..reader.number()? {
         arrivals.spans.push(Span {
-            accepted: read_accepted(reader)?,
+            accepted: read_acceptance_time_range(reader)?,
             shift_ms: reader.number()?.cast_signed(),
             until: WallTime(reader.number()?),
         });
     }
-    if arrivals.recent.len().max(arrivals.spans.len()) > MAX_SPANS {
+    if arrivals.recent.len().max(arrivals.spans.len()) > MAX_TIME_RANGES_PER_SESSION {
         return Err(RecordError("too many ranges of acceptance times"));
     }
     Ok(arrivals)
 }
 
-fn put_accepted(out: &mut Vec<u8>, accepted: AcceptanceRange) {
+fn put_acceptance_time_range(out: &mut Vec<u8>, accepted: AcceptanceRange) {
     put_number(out, accepted.first_ms);
     put_number(out, accepted.last_ms);
 }
 
-fn read_accepted(reader: &mut RecordReader<'_>) -> Result<AcceptanceRange, RecordError> {
+fn read_acceptance_time_range(
+    reader: &mut RecordReader<'_>,
+) -> Result<AcceptanceRange, RecordError> {
     let first_ms = reader.number()?;
     let last_ms = reader.number()?;
     if first_ms > last_ms {

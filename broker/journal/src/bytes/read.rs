@@ -127,7 +127,7 @@ impl<'a> Change<'a> {
             kind::SESSION_ENDED => Change::SessionEnded { session },
             kind::SUBSCRIBED => {
                 let (filter, subscription) = read_subscription(reader)?;
-                if let Some(identity) = identity::from_filter(filter) {
+                if let Some(identity) = identity::from_pseudo_subscription_filter(filter) {
                     let identity = identity.into();
                     return Ok(Change::Identified { session, identity });
                 }
@@ -197,7 +197,7 @@ fn read_record(reader: &mut RecordReader<'_>) -> Result<SessionRecord, RecordErr
     record.disconnected_at = reader.number()?.checked_sub(1).map(WallTime);
     for _ in 0..reader.number()? {
         let (filter, subscription) = read_subscription(reader)?;
-        if let Some(identity) = identity::from_filter(filter) {
+        if let Some(identity) = identity::from_pseudo_subscription_filter(filter) {
             record.identity = Some(identity.into());
         } else {
             record.subscriptions.push((filter.into(), subscription));

@@ -338,7 +338,7 @@ fn each_kind_of_change_has_expected_bytes() {
     expected.extend(backlogs::changes_of_progress().iter().map(|it| first(it.1)));
     expected.push(first(backlogs::DEFERRED));
     for kind in 0..=u8::MAX {
-        let is_declared = kind::since(kind).is_some();
+        let is_declared = kind::format_version_that_introduced(kind).is_some();
         assert_eq!(is_declared, expected.contains(&kind), "kind {kind}");
     }
 }

@@ -126,7 +126,7 @@ impl Change<'_> {
                 put_subscription(out, filter, subscription);
             }
             Change::Identified { session, identity } if format.supports(kind::IDENTIFIED) => {
-                put_identified(out, format, *session, identity);
+                put_client_identity_change(out, format, *session, identity);
             }
             Change::Identified { session, identity } => {
                 put_session_change(out, format, kind::SUBSCRIBED, *session, None);
@@ -233,7 +233,7 @@ pub(super) fn put_snapshot_start(
     };
     put_record(out, record, old_form);
     if let Some(identity) = own_kind {
-        put_identified(out, format, session, identity);
+        put_client_identity_change(out, format, session, identity);
     }
     if record.has_lost_packet_ids {
         Change::PacketIdsLost { session }.write(format, out);
@@ -264,7 +264,12 @@ pub(super) fn put_snapshot_end(
     }
 }
 
-fn put_identified(out: &mut Vec<u8>, format: FormatVersion, session: SessionId, identity: &str) {
+fn put_client_identity_change(
+    out: &mut Vec<u8>,
+    format: FormatVersion,
+    session: SessionId,
+    identity: &str,
+) {
     put_session_change(out, format, kind::IDENTIFIED, session, None);
     put_bytes(out, identity.as_bytes());
 }

@@ -179,9 +179,10 @@ impl StoreState {
         let added = page.as_ref().map_or(0, |page| page.messages.into());
         let (taken, last_position) = self.take_tail(session, from_tail);
         let in_pages = self.replace_pages(session, replaced, page, last_position);
-        self.count_offsets(session, added, in_pages + taken.len() as u64);
+        self.adjust_stream_offset_range(session, added, in_pages + taken.len() as u64);
         let ids = taken.iter().filter_map(|entry| entry.message);
-        self.feeds.count(session, ids.clone(), &self.messages, -1);
+        self.feeds
+            .adjust_tenant_bytes(session, ids.clone(), &self.messages, -1);
         for id in ids {
             self.release(id);
         }
@@ -204,7 +205,8 @@ impl StoreState {
         // While a log is read, the session can be unknown here. Its snapshot follows, and may refer to these messages.
         let contents = self.segments.entry(segment).or_default();
         contents.loaded_pages.push(loaded.clone());
-        self.files.keep_until(loaded.page.file, segment);
+        self.files
+            .keep_file_until_log_segment_is_dropped(loaded.page.file, segment);
         let last = loaded.first.get() - 1 + u64::from(loaded.page.messages);
         self.last_message = self.last_message.max(last);
         let is_known = self.sessions.contains_key(&session);
@@ -227,14 +229,15 @@ impl StoreState {
         }
         let in_page = self.replace_pages(session, 0..1, None, None);
         let ids = entries.iter().filter_map(|entry| entry.message);
-        self.feeds.count(session, ids, &self.messages, 1);
-        self.count_offsets(session, entries.len() as u64, in_page);
+        self.feeds
+            .adjust_tenant_bytes(session, ids, &self.messages, 1);
+        self.adjust_stream_offset_range(session, entries.len() as u64, in_page);
         self.extend_queue(session, entries);
     }
 
-    fn count_offsets(&mut self, session: SessionId, added: u64, removed: u64) {
+    fn adjust_stream_offset_range(&mut self, session: SessionId, added: u64, removed: u64) {
         if let Some(record) = self.sessions.get_mut(&session) {
-            record.count_offsets(added, removed);
+            record.adjust_stream_offset_range(added, removed);
         }
     }
 
@@ -280,13 +283,15 @@ impl StoreState {
                 break;
             };
             self.files.remove_page(&page);
-            self.node_queues.count_page(session, &page, -1);
+            self.node_queues
+                .adjust_tenant_bytes_by_page(session, &page, -1);
             messages += u64::from(page.messages);
             record.bytes -= Page::RECORD_BYTES;
         }
         if let Some(page) = page {
             self.files.add_page(&page);
-            self.node_queues.count_page(session, &page, 1);
+            self.node_queues
+                .adjust_tenant_bytes_by_page(session, &page, 1);
             record.bytes += Page::RECORD_BYTES;
             pages.insert(start, page);
         }
@@ -397,7 +402,7 @@ impl StoreState {
     }
 
     /// Computes [`StoreState::tail_bytes`] from the messages.
-    pub(crate) fn measure_tails(&mut self) {
+    pub(crate) fn recompute_unpaged_backlog_bytes(&mut self) {
         let stored = self.messages.values();
         let each = stored.map(|stored| tail_bytes(stored.message.as_ref(), stored.in_tails));
         self.tail_bytes = each.sum();

@@ -10,7 +10,7 @@ use crate::{FeedIndex, SessionRecord, TenantMeter};
 
 /// Distance between the first positions of two indexes. The positions of a session's new index are thus above those of
 /// its earlier indexes, with room for inserting messages in front.
-const POSITION_SPACING: u64 = 1 << 36;
+const MESSAGE_POSITIONS_PER_FEED_INDEX: u64 = 1 << 36;
 
 /// Indexes of all sessions that have [`Arrivals`](crate::Arrivals).
 #[derive(Debug, Default)]
@@ -54,12 +54,12 @@ impl FeedIndexes {
             return;
         }
         self.created += 1;
-        let first = self.created * POSITION_SPACING;
+        let first = self.created * MESSAGE_POSITIONS_PER_FEED_INDEX;
         let backlog = record.backlog.as_deref();
         let index = FeedIndex::new(&record.client_id, backlog, first, self.meter.clone());
         self.by_session.insert(session, index);
         let ids = record.entries().filter_map(|entry| entry.message);
-        self.count(session, ids, messages, 1);
+        self.adjust_tenant_bytes(session, ids, messages, 1);
     }
 
     pub(super) fn remove(&mut self, session: SessionId) {
@@ -70,7 +70,7 @@ impl FeedIndexes {
 
     /// Updates the bytes of tenants in the index of a session. `sign` is 1 if the messages are added to memory, and -1
     /// if they are removed.
-    pub(super) fn count(
+    pub(super) fn adjust_tenant_bytes(
         &mut self,
         session: SessionId,
         ids: impl IntoIterator<Item = MessageId>,

@@ -86,7 +86,7 @@ impl StoreState {
         }
     }
 
-    pub(super) fn drop_touched(&mut self) {
+    pub(super) fn drop_unreferenced_changed_messages(&mut self) {
         while let Some(id) = self.touched.pop() {
             self.drop_unreferenced(id);
         }

@@ -12,15 +12,15 @@ use crate::{Page, SessionRecord};
 pub const NODE_CLIENT_ID_PREFIX: &str = "$node.";
 
 /// Size of each tenant's messages in one backlog.
-type Shares = BTreeMap<Box<str>, u64>;
+type BytesPerTenant = BTreeMap<Box<str>, u64>;
 
 /// Shares of the tenants in all queues for other nodes. They are derived from the sessions, and not stored.
 #[derive(Debug, Default)]
-pub struct NodeQueues(BTreeMap<SessionId, Shares>);
+pub struct NodeQueues(BTreeMap<SessionId, BytesPerTenant>);
 
 impl NodeQueues {
     /// Returns the size of each tenant's messages in the backlog of a session, if it is a queue for another node.
-    pub fn get(&self, session: SessionId) -> Option<&Shares> {
+    pub fn get(&self, session: SessionId) -> Option<&BytesPerTenant> {
         self.0.get(&session)
     }
 
@@ -45,12 +45,12 @@ impl NodeQueues {
         if !record.client_id.starts_with(NODE_CLIENT_ID_PREFIX) {
             return;
         }
-        self.0.insert(session, Shares::new());
+        self.0.insert(session, BytesPerTenant::new());
         let Some(backlog) = &record.backlog else {
             return;
         };
         for page in backlog.pages.iter() {
-            self.count_page(session, page, 1);
+            self.adjust_tenant_bytes_by_page(session, page, 1);
         }
         let tail = backlog.tail.iter().filter_map(|entry| entry.message);
         for message in tail.filter_map(|id| messages.get(&id)?.message.as_ref()) {
@@ -74,7 +74,12 @@ impl NodeQueues {
 
     /// Updates the bytes of the tenants in a page. `sign` is 1 if the page is added to the session's backlog, and -1 if
     /// it is removed.
-    pub(super) fn count_page(&mut self, session: SessionId, page: &Page, sign: i64) {
+    pub(super) fn adjust_tenant_bytes_by_page(
+        &mut self,
+        session: SessionId,
+        page: &Page,
+        sign: i64,
+    ) {
         for (name, bytes) in page.tenants() {
             self.count(session, name, sign * i64::from(*bytes));
         }

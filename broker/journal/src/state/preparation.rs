@@ -27,7 +27,7 @@ impl StoreState {
             let at = index + prepared.len() - changes.len();
             if let Some(enqueued) = self.assign_message_id(change, before) {
                 prepared.to_mut()[at] = enqueued;
-            } else if let Some(removal) = self.remove_replaced_identity(change) {
+            } else if let Some(removal) = self.change_to_remove_old_client_identity(change) {
                 prepared.to_mut().insert(at, removal);
             }
         }
@@ -58,7 +58,7 @@ impl StoreState {
 
     /// Returns the change that removes a session's previous identity, if `change` replaces it. Releases that read
     /// identities as subscriptions would otherwise keep all of them.
-    fn remove_replaced_identity<'a>(&self, change: &Change<'_>) -> Option<Change<'a>> {
+    fn change_to_remove_old_client_identity<'a>(&self, change: &Change<'_>) -> Option<Change<'a>> {
         let Change::Identified { session, .. } = *change else {
             return None;
         };
@@ -66,7 +66,7 @@ impl StoreState {
             return None;
         }
         let previous = self.sessions.get(&session)?.identity.as_deref()?;
-        let filter = identity::to_filter(previous).into();
+        let filter = identity::to_pseudo_subscription_filter(previous).into();
         Some(Change::Unsubscribed { session, filter })
     }
 }

@@ -30,7 +30,9 @@ pub(super) fn apply(change: Change<'_>, record: &mut SessionRecord) -> Option<Me
             ..
         } => record.subscribe(filter, subscription),
         Change::Unsubscribed { filter, .. } => record.unsubscribe(&filter),
-        Change::PublishReceived { packet_id, .. } => record.receive(packet_id),
+        Change::PublishReceived { packet_id, .. } => {
+            record.mark_incoming_qos_2_id_in_use(packet_id)
+        }
         Change::PubrelReceived { packet_id, .. } => record.release(packet_id),
         Change::Sent {
             entry, packet_id, ..

@@ -204,7 +204,7 @@ impl Connecting {
             .map_or_else(Vec::new, |state| state.outbound.into_deliveries().collect());
         let mut client = self.build_client(&connack, kept.unwrap_or_default());
         discarded.extend(client.resume(now.wall, out));
-        client.note_sent(now, 0, out);
+        client.update_last_sent_if_output_grew(now, 0, out);
         Ok(ConnectResponse::Connected(Box::new(Connected {
             client,
             connack,

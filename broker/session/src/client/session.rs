@@ -11,7 +11,7 @@ use crate::alias::{IncomingAliases, OutgoingAliases};
 use crate::client::event::{Event, SendError};
 use crate::client::requests::Requests;
 use crate::encode::{push_property, write_auth, write_packet};
-use crate::incoming::{OpenedFlow, PublishRules};
+use crate::incoming::{NewOrDuplicatePublish, PublishRules};
 use crate::send_context::SendContext;
 use crate::{
     Acknowledgement, DeferredAck, Delivery, Failure, Identifiers, Inbound, IncomingPublish,
@@ -69,7 +69,7 @@ impl Client {
         self.pinged = None;
         let before = out.len();
         let event = self.handle_packet(now.wall, packet, out)?;
-        self.note_sent(now, before, out);
+        self.update_last_sent_if_output_grew(now, before, out);
         Ok(event)
     }
 
@@ -103,11 +103,11 @@ impl Client {
             unchecked: false,
             stored: false,
         };
-        let packet_id = (qos != Qos::AtMostOnce).then(|| self.free_packet_id());
+        let packet_id = (qos != Qos::AtMostOnce).then(|| self.next_unused_packet_id());
         let before = out.len();
-        let (outbound, context) = self.outbound(now.wall);
+        let (outbound, context) = self.outbound_and_send_context(now.wall);
         let sent = outbound.send(delivery, context, out);
-        self.note_sent(now, before, out);
+        self.update_last_sent_if_output_grew(now, before, out);
         match sent {
             SendOutcome::Sent => Ok(packet_id),
             SendOutcome::Expired => Err(SendError::Expired),
@@ -129,7 +129,7 @@ impl Client {
     /// Returns a packet ID for a QoS 1 message that the caller encodes itself and never retransmits. The client ignores
     /// its PUBACK.
     pub fn reserve_packet_id(&mut self) -> PacketId {
-        self.free_packet_id();
+        self.next_unused_packet_id();
         self.outbound.reserve_packet_id()
     }
 
@@ -279,7 +279,7 @@ impl Client {
     pub fn into_state(self) -> SessionState {
         SessionState {
             outbound: self.outbound,
-            is_recovered: self.inbound.is_recovered(),
+            is_recovered: self.inbound.has_unreleased_restored_ids(),
             received: self.inbound.into_received(),
         }
     }
@@ -297,14 +297,20 @@ impl Client {
                     .rules
                     .resolve(&publish, None, &mut self.incoming_aliases)?;
                 return Ok(
-                    match self.rules.open_flow(&publish, &mut self.inbound, out)? {
-                        OpenedFlow::Duplicate => Event::Nothing,
-                        OpenedFlow::New(acknowledgement) => Event::Message(IncomingPublish {
-                            topic,
-                            publish,
-                            acknowledgement,
-                            is_repeated: false,
-                        }),
+                    match self.rules.register_incoming_packet_id(
+                        &publish,
+                        &mut self.inbound,
+                        out,
+                    )? {
+                        NewOrDuplicatePublish::Duplicate => Event::Nothing,
+                        NewOrDuplicatePublish::New(acknowledgement) => {
+                            Event::Message(IncomingPublish {
+                                topic,
+                                publish,
+                                acknowledgement,
+                                is_repeated: false,
+                            })
+                        }
                     },
                 );
             }
@@ -362,14 +368,14 @@ impl Client {
         wall: WallTime,
         out: &mut Vec<u8>,
     ) -> impl Iterator<Item = Delivery> + use<> {
-        let (outbound, context) = self.outbound(wall);
+        let (outbound, context) = self.outbound_and_send_context(wall);
         let dropped = outbound.take_too_large(&context);
         outbound.resume(context, out);
         dropped.into_iter().map(|(_, delivery)| delivery)
     }
 
     /// Returns the next packet ID that no message or request uses [MQTT-2.2.1-3].
-    pub(super) fn free_packet_id(&mut self) -> PacketId {
+    pub(super) fn next_unused_packet_id(&mut self) -> PacketId {
         loop {
             let next = self.outbound.next_packet_id();
             if !self.requests.uses(next) {
@@ -383,15 +389,15 @@ impl Client {
         let before = out.len();
         self.outbound.set_window(window);
         self.resend(now.wall, out);
-        self.note_sent(now, before, out);
+        self.update_last_sent_if_output_grew(now, before, out);
     }
 
     fn resend(&mut self, wall: WallTime, out: &mut Vec<u8>) {
-        let (outbound, context) = self.outbound(wall);
+        let (outbound, context) = self.outbound_and_send_context(wall);
         outbound.resend(context, out);
     }
 
-    fn outbound(&mut self, wall: WallTime) -> (&mut Outbound, SendContext<'_>) {
+    fn outbound_and_send_context(&mut self, wall: WallTime) -> (&mut Outbound, SendContext<'_>) {
         let context = SendContext {
             version: self.version,
             maximum_packet_size: self.maximum_packet_size,
@@ -432,8 +438,13 @@ impl Client {
         })
     }
 
-    pub(super) fn note_sent(&mut self, now: Now, before: usize, out: &[u8]) {
-        if out.len() > before {
+    pub(super) fn update_last_sent_if_output_grew(
+        &mut self,
+        now: Now,
+        previous_len: usize,
+        out: &[u8],
+    ) {
+        if out.len() > previous_len {
             self.last_sent = now.monotonic;
         }
     }

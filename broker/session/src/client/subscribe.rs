@@ -65,7 +65,7 @@ impl Client {
         if self.requests.is_full() {
             return Err(SendError::Full);
         }
-        let packet_id = self.free_packet_id();
+        let packet_id = self.next_unused_packet_id();
         let packet = packet(packet_id);
         if encoded_len(&packet, self.version) > self.maximum_packet_size as usize {
             return Err(SendError::TooLarge);

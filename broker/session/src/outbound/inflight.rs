@@ -40,7 +40,7 @@ impl Inflight {
 impl InflightMessages {
     /// Returns the packet ID of the next message.
     pub fn next_packet_id(&self) -> PacketId {
-        packet_id(self.free_sequence())
+        packet_id(self.next_sequence_with_unused_packet_id())
     }
 
     /// Returns the packet ID that was assigned last.
@@ -51,7 +51,7 @@ impl InflightMessages {
     /// Assigns the next packet ID.
     #[inline]
     pub fn reserve_packet_id(&mut self) -> PacketId {
-        self.sequence = self.free_sequence();
+        self.sequence = self.next_sequence_with_unused_packet_id();
         packet_id(self.sequence)
     }
 
@@ -139,7 +139,7 @@ impl InflightMessages {
     /// Returns the next sequence number whose packet ID is free. Call it only if fewer messages are in flight than
     /// there are IDs.
     #[inline]
-    fn free_sequence(&self) -> u64 {
+    fn next_sequence_with_unused_packet_id(&self) -> u64 {
         let oldest = self
             .messages
             .front()

@@ -49,7 +49,7 @@ impl Outbound {
     pub(crate) fn prepare_qos_2(&mut self, version: Version, out: &mut Vec<u8>) -> bool {
         self.unknown_ids == 0
             || self.inflight.next_packet_id().get() <= self.highest_known_id()
-            || self.choose_known_id(version, out)
+            || self.try_choose_id_not_held_by_peer(version, out)
     }
 
     /// Returns the highest known packet ID. Up to this ID, the peer holds no IDs except those of inflight messages.
@@ -58,8 +58,8 @@ impl Outbound {
     }
 
     #[cold]
-    fn choose_known_id(&mut self, version: Version, out: &mut Vec<u8>) -> bool {
-        if self.highest_known_id() == 0 && !self.release_first_id(version, out) {
+    fn try_choose_id_not_held_by_peer(&mut self, version: Version, out: &mut Vec<u8>) -> bool {
+        if self.highest_known_id() == 0 && !self.probe_peer_with_pubrel_for_id_1(version, out) {
             return false;
         }
         let mut is_used = vec![false; self.highest_known_id().into()];
@@ -78,7 +78,7 @@ impl Outbound {
     }
 
     /// Sends PUBREL for the first packet ID as soon as it is free. Returns whether the peer has answered.
-    fn release_first_id(&mut self, version: Version, out: &mut Vec<u8>) -> bool {
+    fn probe_peer_with_pubrel_for_id_1(&mut self, version: Version, out: &mut Vec<u8>) -> bool {
         if self.first_releases > 0 && self.find_first_release().is_none() {
             (self.unknown_ids, self.first_releases) = (u16::MAX - 1, 0);
             return true;

@@ -22,7 +22,7 @@ pub fn write_burst(
 
     out: &mut Vec<u8>,
 ) -> bool {
-    let (_, mut context) = server.outbound(wall);
+    let (_, mut context) = server.outbound_and_send_context(wall);
     let identifiers = delivery.identifiers.as_slice().len();
     let longest = burst.packets.len() + MAX_ADDED_BYTES * identifiers.max(1);
     if longest > context.maximum_packet_size as usize {

@@ -24,7 +24,7 @@ impl Server {
     /// server's [`Server::client_aliases`]. The aliases that the other server has set aren't needed, because a sender
     /// may redefine an alias.
     pub fn continue_connection<'a>(&mut self, aliases: impl IntoIterator<Item = (u16, &'a str)>) {
-        self.outbound.mark_sent();
+        self.outbound.mark_inflight_as_already_sent();
         for (alias, topic) in aliases {
             if let Some(alias) = NonZeroU16::new(alias) {
                 // An empty topic is refused, and leaves the alias unset.

@@ -11,7 +11,7 @@ use dunlin_topic::TopicName;
 
 use super::{AuthStep, Server};
 use crate::encode::write_packet;
-use crate::incoming::{OpenedFlow, PublishRules};
+use crate::incoming::{NewOrDuplicatePublish, PublishRules};
 use crate::{Delivery, Failure, IncomingPublish};
 
 /// Request of a client that the session can't handle itself.
@@ -138,7 +138,7 @@ impl Server {
         if publish.qos == Qos::ExactlyOnce
             && let Some(pubrec) = publish
                 .packet_id
-                .and_then(|id| self.inbound.recovered_pubrec(id))
+                .and_then(|id| self.inbound.pubrec_for_id_restored_from_store(id))
         {
             return Ok(Some(IncomingPublish {
                 topic,
@@ -147,15 +147,17 @@ impl Server {
                 is_repeated: true,
             }));
         }
-        Ok(match rules.open_flow(&publish, &mut self.inbound, out)? {
-            OpenedFlow::Duplicate => None,
-            OpenedFlow::New(acknowledgement) => Some(IncomingPublish {
-                topic,
-                publish,
-                acknowledgement,
-                is_repeated: false,
-            }),
-        })
+        Ok(
+            match rules.register_incoming_packet_id(&publish, &mut self.inbound, out)? {
+                NewOrDuplicatePublish::Duplicate => None,
+                NewOrDuplicatePublish::New(acknowledgement) => Some(IncomingPublish {
+                    topic,
+                    publish,
+                    acknowledgement,
+                    is_repeated: false,
+                }),
+            },
+        )
     }
 
     /// Processes the PUBACK packets at the start of `bytes` for which the caller has nothing to do: those that arrive

@@ -105,7 +105,7 @@ impl<T: Target> MatchCache<T> {
         topic: TopicName<'_>,
         is_current: impl Fn(&CacheEntry<T>) -> bool,
     ) -> Option<usize> {
-        self.set(hash).find(|&slot| {
+        self.slots_for_hash(hash).find(|&slot| {
             self.slots[slot].as_ref().is_some_and(|entry| {
                 entry.hash == hash && *entry.topic == *topic.as_str() && is_current(entry)
             })
@@ -122,7 +122,7 @@ impl<T: Target> MatchCache<T> {
     /// of another topic if there is no free slot.
     pub(super) fn insert(&mut self, entry: CacheEntry<T>) -> &Matches<T> {
         let bytes = entry.bytes();
-        let set = self.set(entry.hash);
+        let set = self.slots_for_hash(entry.hash);
         let holds_topic = |slot: &Option<CacheEntry<T>>| {
             slot.as_ref()
                 .is_some_and(|earlier| earlier.hash == entry.hash && earlier.topic == entry.topic)
@@ -187,7 +187,7 @@ impl<T: Target> MatchCache<T> {
         slot
     }
 
-    fn set(&self, hash: u64) -> std::ops::Range<usize> {
+    fn slots_for_hash(&self, hash: u64) -> std::ops::Range<usize> {
         let start = hash as usize % (self.slots.len() / SLOTS_PER_SET) * SLOTS_PER_SET;
         start..start + SLOTS_PER_SET
     }

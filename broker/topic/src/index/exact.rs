@@ -44,7 +44,7 @@ impl<T: Target> ExactFilters<T> {
         let hash = self.hashing.hash_one(name);
         let mut shard = self.shard(hash).write();
         if let Some(filter) = shard.find_mut(hash, |filter| *filter.name == *name) {
-            let (targets, replaced) = filter.targets.with(target);
+            let (targets, replaced) = filter.targets.add_or_replace(target);
             filter.targets = targets;
             return Inserted {
                 is_first: false,

@@ -32,11 +32,14 @@ pub(crate) struct Stamped<V> {
 
 impl<V> Stamped<V> {
     /// Creates a value with `read`, which reads the parts of the index whose change counters are `generations`.
-    pub(crate) fn read(generations: [&Generation; 3], read: impl FnOnce() -> V) -> Self {
+    pub(crate) fn compute_and_stamp(
+        generations: [&Generation; 3],
+        compute: impl FnOnce() -> V,
+    ) -> Self {
         let stamp = sum(generations);
         Self {
             stamp,
-            value: read(),
+            value: compute(),
         }
     }
 

@@ -33,16 +33,16 @@ const DIGIT_BITS: u32 = 2;
 pub(crate) enum Change<V> {
     /// Leaves the entry unchanged.
     Keep,
-    /// Replaces the entry with one created by [`entry`].
+    /// Replaces the entry with one created by [`new_entry`].
     Replace(Entry<V>),
     /// Removes the entry.
     Remove,
 }
 
-/// Creates an entry that replaces `present` and takes over its children, or an entry for an empty slot.
-pub(crate) fn entry<V>(label: &[u8], value: V, present: Option<&Entry<V>>) -> Entry<V> {
-    let below = match present {
-        Some(present) => children(present).each_ref().map(LevelMap::clone),
+/// Creates an entry that takes over the place and the children of `replaced`, or an entry for an empty slot.
+pub(crate) fn new_entry<V>(label: &[u8], value: V, replaced: Option<&Entry<V>>) -> Entry<V> {
+    let below = match replaced {
+        Some(replaced) => children(replaced).each_ref().map(LevelMap::clone),
         None => Default::default(),
     };
     ThinArc::from_header_and_slice(EntryBody { value, below }, label)
@@ -62,7 +62,7 @@ impl<V: Clone> LevelMap<V> {
         let mut digits = hash;
         let mut found = self.0.load();
         while let Some(other) = found.as_ref().filter(|entry| !has_key(entry, key)) {
-            found = children(other)[digit(digits)].0.load();
+            found = children(other)[child_slot_for_hash(digits)].0.load();
             digits >>= DIGIT_BITS;
         }
         found
@@ -80,7 +80,11 @@ impl<V: Clone> LevelMap<V> {
         let present = match &*found {
             // If the slot contains another key, the next digit of the hash selects the child slot in which to continue.
             Some(other) if !has_key(other, key) => {
-                return children(other)[digit(hash)].change(hash >> DIGIT_BITS, key, change);
+                return children(other)[child_slot_for_hash(hash)].change(
+                    hash >> DIGIT_BITS,
+                    key,
+                    change,
+                );
             }
             present => present.as_ref(),
         };
@@ -99,22 +103,22 @@ impl<V: Clone> LevelMap<V> {
     }
 
     /// Returns the only entry of the map, or `None` if the map is empty or contains several.
-    pub(crate) fn only(&self) -> Option<Entry<V>> {
-        let first = self.0.load_full()?;
-        let alone = children(&first).iter().all(Self::is_empty);
-        alone.then_some(first)
+    pub(crate) fn single_entry(&self) -> Option<Entry<V>> {
+        let root = self.0.load_full()?;
+        let alone = children(&root).iter().all(Self::is_empty);
+        alone.then_some(root)
     }
 }
 
-/// Returns the tree below `first` without `first` itself. Along a single path, each entry moves up by one level.
-fn without_root<V: Clone>(first: &Entry<V>) -> Option<Entry<V>> {
-    let from = children(first).iter().position(|place| !place.is_empty())?;
-    let next = children(first)[from].0.load_full()?;
+/// Returns the tree below `root` without `root` itself. Along a single path, each entry moves up by one level.
+fn without_root<V: Clone>(root: &Entry<V>) -> Option<Entry<V>> {
+    let from = children(root).iter().position(|place| !place.is_empty())?;
+    let next = children(root)[from].0.load_full()?;
     let below = std::array::from_fn(|digit| {
         if digit == from {
             LevelMap(ArcSwapAny::new(without_root(&next)))
         } else {
-            children(first)[digit].clone()
+            children(root)[digit].clone()
         }
     });
     let value = value(&next).clone();
@@ -131,7 +135,7 @@ fn has_key<V>(entry: &Entry<V>, key: &[u8]) -> bool {
     after.is_some_and(|rest| matches!(rest, [] | [b'/', ..]))
 }
 
-fn digit(hash: u64) -> usize {
+fn child_slot_for_hash(hash: u64) -> usize {
     hash as usize % (1 << DIGIT_BITS)
 }
 
@@ -185,7 +189,7 @@ mod tests {
             let removed = map.change(hash(key), key.as_bytes(), |present| match (new, present) {
                 (Some(new), present) => {
                     let label = format!("{key}/more");
-                    Change::Replace(entry(label.as_bytes(), new, present))
+                    Change::Replace(new_entry(label.as_bytes(), new, present))
                 }
                 (None, Some(_)) => Change::Remove,
                 (None, None) => Change::Keep,
@@ -200,7 +204,7 @@ mod tests {
                 prop_assert_eq!(found.as_ref().map(value), model.get(key));
             }
             prop_assert_eq!(map.is_empty(), model.is_empty());
-            prop_assert_eq!(map.only().is_some(), model.len() == 1);
+            prop_assert_eq!(map.single_entry().is_some(), model.len() == 1);
         }
         Ok(())
     }
@@ -230,7 +234,7 @@ mod tests {
         let keys: Vec<_> = (1..40).map(|length| "k".repeat(length)).collect();
         for key in &keys {
             map.change(hash(key), key.as_bytes(), |_| {
-                Change::Replace(entry(key.as_bytes(), (), None))
+                Change::Replace(new_entry(key.as_bytes(), (), None))
             });
         }
         let snapshot = map.clone();

@@ -59,8 +59,8 @@ impl<T: Target> Shards<T> {
     pub(crate) fn shard_indexes(&self, topic: TopicName<'_>) -> ShardIndexes {
         let (one_level, two_levels) = leading_levels(topic.as_str());
         ShardIndexes {
-            one_level: self.by_one_level(one_level),
-            two_levels: self.by_two_levels(two_levels),
+            one_level: self.shard_index_for_first_level(one_level),
+            two_levels: self.shard_index_for_first_two_levels(two_levels),
         }
     }
 
@@ -75,7 +75,7 @@ impl<T: Target> Shards<T> {
     }
 
     /// Invalidates cached lookups after a change to a filter without wildcards, which is stored outside the shards.
-    pub(crate) fn advance(&self, filter: TopicFilter<'_>) {
+    pub(crate) fn invalidate_cached_lookups(&self, filter: TopicFilter<'_>) {
         self.shard(filter).0.generation.advance();
     }
 
@@ -115,11 +115,11 @@ impl<T: Target> Shards<T> {
             is_first: true,
             replaced: None,
         };
-        self.change(filter, |present| {
+        self.update_filter_targets(filter, |present| {
             let Some(present) = present else {
                 return Some(Targets::One(target));
             };
-            let (targets, replaced) = present.with(target);
+            let (targets, replaced) = present.add_or_replace(target);
             inserted = Inserted {
                 is_first: false,
                 replaced,
@@ -131,7 +131,7 @@ impl<T: Target> Shards<T> {
 
     pub(crate) fn remove(&self, filter: TopicFilter<'_>, key: &T::Key) -> Option<Removed<T>> {
         let mut removed = None;
-        self.change(filter, |present| match present?.without(key) {
+        self.update_filter_targets(filter, |present| match present?.without(key) {
             Some((left, target)) => {
                 let last = left.is_none();
                 removed = Some(Removed {
@@ -152,7 +152,7 @@ impl<T: Target> Shards<T> {
         shard.trie.get(&self.hashing, key, filter)
     }
 
-    fn change(
+    fn update_filter_targets(
         &self,
         filter: TopicFilter<'_>,
         change: impl FnOnce(Option<&Targets<T>>) -> Option<Targets<T>>,
@@ -160,7 +160,9 @@ impl<T: Target> Shards<T> {
         let (shard, key) = self.shard(filter);
         let _guard = shard.write_lock.lock();
         let (key, filter) = (key.as_bytes(), filter.as_str().as_bytes());
-        shard.trie.change(&self.hashing, key, filter, change);
+        shard
+            .trie
+            .update_filter_targets(&self.hashing, key, filter, change);
         shard.generation.advance();
     }
 
@@ -171,22 +173,22 @@ impl<T: Target> Shards<T> {
             (&self.leading_wildcard, one_level)
         } else if matches!(two_levels.get(one_level.len() + 1..), Some("+" | "#")) {
             (
-                &self.by_one_level[usize::from(self.by_one_level(one_level))],
+                &self.by_one_level[usize::from(self.shard_index_for_first_level(one_level))],
                 one_level,
             )
         } else {
             (
-                &self.by_two_levels[usize::from(self.by_two_levels(two_levels))],
+                &self.by_two_levels[usize::from(self.shard_index_for_first_two_levels(two_levels))],
                 two_levels,
             )
         }
     }
 
-    fn by_one_level(&self, level: &str) -> u16 {
+    fn shard_index_for_first_level(&self, level: &str) -> u16 {
         self.hashing.hash_one(level) as u16 % ONE_LEVEL_SHARDS as u16
     }
 
-    fn by_two_levels(&self, levels: &str) -> u16 {
+    fn shard_index_for_first_two_levels(&self, levels: &str) -> u16 {
         self.hashing.hash_one(levels) as u16 % TWO_LEVEL_SHARDS as u16
     }
 }

@@ -56,7 +56,7 @@ pub(crate) enum Targets<T: Target> {
 impl<T: Target> Targets<T> {
     /// Adds `target`, and returns all targets. Also returns the previous target with the same key, which `target`
     /// replaces.
-    pub(crate) fn with(&self, target: T) -> (Self, Option<T>) {
+    pub(crate) fn add_or_replace(&self, target: T) -> (Self, Option<T>) {
         let present = match self {
             Self::One(present) => std::slice::from_ref(present),
             Self::Few(present) => present,
@@ -87,7 +87,7 @@ impl<T: Target> Targets<T> {
             Self::Many(group) => {
                 let removed = group.remove(key)?;
                 let left = group
-                    .as_few()
+                    .to_slice_if_small()
                     .unwrap_or_else(|| Self::Many(Arc::clone(group)));
                 return Some((Some(left), removed));
             }
@@ -215,7 +215,7 @@ impl<T: Target> Group<T> {
     }
 
     /// Converts the group to a slice if it has become small enough.
-    fn as_few(&self) -> Option<Targets<T>> {
+    fn to_slice_if_small(&self) -> Option<Targets<T>> {
         let members = self.members.lock();
         (members.by_key.len() <= MIN_GROUP_TARGETS)
             .then(|| Targets::from_vec(members.by_key.values().cloned().collect()))
@@ -250,7 +250,7 @@ mod tests {
     fn targets_change_representation_with_size() {
         let mut targets = Targets::One((0, 'a'));
         for key in 1..100 {
-            let (more, replaced) = targets.with((key, 'a'));
+            let (more, replaced) = targets.add_or_replace((key, 'a'));
             assert_eq!(replaced, None);
             assert_eq!(
                 sorted(&more),
@@ -278,9 +278,9 @@ mod tests {
         let mut targets = Targets::One((0, 'a'));
         for key in 0..50 {
             if key > 0 {
-                targets = targets.with((key, 'a')).0;
+                targets = targets.add_or_replace((key, 'a')).0;
             }
-            let (changed, replaced) = targets.with((key, 'b'));
+            let (changed, replaced) = targets.add_or_replace((key, 'b'));
             assert_eq!(replaced, Some((key, 'a')));
             assert_eq!(sorted(&changed).len(), key as usize + 1);
             targets = changed;

@@ -9,7 +9,7 @@ use std::hash::BuildHasher;
 use foldhash::quality::RandomState;
 use triomphe::Arc;
 
-use super::level_map::{Change, Entry, LevelMap, entry, label, value};
+use super::level_map::{Change, Entry, LevelMap, label, new_entry, value};
 use super::targets::{Target, Targets};
 
 const SINGLE_LEVEL: &[u8] = b"+";
@@ -40,7 +40,7 @@ impl<T: Target> Trie<T> {
     /// Replaces the targets of exactly this filter with the result of `change`. `None` removes the filter. `key`
     /// contains the first levels of `filter`: either a single wildcard, or as many literal levels as in the other
     /// filters of this trie. Returns `true` if a removal leaves at most one child, so that the caller can merge nodes.
-    pub(crate) fn change(
+    pub(crate) fn update_filter_targets(
         &self,
         hashing: &RandomState,
         key: &[u8],
@@ -58,7 +58,7 @@ impl<T: Target> Trie<T> {
         removed && (self.is_empty() || self.only_child().is_some())
     }
 
-    /// Returns the targets of exactly this filter. `key` has the same meaning as in [`change`](Self::change).
+    /// Returns the targets of exactly this filter. `key` has the same meaning as in [`Self::update_filter_targets`].
     pub(crate) fn get(
         &self,
         hashing: &RandomState,
@@ -154,7 +154,7 @@ impl<T: Target> Trie<T> {
             .all()
             .into_iter()
             .filter(|children| !children.is_empty());
-        let only = occupied.next()?.only()?;
+        let only = occupied.next()?.single_entry()?;
         occupied.next().is_none().then_some(only)
     }
 
@@ -165,7 +165,7 @@ impl<T: Target> Trie<T> {
 
 fn leaf<T: Target>(label: &[u8], targets: Targets<T>) -> Node<T> {
     let (targets, below) = (Some(targets), None);
-    entry(label, NodeValue { targets, below }, None)
+    new_entry(label, NodeValue { targets, below }, None)
 }
 
 /// Returns how `node` must change when `change` is applied to the targets of `filter`. Node and filter start with the
@@ -188,7 +188,7 @@ fn change_node<T: Target>(
             (new, _) => simplified(node, new, below.clone()),
         },
         (None, Some(rest), Some(trie)) => {
-            if trie.change(hashing, first_level(rest), rest, change) {
+            if trie.update_filter_targets(hashing, first_level(rest), rest, change) {
                 simplified(node, targets.clone(), below.clone())
             } else {
                 Change::Keep
@@ -202,7 +202,7 @@ fn change_node<T: Target>(
             let mut upper = targets.clone();
             if let Some(lower) = lower {
                 upper = None;
-                below.add(hashing, entry(lower, value(node).clone(), None));
+                below.add(hashing, new_entry(lower, value(node).clone(), None));
             }
             match rest {
                 Some(rest) => below.add(hashing, leaf(rest, added)),
@@ -212,7 +212,7 @@ fn change_node<T: Target>(
                 targets: upper,
                 below: Some(Arc::new(below)),
             };
-            Change::Replace(entry(&filter[..shared], body, Some(node)))
+            Change::Replace(new_entry(&filter[..shared], body, Some(node)))
         }
     }
 }
@@ -231,10 +231,14 @@ fn simplified<T: Target>(
         };
         if let Some(child) = below.only_child() {
             let label = [label(node), label(&child)].join(&b'/');
-            return Change::Replace(entry(&label, value(&child).clone(), Some(node)));
+            return Change::Replace(new_entry(&label, value(&child).clone(), Some(node)));
         }
     }
-    Change::Replace(entry(label(node), NodeValue { targets, below }, Some(node)))
+    Change::Replace(new_entry(
+        label(node),
+        NodeValue { targets, below },
+        Some(node),
+    ))
 }
 
 /// Calls `found` for each matching filter that ends at or below `node`, whose label starts with `key`. `rest` contains
@@ -347,7 +351,8 @@ mod tests {
         fn set(&self, filter: &str, targets: Option<Targets<StdArc<str>>>) {
             let filter = filter.as_bytes();
             let key = first_level(filter);
-            self.trie.change(&self.hashing, key, filter, |_| targets);
+            self.trie
+                .update_filter_targets(&self.hashing, key, filter, |_| targets);
         }
 
         fn matching(&self, topic: &str) -> Vec<String> {

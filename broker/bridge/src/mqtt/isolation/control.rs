@@ -28,11 +28,11 @@ impl StatusProbe {
 
     /// Publishes the status message to check that the broker accepts messages, unless the broker has never accepted it,
     /// the last check has failed, or status messages are turned off. Returns whether it was published.
-    pub fn publish(&self, fallbacks: Features, to: &mut Connection) -> bool {
+    pub fn try_publish_status_probe(&self, turned_off: Features, to: &mut Connection) -> bool {
         let is_usable =
-            self.was_accepted && !self.has_failed && !fallbacks.contains(Feature::Status);
+            self.was_accepted && !self.has_failed && !turned_off.contains(Feature::Status);
         if is_usable {
-            to.publish_control(&self.topic, b"1", !fallbacks.contains(Feature::Retain));
+            to.publish_status_probe(&self.topic, b"1", !turned_off.contains(Feature::Retain));
         }
         is_usable
     }

@@ -5,12 +5,12 @@ use std::time::Duration;
 use dunlin_time::Monotonic;
 
 use super::suspect::{FailedTrial, SuspectMessage};
-use super::{Admission, Confirmation, Isolation, Step, Trial};
+use super::{AcceptanceSignal, Admission, RejectedMessageFinder, SingleMessageTrial, Step};
 use crate::client::connection::Connection;
 use crate::client::error::ConnectionError;
 use crate::mqtt::features::Feature;
 
-impl Isolation {
+impl RejectedMessageFinder {
     /// Handles a lost connection. `unanswered` contains the sorted sequence numbers of the messages that the broker has
     /// not answered. Returns a delay if the bridge should reconnect without backoff.
     pub fn on_lost(
@@ -24,13 +24,14 @@ impl Isolation {
             Step::Sent(trial) => {
                 Some(trial).filter(|_| !std::mem::take(&mut self.control.has_failed))
             }
-            Step::Controlling => {
+            Step::AwaitingStatusProbe => {
                 self.control.has_failed = true;
                 None
             }
             _ => None,
         };
-        let is_qos_0 = |it: &Trial| it.confirmation != Confirmation::Acknowledgement;
+        let is_qos_0 =
+            |it: &SingleMessageTrial| it.confirmation != AcceptanceSignal::Acknowledgement;
         let trial = trial.filter(|it| is_qos_0(it) || unanswered.contains(&it.sequence));
         let has_qos_0 = self
             .qos_0_sent_at
@@ -43,27 +44,28 @@ impl Isolation {
             || has_failed_release
             || self.control.has_failed;
         let suspect = self.suspect.take();
-        if !error.may_reject_message() || !has_cause {
+        if !error.suggests_broker_rejects_message() || !has_cause {
             return None;
         }
         if has_failed_release {
-            self.qos_2.on_release_failed(is_ignored);
+            self.qos_2.on_pubrel_unanswered(is_ignored);
         }
         let lifetime = now - self.connected_at;
-        if !self.search.on_lost(lifetime) && !is_ignored && trial.is_none() {
+        if !self.search.should_search_after_disconnect(lifetime) && !is_ignored && trial.is_none() {
             return None;
         }
         self.suspect =
             suspect.filter(|it| trial.as_ref().is_some_and(|t| t.sequence == it.sequence));
         if self.suspect.is_none() {
-            self.search.on_unexplained_loss();
+            self.search.on_unexplained_disconnect();
         }
         if let Some(trial) = trial {
             if self.suspect.is_none() && is_qos_0(&trial) {
                 // The broker may have closed the connection because of an earlier message that seemed accepted.
-                self.history.forget_accepted();
+                self.history.forget_messages_accepted_by_broker();
             }
-            self.search.isolate(&[trial.sequence], false);
+            self.search
+                .send_unacknowledged_one_at_a_time(&[trial.sequence], false);
             let failed = FailedTrial {
                 sequence: trial.sequence,
                 features: trial.features,
@@ -72,10 +74,11 @@ impl Isolation {
             };
             self.failed = Some((trial, failed, error.to_string()));
         } else {
-            self.history.forget_accepted();
-            self.search.isolate(unanswered, has_qos_0 && !is_ignored);
+            self.history.forget_messages_accepted_by_broker();
+            self.search
+                .send_unacknowledged_one_at_a_time(unanswered, has_qos_0 && !is_ignored);
         }
-        self.search.fast_reconnect()
+        self.search.next_fast_reconnect_delay()
     }
 
     /// Discards the evidence against a message, because a connection attempt has failed. The last connection may have
@@ -123,33 +126,38 @@ impl Isolation {
     fn count_failure(
         &mut self,
         now: Monotonic,
-        trial: &Trial,
+        trial: &SingleMessageTrial,
         failed: &FailedTrial,
         error: &str,
         blocks_others: bool,
     ) -> Option<Duration> {
         // If the broker has rejected the previous messages on this topic, one failure is enough to count this message
         // as rejected.
-        let is_forbidden = self.history.is_forbidden(now, &trial.message);
+        let is_forbidden = self
+            .history
+            .is_topic_repeatedly_rejected(now, &trial.message);
         let suspect = self
             .suspect
             .get_or_insert_with(|| SuspectMessage::new(failed.sequence));
         let is_last_trial = !failed.is_ignored && (is_forbidden || suspect.is_kept);
-        if !is_last_trial && suspect.on_failed(failed) {
+        if !is_last_trial && suspect.plan_retry_after_disconnect(failed) {
             return None;
         }
         self.suspect = None;
-        self.search.on_result();
+        self.search.on_rejected_message_or_feature_found();
         // Only QoS 1 and 2 messages are kept in case the broker rejects all messages. QoS 0 messages are dropped, as in
         // any outage.
-        if !trial.is_status && trial.confirmation == Confirmation::Acknowledgement {
+        if !trial.is_status && trial.confirmation == AcceptanceSignal::Acknowledgement {
             let topic = self.history.topic_key(&trial.message);
             let state = self.history.state(topic);
             if let Some(pause) = self
                 .skip_limit
                 .on_rejected(now, topic, state, blocks_others)
             {
-                self.suspect = Some(SuspectMessage::awaiting_skip(trial.sequence, pause));
+                self.suspect = Some(SuspectMessage::for_last_attempt_before_skip(
+                    trial.sequence,
+                    pause,
+                ));
                 return Some(pause);
             }
         }

@@ -46,7 +46,7 @@ impl TopicHistory {
     }
 
     /// Whether the broker has recently rejected several messages in a row on the topic of `message`.
-    pub fn is_forbidden(&self, now: Monotonic, message: &Message) -> bool {
+    pub fn is_topic_repeatedly_rejected(&self, now: Monotonic, message: &Message) -> bool {
         let rejections = self.rejected.get(&self.topic_key(message));
         rejections.is_some_and(|it| {
             it.count >= REJECTIONS_UNTIL_FORBIDDEN && now - it.last < FORBIDDEN_DURATION
@@ -102,7 +102,7 @@ impl TopicHistory {
         self.rejected.remove(&self.topic_key(message));
     }
 
-    pub fn forget_accepted(&mut self) {
+    pub fn forget_messages_accepted_by_broker(&mut self) {
         self.accepted.clear();
     }
 

@@ -12,7 +12,7 @@ const MAX_RELEASE_FAILURES: u8 = 3;
 
 /// Waits for the first answer of the remote broker to a packet of a QoS 2 exchange.
 #[derive(Default)]
-pub(super) struct Qos2Watch {
+pub(super) struct Qos2SupportDetector {
     /// Whether the broker has ever answered a packet of a QoS 2 exchange.
     is_supported: bool,
     wait: Option<PendingAnswer>,
@@ -28,7 +28,7 @@ enum PendingAnswer {
     Ping(u64),
 }
 
-impl Qos2Watch {
+impl Qos2SupportDetector {
     /// Notes that a packet of a QoS 2 exchange was sent.
     pub fn on_sent(&mut self, now: Monotonic, timeout: Duration) {
         if !self.is_supported {
@@ -43,7 +43,7 @@ impl Qos2Watch {
 
     /// Sends a PINGREQ if the answer to a QoS 2 packet is overdue. Returns `true` if the broker answers only the
     /// PINGREQ, which shows that it ignores QoS 2.
-    pub fn advance(&mut self, now: Monotonic, to: &mut Connection) -> bool {
+    pub fn detect_ignored_qos_2(&mut self, now: Monotonic, to: &mut Connection) -> bool {
         self.is_supported |= to.has_answered_qos_2();
         if self.is_supported || to.client.unacknowledged() == 0 && to.has_released_ids() {
             self.wait = None;
@@ -58,10 +58,14 @@ impl Qos2Watch {
         false
     }
 
-    /// Notes that a connection has ended while the broker had answered no PUBREL. `is_ignored` is set if the broker has
-    /// kept the connection open.
-    pub fn on_release_failed(&mut self, is_ignored: bool) {
-        let weight = if is_ignored { MAX_RELEASE_FAILURES } else { 1 };
+    /// Notes that a connection has ended while the broker had answered no PUBREL. `broker_stayed_silent` is set if the
+    /// broker has kept the connection open.
+    pub fn on_pubrel_unanswered(&mut self, broker_stayed_silent: bool) {
+        let weight = if broker_stayed_silent {
+            MAX_RELEASE_FAILURES
+        } else {
+            1
+        };
         self.release_failures = self.release_failures.saturating_add(weight);
     }
 
@@ -75,7 +79,7 @@ impl Qos2Watch {
         self.wait.is_some()
     }
 
-    /// Returns when [`Qos2Watch::advance`] must be called.
+    /// Returns when [`Qos2SupportDetector::detect_ignored_qos_2`] must be called.
     pub fn deadline(&self) -> Option<Monotonic> {
         match self.wait? {
             PendingAnswer::DueAt(due) => Some(due),

@@ -22,13 +22,13 @@ const MAX_ISOLATED_MESSAGES: u64 = 1000;
 const QOS_0_SEARCH_BUDGET: Duration = Duration::from_secs(10);
 /// Number of lost connections without a known cause, after which the bridge tests QoS 0 messages more strictly: it
 /// waits longer after each one, and also tests those that resemble accepted messages.
-const LOSSES_BEFORE_STRICT_SEARCH: u32 = 3;
+const DISCONNECTS_BEFORE_STRICT_QOS_0_CHECKS: u32 = 3;
 const MIN_SETTLE_TIME: Duration = Duration::from_millis(50);
 const MAX_SETTLE_TIME: Duration = Duration::from_millis(400);
 
 /// State of the search for rejected messages.
 #[derive(Default)]
-pub(super) struct Search {
+pub(super) struct RejectedMessageSearch {
     /// Whether a connection has recently ended while messages were unconfirmed.
     has_recent_loss: bool,
     /// Messages up to this sequence number are sent alone.
@@ -45,24 +45,24 @@ pub(super) struct Search {
     pause: Duration,
 }
 
-impl Search {
+impl RejectedMessageSearch {
     /// Ends the search if the current connection has lasted long enough.
-    pub fn end_if_stable(&mut self, connected_at: Monotonic, now: Monotonic) {
+    pub fn end_search_if_connection_is_stable(&mut self, connected_at: Monotonic, now: Monotonic) {
         if self.has_recent_loss && now - connected_at >= STABLE_CONNECTION_LIFETIME {
-            *self = Search::default();
+            *self = RejectedMessageSearch::default();
         }
     }
 
     /// Handles a connection that has ended after `lifetime`, maybe because of a message. Returns whether to search for
     /// the message. A single loss is usually a failure of the network or the broker.
-    pub fn on_lost(&mut self, lifetime: Duration) -> bool {
+    pub fn should_search_after_disconnect(&mut self, lifetime: Duration) -> bool {
         std::mem::replace(&mut self.has_recent_loss, true) || lifetime < SHORT_CONNECTION_LIFETIME
     }
 
     /// Makes the bridge send the `unanswered` messages, given as sorted sequence numbers, one at a time. If `has_qos_0`
     /// is set, future QoS 0 messages are also sent one at a time, because the one that may have caused the loss is not
     /// sent again.
-    pub fn isolate(&mut self, unanswered: &[u64], has_qos_0: bool) {
+    pub fn send_unacknowledged_one_at_a_time(&mut self, unanswered: &[u64], has_qos_0: bool) {
         if let (Some(first), Some(last)) = (unanswered.first(), unanswered.last()) {
             self.alone_through = self
                 .alone_through
@@ -74,26 +74,26 @@ impl Search {
     }
 
     /// Counts a lost connection that is not a repeated failure of an already suspected message.
-    pub fn on_unexplained_loss(&mut self) {
+    pub fn on_unexplained_disconnect(&mut self) {
         self.unexplained_losses = self.unexplained_losses.saturating_add(1);
-        if self.unexplained_losses >= LOSSES_BEFORE_STRICT_SEARCH {
+        if self.unexplained_losses >= DISCONNECTS_BEFORE_STRICT_QOS_0_CHECKS {
             self.settle_time = (self.settle_time * 2).clamp(MIN_SETTLE_TIME, MAX_SETTLE_TIME);
         }
     }
 
     /// Whether QoS 0 messages are sent alone even if the broker has accepted similar ones.
-    pub fn tests_all_qos_0(&self) -> bool {
-        self.unexplained_losses > LOSSES_BEFORE_STRICT_SEARCH
+    pub fn sends_every_qos_0_message_alone(&self) -> bool {
+        self.unexplained_losses > DISCONNECTS_BEFORE_STRICT_QOS_0_CHECKS
     }
 
     /// Notes that a rejected message or feature was found.
-    pub fn on_result(&mut self) {
+    pub fn on_rejected_message_or_feature_found(&mut self) {
         (self.fast_reconnects, self.unexplained_losses) = (0, 0);
     }
 
     /// Returns the delay before a reconnect without backoff, or `None` if too many of these reconnects have found no
     /// rejected message or feature.
-    pub fn fast_reconnect(&mut self) -> Option<Duration> {
+    pub fn next_fast_reconnect_delay(&mut self) -> Option<Duration> {
         self.fast_reconnects = self.fast_reconnects.saturating_add(1);
         (self.fast_reconnects <= MAX_FAST_RECONNECTS).then_some(self.pause.max(MIN_PAUSE))
     }

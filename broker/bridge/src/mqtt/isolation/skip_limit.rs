@@ -13,7 +13,7 @@ use dunlin_time::Monotonic;
 const FIRST_PAUSE: Duration = Duration::from_secs(2);
 const MAX_PAUSE: Duration = Duration::from_secs(60);
 /// Maximum number of messages on one topic that are skipped without a pause to reach a message on another topic.
-const MAX_SKIPS_TO_UNBLOCK_TOPICS: u32 = 100;
+const MAX_MESSAGES_SKIPPED_FOR_WAITING_TOPICS: u32 = 100;
 
 /// How the remote broker has treated earlier messages on the topic of a rejected message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,7 +87,9 @@ impl SkipLimit {
             return None;
         }
         let is_only_suspect = is_untested && series.topic.is_some();
-        if is_only_suspect && blocks_others && series.to_reach_others < MAX_SKIPS_TO_UNBLOCK_TOPICS
+        if is_only_suspect
+            && blocks_others
+            && series.to_reach_others < MAX_MESSAGES_SKIPPED_FOR_WAITING_TOPICS
         {
             series.to_reach_others += 1;
             return None;

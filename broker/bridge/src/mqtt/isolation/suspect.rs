@@ -53,7 +53,7 @@ impl SuspectMessage {
 
     /// Creates the state of a message that has failed all attempts but may not be skipped yet. It is sent once more
     /// after `pause`, with all its features.
-    pub fn awaiting_skip(sequence: u64, pause: Duration) -> Self {
+    pub fn for_last_attempt_before_skip(sequence: u64, pause: Duration) -> Self {
         SuspectMessage {
             quiet: pause + QUIET_MARGIN,
             is_kept: true,
@@ -68,7 +68,7 @@ impl SuspectMessage {
 
     /// Records a failed attempt, and chooses the delay and the omitted features for the next one. Returns `false` if no
     /// variant of the message is left to try.
-    pub fn on_failed(&mut self, trial: &FailedTrial) -> bool {
+    pub fn plan_retry_after_disconnect(&mut self, trial: &FailedTrial) -> bool {
         self.quiet = Duration::ZERO;
         if trial.is_ignored {
             // A broker may just be slow, so a missing answer never counts against the message itself.

@@ -18,16 +18,28 @@ const MIN_LOST_CONNECTIONS: u8 = 2;
 
 impl Pipe {
     /// Returns the oldest message that the destination broker refuses or doesn't answer, or on which the mapper plugin
-    /// fails. `is_up` is set if the destination is connected.
-    pub fn blocking(&self, now: Monotonic, is_up: bool) -> Option<BlockingMessage> {
-        let failed = self.oldest_failed(now, is_up).map(|(_, blocking)| blocking);
-        failed.or_else(|| self.intake.blocking())
+    /// fails. `is_destination_connected` is set if the destination is connected.
+    pub fn message_blocking_delivery(
+        &self,
+        now: Monotonic,
+        is_destination_connected: bool,
+    ) -> Option<BlockingMessage> {
+        let failed = self
+            .oldest_failed(now, is_destination_connected)
+            .map(|(_, blocking)| blocking);
+        failed.or_else(|| self.intake.message_blocking_delivery())
     }
 
-    /// Skips the message that [`Pipe::blocking`] returns.
-    pub fn skip_blocking(&mut self, now: Now, is_up: bool) -> Option<SkipOutcome> {
-        let Some((sequence, blocking)) = self.oldest_failed(now.monotonic, is_up) else {
-            return self.intake.skip_blocking(now.monotonic);
+    /// Skips the message that [`Pipe::message_blocking_delivery`] returns.
+    pub fn skip_message_blocking_delivery(
+        &mut self,
+        now: Now,
+        is_destination_connected: bool,
+    ) -> Option<SkipOutcome> {
+        let Some((sequence, blocking)) =
+            self.oldest_failed(now.monotonic, is_destination_connected)
+        else {
+            return self.intake.skip_message_blocking_delivery(now.monotonic);
         };
         let (intake, reason) = (&mut self.intake, blocking.skip_reason());
         let mut stays = |outbound: &OutboundMessage| {
@@ -61,18 +73,22 @@ impl Pipe {
     }
 
     /// Returns the sequence number and a description of the oldest message that the destination hasn't accepted.
-    fn oldest_failed(&self, now: Monotonic, is_up: bool) -> Option<(u64, BlockingMessage)> {
+    fn oldest_failed(
+        &self,
+        now: Monotonic,
+        is_destination_connected: bool,
+    ) -> Option<(u64, BlockingMessage)> {
         let has_failed = |it: &&OutboundMessage| {
             it.refusal.is_some() || it.lost_connections >= MIN_LOST_CONNECTIONS
         };
         let is_overdue = |it: &OutboundMessage| {
-            is_up && now - it.sent_at.max(self.connected_at) >= ANSWER_TIMEOUT
+            is_destination_connected && now - it.sent_at.max(self.connected_at) >= ANSWER_TIMEOUT
         };
         let waiting = self.pending.iter().chain(&self.deferred).filter(has_failed);
         let in_flight = self.in_flight.values();
         let failed = waiting.chain(in_flight.filter(|it| has_failed(it) || is_overdue(it)));
         let oldest = failed
-            .filter(|it| it.is_counted())
+            .filter(|it| it.needs_outcome_recorded())
             .min_by_key(|it| it.sequence)?;
         let reason = match oldest.refusal {
             Some(reason) => format!("the broker refused the message: {}", reason.name()),

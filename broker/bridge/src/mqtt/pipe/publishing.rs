@@ -37,7 +37,7 @@ impl Pipe {
             if (above_0 && to.send_quota() == 0) || !to.wire.has_room() {
                 return;
             }
-            let admission = rules.admit(now, outbound, to);
+            let admission = rules.decide_whether_to_send(now, outbound, to);
             if matches!(admission, Admission::Wait) {
                 return;
             }
@@ -102,7 +102,7 @@ impl Pipe {
             && self
                 .in_flight
                 .values()
-                .any(|it| isolation.isolates(it.sequence))
+                .any(|it| isolation.must_be_sent_alone(it.sequence))
         {
             let next = to.client.next_retransmission();
             let Some((id, outbound)) = next.and_then(|id| self.in_flight.get_key_value(&id)) else {
@@ -112,7 +112,7 @@ impl Pipe {
             if outbound.qos(to) == Qos::AtMostOnce {
                 break;
             }
-            match rules.admit(now, outbound, to) {
+            match rules.decide_whether_to_send(now, outbound, to) {
                 Admission::Send(omitted) => {
                     let message = outbound.adapted(to, omitted, &mut self.scratch);
                     to.client.replace_waiting(id, message);

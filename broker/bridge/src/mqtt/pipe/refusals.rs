@@ -10,7 +10,7 @@ use crate::mqtt::outbound::OutboundMessage;
 /// Number of attempts for a message that the destination refuses without a specific reason.
 const MIN_ATTEMPTS: u8 = 3;
 /// Minimum time between two skipped messages if the destination refuses all messages without a specific reason.
-const SKIP_INTERVAL: Duration = Duration::from_secs(60);
+const MIN_TIME_BETWEEN_SKIPPED_MESSAGES: Duration = Duration::from_secs(60);
 
 /// State for deciding whether a message that the destination broker has refused is retried or skipped.
 #[derive(Default)]
@@ -39,7 +39,9 @@ impl Refusals {
             ReasonCode::QuotaExceeded | ReasonCode::ImplementationSpecificError => true,
             ReasonCode::UnspecifiedError if outbound.attempts < MIN_ATTEMPTS => true,
             ReasonCode::UnspecifiedError if !accepts_others && !outbound.is_status => {
-                let is_paused = self.last_skip.is_some_and(|at| now - at < SKIP_INTERVAL);
+                let is_paused = self
+                    .last_skip
+                    .is_some_and(|at| now - at < MIN_TIME_BETWEEN_SKIPPED_MESSAGES);
                 if !is_paused {
                     self.last_skip = Some(now);
                 }
@@ -66,7 +68,10 @@ mod tests {
             let retries = |it: &mut _| refusals.is_temporary(now, ReasonCode::UnspecifiedError, it);
             messages.iter_mut().map(retries).collect::<Vec<_>>()
         };
-        let (start, later) = (Monotonic(0), Monotonic(0) + SKIP_INTERVAL);
+        let (start, later) = (
+            Monotonic(0),
+            Monotonic(0) + MIN_TIME_BETWEEN_SKIPPED_MESSAGES,
+        );
         assert_eq!(
             retries(&mut refusals, start, &mut messages),
             [false, true, true, true]

@@ -81,15 +81,24 @@ async fn a_message_without_an_answer_can_be_skipped_and_is_not_sent_again() {
         pipe.enqueue(now, mapped);
     }
     pipe.publish_pending(now, &mut first, SendRules::default());
-    assert_eq!(pipe.skip_blocking(now, true), None);
+    assert_eq!(pipe.skip_message_blocking_delivery(now, true), None);
     now = now + Duration::from_secs(30);
-    assert_eq!(pipe.skip_blocking(now, false), None, "an outage");
-    assert_eq!(pipe.blocking(now.monotonic, true).unwrap().topic, "bad");
-    assert!(pipe.skip_blocking(now, true).is_some());
+    assert_eq!(
+        pipe.skip_message_blocking_delivery(now, false),
+        None,
+        "an outage"
+    );
+    assert_eq!(
+        pipe.message_blocking_delivery(now.monotonic, true)
+            .unwrap()
+            .topic,
+        "bad"
+    );
+    assert!(pipe.skip_message_blocking_delivery(now, true).is_some());
     assert_eq!(pipe.intake.traffic().snapshot().skipped, 1);
     let mut second = connection().await;
     pipe.destination_connected(now, false, &[]);
     pipe.publish_pending(now, &mut second, SendRules::default());
     assert_eq!(published(&mut second).0, [b"good"]);
-    assert_eq!(pipe.blocking(now.monotonic, true), None);
+    assert_eq!(pipe.message_blocking_delivery(now.monotonic, true), None);
 }

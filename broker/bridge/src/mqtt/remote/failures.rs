@@ -24,7 +24,9 @@ impl RemoteBroker {
         let ConnectionFailure { error, mut state } = failure;
         // Doesn't report refusals of the attempts that omit parts of CONNECT as a test, because they would hide the
         // original error.
-        if !self.negotiation.is_searching() || !error.may_reject_connect() {
+        if !self.negotiation.is_testing_optional_connect_parts()
+            || !error.suggests_broker_rejects_connect_option()
+        {
             self.report(&error);
         }
         if let Some(rejection) = error.rejection().filter(|it| self.downgrade(*it)) {
@@ -96,11 +98,15 @@ impl RemoteBroker {
     /// Returns the delay before an attempt with another CONNECT, if the broker may have rejected a part of this one.
     fn negotiate(&mut self, error: &ConnectionError) -> Option<Duration> {
         let was_accepted = self.accepted_without == Some(self.omitted_in_connect);
-        if !error.may_reject_connect() || was_accepted && !self.negotiation.is_searching() {
+        if !error.suggests_broker_rejects_connect_option()
+            || was_accepted && !self.negotiation.is_testing_optional_connect_parts()
+        {
             self.negotiation.cancel();
             return None;
         }
-        let optional = self.optional_in_connect().without(self.omitted_in_connect);
+        let optional = self
+            .optional_connect_features()
+            .without(self.omitted_in_connect);
         self.negotiation.on_refused(optional)
     }
 

@@ -36,7 +36,10 @@ impl BridgeTask {
     fn publishes_status(&self, side: BrokerSide) -> bool {
         let settings = &self.settings;
         let is_local_only = settings.notifications_local_only
-            || self.remote.last_fallbacks().contains(Feature::Status);
+            || self
+                .remote
+                .last_turned_off_features()
+                .contains(Feature::Status);
         settings.notifications && !(side == BrokerSide::Remote && is_local_only)
     }
 
@@ -58,7 +61,10 @@ impl BridgeTask {
             // DISCONNECT discards the will, so publish its content here. QoS 0 is enough, because nothing waits for the
             // acknowledgement.
             let omits_retain = side == BrokerSide::Remote
-                && self.remote.last_fallbacks().contains(Feature::Retain);
+                && self
+                    .remote
+                    .last_turned_off_features()
+                    .contains(Feature::Retain);
             let parts = MessageParts {
                 publisher: SessionId::SERVER,
                 qos: Qos::AtMostOnce,

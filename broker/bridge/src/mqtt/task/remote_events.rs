@@ -51,7 +51,7 @@ impl BridgeTask {
         // messages would be sent again forever.
         let may_have_restarted = !is_fast && (!resumed || connection.version == Version::Mqtt31);
         self.resend_retained |= has_lost_session || may_have_restarted;
-        let Some(connection) = self.remote.keep_connection(now, connection) else {
+        let Some(connection) = self.remote.close_if_only_a_connect_test(now, connection) else {
             return;
         };
         self.is_cut_off = false;

@@ -18,15 +18,17 @@ impl BridgeTask {
     /// # Errors
     /// The broker violated the protocol or disconnected.
     pub(super) fn receive(&mut self, side: BrokerSide, now: Now) -> Result<(), ConnectionError> {
-        let is_out = side == BrokerSide::Local;
+        let forwards_to_remote = side == BrokerSide::Local;
         let policy = IntakePolicy {
             now: now.monotonic,
             topics: &self.topics,
             identity: &self.identity,
             loop_detection: self.settings.loop_detection && self.remote.has_properties(),
-            keep_retain: !is_out || self.settings.outgoing_retain,
-            queue_messages: !(is_out && self.is_cut_off && self.settings.is_local_clean()),
-            queue_qos_0: if is_out {
+            keep_retain: !forwards_to_remote || self.settings.outgoing_retain,
+            queue_messages: !(forwards_to_remote
+                && self.is_cut_off
+                && self.settings.is_local_clean()),
+            queue_qos_0: if forwards_to_remote {
                 self.accepts_qos_0()
             } else {
                 self.local.is_up()
@@ -45,7 +47,7 @@ impl BridgeTask {
                 *last_message = now.monotonic;
                 outgoing.accept(message, &policy, client, output);
             }
-            Event::Published { packet_id, reason } if is_out => {
+            Event::Published { packet_id, reason } if forwards_to_remote => {
                 // The packet ID belongs to an incoming message, or to a dead letter of either direction.
                 incoming.on_ack(now, packet_id, reason);
                 for pipe in [&mut *outgoing, &mut *incoming] {
@@ -127,17 +129,20 @@ impl BridgeTask {
 
     fn publish_to_remote(&mut self, now: Now) {
         if let Some(remote) = self.remote.connection()
-            && !self.isolation.advance(now.monotonic, remote)
+            && !self
+                .isolation
+                .run_timers_and_check_connection_usable(now.monotonic, remote)
         {
             return self.remote.fail(ConnectionError::IgnoresQos2);
         }
-        self.remote.fall_back(now, self.isolation.take_rejected());
+        self.remote
+            .fall_back(now, self.isolation.take_features_rejected_by_broker());
         let rules = SendRules {
             largest: self
                 .settings
                 .max_outgoing_packet_bytes
                 .filter(|most| *most > 0),
-            fallbacks: self.remote.fallbacks(now),
+            fallbacks: self.remote.refresh_turned_off_features(now),
             isolation: Some(&mut self.isolation),
         };
         if let Some(remote) = self.remote.connection() {

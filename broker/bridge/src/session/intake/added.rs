@@ -6,14 +6,14 @@ use crate::system::mapper::TransitMessage;
 
 /// Timestamp and ID of the first message in a mapper plugin's input. Messages that the plugin adds at the start of its
 /// output derive their timestamp and ID from these.
-pub(super) struct AddedMessageBase {
+pub(super) struct FirstInputTimestampAndId {
     timestamp: u64,
     id: Option<Box<str>>,
 }
 
-impl AddedMessageBase {
+impl FirstInputTimestampAndId {
     pub fn new(message: &TransitMessage) -> Self {
-        AddedMessageBase {
+        FirstInputTimestampAndId {
             timestamp: message.timestamp,
             id: message.id.clone(),
         }
@@ -22,7 +22,7 @@ impl AddedMessageBase {
     /// Sets the timestamp and ID of the messages that the mapper plugin has added to `output`. Both are derived from
     /// the closest preceding original message, so that they don't depend on batch boundaries, or from `self` if there
     /// is none.
-    pub fn complete_added(self, output: &mut [TransitMessage]) {
+    pub fn set_time_and_id_of_plugin_messages(self, output: &mut [TransitMessage]) {
         let is_added = |message: &TransitMessage| message.origin.number == 0;
         for group in output.chunk_by_mut(|_, next| is_added(next)) {
             let (timestamp, id, added, first_position) = match group {
@@ -41,9 +41,9 @@ impl AddedMessageBase {
 
 /// Returns the ID of an added message. The content is part of it, because a target that removes duplicates would lose a
 /// message if the plugin added a different one in the same position after a restart.
-fn derive_id(anchor: &str, position: u64, message: &TransitMessage) -> Box<str> {
+fn derive_id(original_id: &str, position: u64, message: &TransitMessage) -> Box<str> {
     let mut hash = Context::new(&SHA256);
-    hash.update(anchor.as_bytes());
+    hash.update(original_id.as_bytes());
     hash.update(&position.to_be_bytes());
     hash.update(message.topic.as_bytes());
     // A zero byte separates topic and payload unambiguously, because topics can't contain U+0000.
@@ -71,7 +71,8 @@ mod tests {
             message
         };
         let mut output: Vec<_> = output.chars().map(message).collect();
-        AddedMessageBase::new(&message(first_input)).complete_added(&mut output);
+        FirstInputTimestampAndId::new(&message(first_input))
+            .set_time_and_id_of_plugin_messages(&mut output);
         output.into_iter().map(|it| it.id.unwrap()).collect()
     }
 

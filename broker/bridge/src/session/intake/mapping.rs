@@ -4,7 +4,7 @@ use dunlin_time::{Monotonic, Now};
 use dunlin_topic::{LEVELS_CEILING, TopicName};
 
 use super::Intake;
-use super::added::AddedMessageBase;
+use super::added::FirstInputTimestampAndId;
 use crate::system::blocking::{BlockingMessage, SkipOutcome};
 use crate::system::kind::LogEvent;
 use crate::system::mapper::{Mapper, MapperError, MessageOrigin, TransitMessage};
@@ -19,7 +19,7 @@ impl Intake {
             && self.mapper_failures.retry_at().is_none_or(|at| at <= now)
             && let Some(oldest) = self.queue.front()
         {
-            let is_alone = self.mapper_failures.isolates(oldest);
+            let is_alone = self.mapper_failures.must_be_mapped_alone(oldest);
             let mut batch = self.take(if is_alone { 1 } else { remaining });
             let taken = batch.len();
             self.drop_expired(now, &mut batch);
@@ -38,14 +38,14 @@ impl Intake {
     }
 
     /// Returns the oldest message if the mapper plugin fails on it.
-    pub fn blocking(&self) -> Option<BlockingMessage> {
+    pub fn message_blocking_delivery(&self) -> Option<BlockingMessage> {
         let fault = self.mapper_failures.message_fault()?;
         Some(BlockingMessage::new(self.queue.front()?, 1, fault))
     }
 
-    /// Skips the message that [`Intake::blocking`] returns.
-    pub fn skip_blocking(&mut self, now: Monotonic) -> Option<SkipOutcome> {
-        let blocking = self.blocking()?;
+    /// Skips the message that [`Intake::message_blocking_delivery`] returns.
+    pub fn skip_message_blocking_delivery(&mut self, now: Monotonic) -> Option<SkipOutcome> {
+        let blocking = self.message_blocking_delivery()?;
         self.mapper_failures.reset();
         for message in self.take(1) {
             self.skip_message(now, (&message).into(), &blocking.skip_reason());
@@ -94,19 +94,19 @@ impl Intake {
             return Ok(());
         }
         let before = batch.iter().map(|message| message.origin).collect();
-        let control = self.mapper_failures.next_control(now, batch);
-        let anchor = AddedMessageBase::new(&batch[0]);
+        let test_message = self.mapper_failures.choose_new_test_message(now, batch);
+        let anchor = FirstInputTimestampAndId::new(&batch[0]);
         self.call_mapper(batch, map)?;
-        anchor.complete_added(batch);
-        self.mapper_failures.on_success(now, control);
+        anchor.set_time_and_id_of_plugin_messages(batch);
+        self.mapper_failures.on_success(now, test_message);
         self.check_output(now, before, batch);
-        self.attach_added(batch);
+        self.link_plugin_messages_to_originals(batch);
         Ok(())
     }
 
     /// Makes the acknowledgement of each message wait for those that the plugin has added after it. Otherwise, a crash
     /// would lose the rest of a message that was split.
-    fn attach_added(&mut self, batch: &mut [TransitMessage]) {
+    fn link_plugin_messages_to_originals(&mut self, batch: &mut [TransitMessage]) {
         for group in batch.chunk_by_mut(|_, next| next.origin.number == 0) {
             if let [kept, added @ ..] = group
                 && !added.is_empty()
@@ -121,7 +121,10 @@ impl Intake {
                     };
                 }
                 self.acknowledgements
-                    .wait_for_added(kept.origin, first..self.last_number + 1);
+                    .delay_ack_until_plugin_messages_finish(
+                        kept.origin,
+                        first..self.last_number + 1,
+                    );
             }
         }
     }
@@ -177,10 +180,10 @@ impl Intake {
             self.id.log(&LogEvent::MapperFailed { fault });
         }
         if let ([message], true) = (&batch[..], is_alone) {
-            let control = failures.control(self.queue.iter());
+            let test_message = failures.message_to_test_plugin_with(self.queue.iter());
             let is_accepted =
                 |it: &TransitMessage| self.call_mapper(&mut vec![it.detached_copy()], map).is_ok();
-            let accepted = control
+            let accepted = test_message
                 .filter(|it| map.check(it).is_ok())
                 .filter(is_accepted);
             let has_dead_letters = self.dead_letters.topic().is_some();
@@ -343,14 +346,23 @@ mod tests {
     #[test]
     fn an_operator_can_skip_a_message_on_which_the_plugin_fails() {
         let mut test = Fixture::new(None);
-        assert_eq!(test.intake.skip_blocking(test.now.monotonic), None);
+        assert_eq!(
+            test.intake
+                .skip_message_blocking_delivery(test.now.monotonic),
+            None
+        );
         assert!(test.run(&["bad"], 15).is_empty());
-        let blocking = test.intake.blocking().unwrap();
+        let blocking = test.intake.message_blocking_delivery().unwrap();
         assert_eq!((&*blocking.topic, &*blocking.reason), ("t", "trap"));
-        let outcome = test.intake.skip_blocking(test.now.monotonic);
+        let outcome = test
+            .intake
+            .skip_message_blocking_delivery(test.now.monotonic);
         assert_eq!(outcome, Some(SkipOutcome::Skipped(blocking)));
         assert_eq!(test.run(&["1"], 1), ["1"]);
-        assert_eq!((test.skipped(), test.intake.blocking()), (1, None));
+        assert_eq!(
+            (test.skipped(), test.intake.message_blocking_delivery()),
+            (1, None)
+        );
     }
 
     #[test]

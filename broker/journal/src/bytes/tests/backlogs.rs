@@ -22,7 +22,7 @@ pub(super) fn changes_of_backlogs() -> Vec<(Change<'static>, &'static str)> {
         tenants: vec![("a".into(), 5)],
     };
     let part = crate::Page {
-        details: details.shared(),
+        details: details.into_arc_unless_empty(),
         ..page.clone()
     };
     let first = id(5);
