@@ -200,7 +200,9 @@ impl AccessPolicy {
     /// Access then requires a rule that names this prefix explicitly.
     #[inline]
     pub fn needs_tenant_grant(&self, principal: &Principal, topic: &[u8]) -> bool {
-        tenant_boundary::contains(topic) && self.guards_tenants && principal.tenant().is_none()
+        tenant_boundary::is_reserved_for_tenants(topic)
+            && self.guards_tenants
+            && principal.tenant().is_none()
     }
 
     /// Decides whether `principal` may publish to a topic or receive from it.
@@ -217,15 +219,18 @@ impl AccessPolicy {
     }
 
     fn ask_rules(&self, principal: &Principal, request: &AccessRequest<'_>) -> AccessResponse {
-        let principal = &*tenant_view::client(&self.tenancy, principal);
-        let request = &tenant_view::request(principal, request);
+        let principal = &*tenant_view::client_with_full_user_name(&self.tenancy, principal);
+        let request = &tenant_view::request_without_tenant_prefix(principal, request);
 
         let granted = principal
             .granted_rules()
             .map(|rules| rules.authorize(principal.names(), request));
         let mut total = granted.map(AccessResponse::from);
         for rules in &self.authorizers {
-            let response = tenant_view::response(principal, rules.authorize(principal, request));
+            let response = tenant_view::add_tenant_prefix_to_cache_scope(
+                principal,
+                rules.authorize(principal, request),
+            );
             let denied = response.decision == Decision::Deny;
             total = Some(match total {
                 Some(total) => combine(total, response),
@@ -255,8 +260,8 @@ impl AccessPolicy {
         {
             return tenant_boundary::REFUSAL.into();
         }
-        let principal = &*tenant_view::client(&self.tenancy, principal);
-        let request = &tenant_view::request(principal, request);
+        let principal = &*tenant_view::client_with_full_user_name(&self.tenancy, principal);
+        let request = &tenant_view::request_without_tenant_prefix(principal, request);
 
         let granted = principal
             .granted_rules()
@@ -309,8 +314,9 @@ impl AccessPolicy {
                 return (decision, None);
             }
         }
-        let principal = &*tenant_view::client(&self.tenancy, principal);
-        let subscription = &tenant_view::subscription(principal, subscription);
+        let principal = &*tenant_view::client_with_full_user_name(&self.tenancy, principal);
+        let subscription =
+            &tenant_view::subscription_without_tenant_prefix(principal, subscription);
         let authorizers = self.authorizers.iter();
         let decisions = authorizers.map(|rules| {
             (
@@ -342,8 +348,9 @@ impl AccessPolicy {
         {
             return tenant_boundary::REFUSAL.into();
         }
-        let principal = &*tenant_view::client(&self.tenancy, principal);
-        let subscription = &tenant_view::subscription(principal, subscription);
+        let principal = &*tenant_view::client_with_full_user_name(&self.tenancy, principal);
+        let subscription =
+            &tenant_view::subscription_without_tenant_prefix(principal, subscription);
         let rule = self
             .acl_file()
             .and_then(|file| file.explain_refusal(principal, subscription));
@@ -354,7 +361,11 @@ impl AccessPolicy {
     /// topic. The publisher may be offline, so only authorizers that need nothing but client ID and user name are
     /// asked.
     pub fn checks_retain_source(&self) -> bool {
-        self.checks_retain_source && self.authorizers.iter().any(|rules| rules.is_name_based())
+        self.checks_retain_source
+            && self
+                .authorizers
+                .iter()
+                .any(|rules| rules.decides_by_client_id_and_user_name_only())
     }
 
     /// Returns whether retained messages must be stored with their publisher, so that its permission can be checked at
@@ -366,12 +377,15 @@ impl AccessPolicy {
     /// Returns whether the publisher of a retained message may still publish to its topic, judging by client ID and
     /// user name only.
     pub fn permits_retain_source(&self, principal: &Principal, topic: TopicName<'_>) -> bool {
-        let principal = &*tenant_view::client(&self.tenancy, principal);
-        let request = tenant_view::request(principal, &AccessRequest::new(Action::Publish, topic));
+        let principal = &*tenant_view::client_with_full_user_name(&self.tenancy, principal);
+        let request = tenant_view::request_without_tenant_prefix(
+            principal,
+            &AccessRequest::new(Action::Publish, topic),
+        );
         let mut authorizers = self
             .authorizers
             .iter()
-            .filter(|rules| rules.is_name_based());
+            .filter(|rules| rules.decides_by_client_id_and_user_name_only());
         authorizers.all(|rules| rules.authorize(principal, &request).decision != Decision::Deny)
     }
 
@@ -380,7 +394,10 @@ impl AccessPolicy {
     /// nor plugins in memory.
     #[must_use]
     pub fn retain_source_rules(&self) -> Self {
-        let rules = self.authorizers.iter().filter(|it| it.is_name_based());
+        let rules = self
+            .authorizers
+            .iter()
+            .filter(|it| it.decides_by_client_id_and_user_name_only());
         AccessPolicy {
             authorizers: rules.cloned().collect(),
             tenancy: self.tenancy.clone(),
@@ -390,7 +407,10 @@ impl AccessPolicy {
 
     /// Returns whether a decision may need a plugin, which can be slow or unavailable.
     pub fn has_plugins(&self) -> bool {
-        !self.authorizers.iter().all(|rules| rules.is_name_based())
+        !self
+            .authorizers
+            .iter()
+            .all(|rules| rules.decides_by_client_id_and_user_name_only())
     }
 
     /// Returns whether an ACL file, or the rules that the client was granted at login, deny a request. No plugin can
@@ -400,10 +420,13 @@ impl AccessPolicy {
         principal: &Principal,
         request: &AccessRequest<'_>,
     ) -> bool {
-        let principal = &*tenant_view::client(&self.tenancy, principal);
-        let request = &tenant_view::request(principal, request);
+        let principal = &*tenant_view::client_with_full_user_name(&self.tenancy, principal);
+        let request = &tenant_view::request_without_tenant_prefix(principal, request);
         let granted = principal.granted_rules();
-        let mut files = self.authorizers.iter().filter(|it| it.is_name_based());
+        let mut files = self
+            .authorizers
+            .iter()
+            .filter(|it| it.decides_by_client_id_and_user_name_only());
         granted.is_some_and(|rules| rules.authorize(principal.names(), request) == Decision::Deny)
             || files.any(|rules| rules.authorize(principal, request).decision == Decision::Deny)
     }
@@ -426,7 +449,10 @@ impl AccessPolicy {
     /// Returns whether `principal` may receive all, some or none of the topics that match `filter`.
     pub fn coverage(&self, principal: &Principal, filter: TopicFilter<'_>) -> Coverage {
         if self.needs_tenant_grant(principal, filter.as_str().as_bytes())
-            && !tenant_boundary::has_literal_rules(&self.authorizers, principal)
+            && !tenant_boundary::has_rules_needing_explicit_tenant_prefix(
+                &self.authorizers,
+                principal,
+            )
         {
             return if self.has_plugins() {
                 Coverage::Mixed
@@ -434,7 +460,7 @@ impl AccessPolicy {
                 Coverage::None
             };
         }
-        let principal = &*tenant_view::client(&self.tenancy, principal);
+        let principal = &*tenant_view::client_with_full_user_name(&self.tenancy, principal);
         let filter = tenant_view::filter(principal, filter);
         let granted = principal
             .granted_rules()

@@ -19,9 +19,9 @@ use crate::rules::InvalidFilter;
 use crate::{
     AccessRequest, AccessResponse, Action, Authorizer, Coverage, Decision, Explanation, FileError,
     Principal, RequestedSubscription,
-    client_names::is_level,
+    client_names::is_valid_topic_level,
     file::{meaningful_lines, read_text},
-    rules::{Rule, RuleKind, RuleSet, coverage, decision, matching_rule},
+    rules::{Rule, RuleKind, RuleSet, decision, matching_rule, read_access_coverage_of_filter},
 };
 
 /// Maximum size of an ACL file.
@@ -145,7 +145,12 @@ impl AclFile {
     pub fn rules(&self) -> impl Iterator<Item = (u32, AclRule)> {
         self.table.sets().flat_map(|(clients, rules)| {
             let rules = rules.iter();
-            rules.map(move |rule| (rule.line(), AclRule::describe(clients.clone(), rule)))
+            rules.map(move |rule| {
+                (
+                    rule.line(),
+                    AclRule::from_parsed_rule(clients.clone(), rule),
+                )
+            })
         })
     }
 
@@ -155,7 +160,9 @@ impl AclFile {
         principal: &Principal,
         subscription: &RequestedSubscription<'_>,
     ) -> Option<Explanation> {
-        let line = self.subscriptions.refusing_line(principal, subscription)?;
+        let line = self
+            .subscriptions
+            .line_number_refusing_subscription(principal, subscription)?;
         Some(Explanation {
             location: self.file.clone().map(|file| (file, Some(line))),
             text: "this rule denies the subscription".into(),
@@ -199,7 +206,7 @@ impl AclFile {
 
     /// Returns the rules for all clients, from the file and from the managed rules.
     #[inline]
-    fn patterns(&self) -> [Option<&RuleSet>; 2] {
+    fn file_and_managed_pattern_rules(&self) -> [Option<&RuleSet>; 2] {
         let managed = self.managed.as_deref().map(RuleTable::patterns);
         [Some(self.table.patterns()), managed]
     }
@@ -208,12 +215,12 @@ impl AclFile {
     /// topic level. Returns no users if the file has no allow pattern with `%u`.
     pub fn users_without_patterns<'u>(&self, users: impl Iterator<Item = &'u str>) -> Vec<&'u str> {
         let mut patterns = self
-            .patterns()
+            .file_and_managed_pattern_rules()
             .into_iter()
             .flatten()
             .flat_map(RuleSet::iter);
         if patterns.any(|rule| !rule.denies() && rule.uses_username()) {
-            users.filter(|name| !is_level(name)).collect()
+            users.filter(|name| !is_valid_topic_level(name)).collect()
         } else {
             Vec::new()
         }
@@ -231,18 +238,27 @@ impl AclFile {
         {
             return None;
         }
-        let needed = RuleKind::allowing(request.action);
-        let mut patterns = self.patterns().into_iter().flatten();
-        patterns.find_map(|rules| rules.first_excluded(needed, principal.names(), request.topic))
+        let needed = RuleKind::allow_kind_for_action(request.action);
+        let mut patterns = self.file_and_managed_pattern_rules().into_iter().flatten();
+        patterns.find_map(|rules| {
+            rules.first_rule_matching_with_raw_client_name(needed, principal.names(), request.topic)
+        })
     }
 
     /// Returns the rule that decides the request, or `None` if no rule matches.
     fn matching_rule(&self, principal: &Principal, request: &AccessRequest<'_>) -> Option<&Rule> {
-        let (client, needed) = (principal.names(), RuleKind::allowing(request.action));
+        let (client, needed) = (
+            principal.names(),
+            RuleKind::allow_kind_for_action(request.action),
+        );
         let first = |sets: &[_]| matching_rule(sets, client, needed, request.topic);
-        first(&self.own_rules(principal)).or_else(|| match first(&self.patterns()) {
-            Some(rule) if client.has_wildcard() && !rule.denies() => first(&self.patterns()[1..]),
-            rule => rule,
+        first(&self.own_rules(principal)).or_else(|| {
+            match first(&self.file_and_managed_pattern_rules()) {
+                Some(rule) if client.has_wildcard() && !rule.denies() => {
+                    first(&self.file_and_managed_pattern_rules()[1..])
+                }
+                rule => rule,
+            }
         })
     }
 }
@@ -268,7 +284,10 @@ impl Authorizer for AclFile {
             );
             return self.explanation(Some(excluded), &text);
         }
-        let (patterns, needed) = (self.table.patterns(), RuleKind::allowing(request.action));
+        let (patterns, needed) = (
+            self.table.patterns(),
+            RuleKind::allow_kind_for_action(request.action),
+        );
         if matching_rule.is_none()
             && let Some(excluded) = patterns.first_match(needed, principal.names(), request.topic)
         {
@@ -298,7 +317,10 @@ impl Authorizer for AclFile {
         principal: &Principal,
         subscription: &RequestedSubscription<'_>,
     ) -> Decision {
-        match self.subscriptions.refusing_line(principal, subscription) {
+        match self
+            .subscriptions
+            .line_number_refusing_subscription(principal, subscription)
+        {
             Some(_) => Decision::Deny,
             None => Decision::Allow,
         }
@@ -307,24 +329,27 @@ impl Authorizer for AclFile {
     fn coverage(&self, principal: &Principal, filter: TopicFilter<'_>) -> Coverage {
         let (own, patterns, client) = (
             self.own_rules(principal),
-            self.patterns(),
+            self.file_and_managed_pattern_rules(),
             principal.names(),
         );
-        let all = coverage(&[&own, &patterns], client, filter);
+        let all = read_access_coverage_of_filter(&[&own, &patterns], client, filter);
         if !client.has_wildcard() {
             return all;
         }
         // The client ID or user name contains `+` or `#`. The ACL file's `pattern` lines allow nothing to such a
         // client, but can still deny. So also evaluate only its own rules and the patterns from the admin API
         // (`patterns[1..]`), and require both results to allow a topic.
-        match (all, coverage(&[&own, &patterns[1..]], client, filter)) {
+        match (
+            all,
+            read_access_coverage_of_filter(&[&own, &patterns[1..]], client, filter),
+        ) {
             (Coverage::None, _) | (_, Coverage::None) => Coverage::None,
             (Coverage::All, Coverage::All) => Coverage::All,
             _ => Coverage::Mixed,
         }
     }
 
-    fn is_name_based(&self) -> bool {
+    fn decides_by_client_id_and_user_name_only(&self) -> bool {
         true
     }
 }

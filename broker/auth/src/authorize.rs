@@ -26,7 +26,7 @@ pub trait Authorizer: Send + Sync {
     /// Decides whether `principal` may subscribe at all.
     ///
     /// The default accepts every subscription. [`coverage`](Self::coverage) then decides what is delivered, and
-    /// [`authorize`](Self::authorize) checks each message if the coverage is mixed.
+    /// [`authorize`](Self::authorize) checks each message if that returns `Mixed`.
     fn subscribe(
         &self,
         principal: &Principal,
@@ -49,7 +49,7 @@ pub trait Authorizer: Send + Sync {
 
     /// Returns whether decisions depend only on client ID and user name. Such an authorizer can also decide about
     /// offline clients.
-    fn is_name_based(&self) -> bool {
+    fn decides_by_client_id_and_user_name_only(&self) -> bool {
         false
     }
 

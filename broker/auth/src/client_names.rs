@@ -26,8 +26,8 @@ impl ClientNames {
         Self {
             has_separator: contains(&['/']),
             has_wildcard: contains(&['+', '#']),
-            client_id_is_level: is_level(id),
-            username_is_level: user.is_some_and(is_level),
+            client_id_is_level: is_valid_topic_level(id),
+            username_is_level: user.is_some_and(is_valid_topic_level),
             client_id,
             username,
         }
@@ -74,7 +74,7 @@ impl ClientNames {
 
 /// Returns whether `name` can replace a single topic level. A separator would add levels, and a wildcard would match
 /// the topics of other clients.
-pub(crate) fn is_level(name: &str) -> bool {
+pub(crate) fn is_valid_topic_level(name: &str) -> bool {
     !name.bytes().any(|byte| matches!(byte, b'/' | b'+' | b'#'))
 }
 

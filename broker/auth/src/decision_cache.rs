@@ -39,7 +39,7 @@ struct Entry {
     scope: Option<TopicFilterBuf>,
     action: Action,
     allowed: bool,
-    /// Time at which the decision expires, or `None` if it is valid until the epoch of the policy changes.
+    /// Time at which the decision expires, or `None` if it is valid until [`AccessPolicy::epoch`] changes.
     expires_at: Option<Monotonic>,
 }
 

@@ -12,4 +12,4 @@ pub use granted::{GrantedRules, Permission};
 pub(crate) use kind::RuleKind;
 pub use rule::InvalidFilter;
 pub(crate) use rule::{AccessMode, Rule};
-pub(crate) use rule_set::{RuleSet, coverage, decision, matching_rule};
+pub(crate) use rule_set::{RuleSet, decision, matching_rule, read_access_coverage_of_filter};

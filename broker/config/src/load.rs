@@ -91,7 +91,7 @@ pub fn load_mosquitto_conf(mosquitto_conf: PathBuf) -> Result<LoadedConfig, Inva
 /// # Errors
 /// All errors in the text.
 pub fn from_toml(text: &str) -> Result<LoadedConfig, InvalidConfig> {
-    finish(
+    apply_overrides_and_parse(
         read_text(text),
         &ConfigRequest::default(),
         FileChecks::Skipped,
@@ -104,7 +104,7 @@ pub fn from_toml(text: &str) -> Result<LoadedConfig, InvalidConfig> {
 /// All errors in the text. `include_dir` also causes one, because it is only supported in files.
 pub fn from_mosquitto(text: &str) -> Result<LoadedConfig, InvalidConfig> {
     let raw = mosquitto::parse(&Path::new("mosquitto.conf").into(), text);
-    finish(raw, &ConfigRequest::default(), FileChecks::Skipped)
+    apply_overrides_and_parse(raw, &ConfigRequest::default(), FileChecks::Skipped)
 }
 
 /// Parses a configuration that a node has already validated, and adapts it for the failover instance with this name and
@@ -174,13 +174,13 @@ pub fn load_leniently(request: &ConfigRequest) -> (Config, Vec<Diagnostic>) {
 }
 
 fn read(request: &ConfigRequest, file_checks: FileChecks) -> Result<LoadedConfig, InvalidConfig> {
-    finish(read_raw(request), request, file_checks).map_err(|mut invalid| {
+    apply_overrides_and_parse(read_raw(request), request, file_checks).map_err(|mut invalid| {
         name_invisible_characters(&mut invalid.0);
         invalid
     })
 }
 
-fn finish(
+fn apply_overrides_and_parse(
     mut raw: RawConfig,
     request: &ConfigRequest,
     file_checks: FileChecks,

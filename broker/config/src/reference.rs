@@ -8,7 +8,7 @@ use crate::schema::setting::Setting;
 /// Returns the documentation of all configuration keys.
 pub fn rows() -> Vec<KeyReference> {
     let mut rows = Vec::new();
-    Config::rows(Some(&Config::default()), KeyReference::default(), &mut rows);
+    Config::append_reference_rows(Some(&Config::default()), KeyReference::default(), &mut rows);
     rows
 }
 

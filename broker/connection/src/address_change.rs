@@ -57,11 +57,13 @@ impl AddressChange<'_> {
         if self.from.map(|from| network_of(from.ip())) == Some(network_of(to)) {
             return Ok(());
         }
-        admission.move_to(to).map_err(|refused| {
-            worker.counters.add(refused.counter(), 1);
-            let message = format!("the client has moved to an address for which {refused}");
-            Failure::new(ReasonCode::QuotaExceeded, message)
-        })
+        admission
+            .count_towards_new_client_address(to)
+            .map_err(|refused| {
+                worker.counters.add(refused.counter(), 1);
+                let message = format!("the client has moved to an address for which {refused}");
+                Failure::new(ReasonCode::QuotaExceeded, message)
+            })
     }
 
     fn has_lost_local_access(&self, listener: &ListenerContext) -> bool {
@@ -100,7 +102,7 @@ pub(crate) fn check_bans(
     let (bans, now) = (admission.bans(), worker.now().wall);
     let device = || BanTarget::Device(client_id.into(), network_of(address));
     let reason = bans.reason_for_address(address, now);
-    match reason.or_else(|| bans.reason(device, now)) {
+    match reason.or_else(|| bans.active_ban_reason(device, now)) {
         // DISCONNECT doesn't allow the reason code 0x8A (Banned).
         Some(reason) => Err(Failure::new(ReasonCode::AdministrativeAction, reason)),
         None => Ok(()),

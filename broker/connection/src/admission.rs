@@ -18,7 +18,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
 use crate::admission::bans::BanList;
-use crate::admission::short_names::ShortNames;
+use crate::admission::short_names::MissingTenantSuffixWarnings;
 use crate::rate::recent::RecentRates;
 use crate::rate::shared::SharedRates;
 
@@ -27,7 +27,7 @@ use crate::rate::shared::SharedRates;
 pub const MAX_WAITING: u32 = 1024;
 /// Maximum time that an authenticated client waits while a connection limit is reached. Longer than the broker needs to
 /// clean up a closed connection.
-const SLOT_TIMEOUT: Duration = Duration::from_secs(2);
+const CONNECTION_LIMIT_WAIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Counter of the connections of all listeners.
 ///
@@ -45,7 +45,7 @@ pub struct Admissions {
     /// Notified when a connection with a slot ends, so that a waiting connection can take its place.
     slot_freed: Notify,
     bans: BanList,
-    short_names: ShortNames,
+    short_names: MissingTenantSuffixWarnings,
     recent_rates: RecentRates,
     shared_rates: SharedRates,
 }
@@ -119,7 +119,7 @@ impl Admissions {
             waiting: Slots::with_limit(Some(MAX_WAITING)),
             slot_freed: Notify::new(),
             bans: BanList::default(),
-            short_names: ShortNames::default(),
+            short_names: MissingTenantSuffixWarnings::default(),
             recent_rates: RecentRates::default(),
             shared_rates: SharedRates::default(),
         };
@@ -135,7 +135,7 @@ impl Admissions {
 
     /// Changes the connection limits. Existing connections stay open even if they exceed the new limits.
     pub fn set_limits(&self, limits: AdmissionLimits) {
-        self.connections.limit(limits.connections);
+        self.connections.set_maximum_count(limits.connections);
         let per_address = limits.connections_per_address.unwrap_or(u32::MAX);
         self.per_address.store(per_address, Relaxed);
     }
@@ -193,7 +193,7 @@ impl ListenerAdmissions {
 
     /// Changes the listener's connection limit. Existing connections stay open even if they exceed it.
     pub fn set_limit(&self, limit: Option<u32>) {
-        self.connections.limit(limit);
+        self.connections.set_maximum_count(limit);
     }
 
     /// Admits a new connection. If a limit is reached, the connection is accepted without a slot and must wait for one.
@@ -291,13 +291,13 @@ impl Admission {
     /// # Errors
     /// Returns the connection limit that is still reached after this time.
     pub async fn wait_for_slot(&mut self) -> Result<(), AdmissionError> {
-        let deadline = Instant::now() + SLOT_TIMEOUT;
+        let deadline = Instant::now() + CONNECTION_LIMIT_WAIT_TIMEOUT;
         let listener = self.listener.clone();
         while !self.has_slot {
             // Created before the limits are checked, so that a connection that ends in between isn't missed.
             let slot_freed = listener.all.slot_freed.notified();
             match listener.take_slot(self.address) {
-                Ok(address) => self.set_slot(address),
+                Ok(address) => self.mark_as_counted_towards_limits(address),
                 Err(refused) => timeout_at(deadline, slot_freed)
                     .await
                     .map_err(|_| refused)?,
@@ -308,10 +308,10 @@ impl Admission {
 
     /// Admits this connection in place of an old one that is about to close. Until the old one has closed, the limits
     /// may be exceeded by one connection.
-    pub fn take_over_slot(&mut self) {
+    pub fn admit_in_place_of_closing_connection(&mut self) {
         if !self.has_slot {
             self.listener.add();
-            self.set_slot(None);
+            self.mark_as_counted_towards_limits(None);
         }
     }
 
@@ -320,7 +320,7 @@ impl Admission {
         if !self.has_slot
             && let Ok(address) = self.listener.take_slot(self.address)
         {
-            self.set_slot(address);
+            self.mark_as_counted_towards_limits(address);
         }
     }
 
@@ -328,7 +328,10 @@ impl Admission {
     ///
     /// # Errors
     /// The new address has reached its limit. The connection still counts for the previous address.
-    pub(crate) fn move_to(&mut self, address: IpAddr) -> Result<(), AdmissionError> {
+    pub(crate) fn count_towards_new_client_address(
+        &mut self,
+        address: IpAddr,
+    ) -> Result<(), AdmissionError> {
         debug_assert!(self.has_slot, "clients get their slot before CONNACK");
         let all = &self.listener.all;
         if let Some(previous) = std::mem::replace(&mut self.address, all.add(Some(address))?) {
@@ -338,7 +341,7 @@ impl Admission {
         Ok(())
     }
 
-    fn set_slot(&mut self, address: Option<IpAddr>) {
+    fn mark_as_counted_towards_limits(&mut self, address: Option<IpAddr>) {
         self.address = address;
         self.has_slot = true;
         self.listener.all.waiting.free();
@@ -375,7 +378,7 @@ impl Slots {
         }
     }
 
-    fn limit(&self, limit: Option<u32>) {
+    fn set_maximum_count(&self, limit: Option<u32>) {
         self.limit.store(limit.unwrap_or(u32::MAX), Relaxed);
     }
 
@@ -442,7 +445,7 @@ mod tests {
 
         let mut successor = listener.admit(address(1)).unwrap();
         assert!(!successor.has_slot());
-        successor.take_over_slot();
+        successor.admit_in_place_of_closing_connection();
         assert_eq!(admissions.connections(), 4);
         admitted.clear();
         drop((waiting, successor));
@@ -458,10 +461,13 @@ mod tests {
         let mut moving = listener.admit(address(1)).unwrap();
         unvalidated.try_take_slot();
         assert!(moving.has_slot() && !unvalidated.has_slot());
-        assert_eq!(moving.move_to(address(2).unwrap()), Ok(()));
+        assert_eq!(
+            moving.count_towards_new_client_address(address(2).unwrap()),
+            Ok(())
+        );
         unvalidated.try_take_slot();
         assert!(unvalidated.has_slot());
-        let refused = moving.move_to(address(1).unwrap());
+        let refused = moving.count_towards_new_client_address(address(1).unwrap());
         assert_eq!(refused, Err(AdmissionError::Address));
         drop((unvalidated, moving));
         assert!(admissions.addresses.lock().is_empty());

@@ -67,7 +67,7 @@ impl Client {
     }
 
     /// Applies the current access rules, and rate limits that a configuration reload may have changed.
-    pub fn refresh(&mut self, admission: &Admission, now: Monotonic) {
+    pub fn refresh_access_rules_and_rate_limits(&mut self, admission: &Admission, now: Monotonic) {
         self.rates.refill(now);
         let current = self.listener.access.load();
         if Arc::ptr_eq(&current, &self.permissions.access) {
@@ -130,7 +130,7 @@ impl Client {
         publish: &Publish<'_>,
     ) -> Result<bool, PublishRefusal> {
         self.check_quota(publish.qos, publish.retain, publish.payload)?;
-        let (terms, permissions) = self.publish_terms(turn.is_storage_low);
+        let (terms, permissions) = self.publish_limits_and_permissions(turn.is_storage_low);
         permissions.check_publish(terms, turn.now.monotonic, topic, is_known, publish)
     }
 
@@ -187,13 +187,16 @@ impl Client {
         topic: TopicName<'_>,
         publish: &Publish<'_>,
     ) -> Result<Option<MessageChanges>, RefusedMessage> {
-        let (terms, permissions) = self.publish_terms(turn.is_storage_low);
+        let (terms, permissions) = self.publish_limits_and_permissions(turn.is_storage_low);
         permissions.apply_filters(terms, turn.now.monotonic, topic, publish)
     }
 
     /// Returns the limits and state that apply to the client's PUBLISH packets, and the client's permissions.
     #[inline]
-    pub fn publish_terms(&mut self, is_storage_low: bool) -> (PublishTerms<'_>, &mut Permissions) {
+    pub fn publish_limits_and_permissions(
+        &mut self,
+        is_storage_low: bool,
+    ) -> (PublishTerms<'_>, &mut Permissions) {
         let terms = PublishTerms {
             options: self.mqtt.options(),
             kind: self.kind,
@@ -216,7 +219,14 @@ impl Client {
     pub fn trace_input(&self, turn: &mut Turn<'_, '_>, bytes: &[u8]) {
         let client_id = self.permissions.principal.shared_client_id();
         let (traces, notes) = (&turn.worker.traces, &mut turn.trace_notes);
-        traces.trace(turn.now.wall, true, client_id, &self.mqtt, bytes, notes);
+        traces.send_packets_to_matching_traces(
+            turn.now.wall,
+            true,
+            client_id,
+            &self.mqtt,
+            bytes,
+            notes,
+        );
     }
 
     /// Passes the output of a turn to the active traces that match it.
@@ -226,7 +236,14 @@ impl Client {
         if self.is_traced(traces) {
             turn.large_payloads.insert_into(turn.out);
             let client_id = self.permissions.principal.shared_client_id();
-            traces.trace(turn.now.wall, false, client_id, &self.mqtt, turn.out, notes);
+            traces.send_packets_to_matching_traces(
+                turn.now.wall,
+                false,
+                client_id,
+                &self.mqtt,
+                turn.out,
+                notes,
+            );
         }
     }
 

@@ -28,7 +28,7 @@ use crate::close_reason::CloseReason;
 use crate::connection::Connection;
 use crate::connection::finish::finish;
 use crate::connection::migration::follow_address;
-use crate::connection::relayed::{RelayEnd, leave};
+use crate::connection::relayed::{RelayEnd, close_after_session_moved};
 use crate::connection::running::RunningConnection;
 use crate::listener::ListenerContext;
 use crate::session_locator::PreAuthenticated;
@@ -86,7 +86,9 @@ impl Future for Stage {
                     };
                     match (running.take().map(RunningConnection::into_inner), reason) {
                         (Some(connection), Some(reason)) => Stage::finish(connection, reason),
-                        (Some(connection), None) => Stage::Finishing(Box::pin(leave(connection))),
+                        (Some(connection), None) => {
+                            Stage::Finishing(Box::pin(close_after_session_moved(connection)))
+                        }
                         (None, _) => return Poll::Ready(()),
                     }
                 }
@@ -229,7 +231,7 @@ async fn establish(worker: Rc<Worker>, connection: NewConnection) -> Option<Esta
         Some(Err(refusal)) => refusal,
         None => {
             worker.counters.add(Counter::ConnectTimeouts, 1);
-            Refusal::silent(
+            Refusal::without_connack(
                 ReasonCode::KeepAliveTimeout,
                 "no complete CONNECT within limits.connect_timeout",
             )

@@ -1,9 +1,9 @@
 //! Client connections: the I/O loop that connects sockets, sessions and the router.
 //!
 //! ```text
-//!  Accepted ─▶ connect ─▶ Connection::turn ─▶ ... ─▶ Connection::turn ─▶ finish
-//!              TLS, CONNECT,   control messages, input,     will, session,
-//!              auth, session   deliveries, one write        log message
+//!  Accepted ─▶ connect ─▶ Connection::poll_input_and_output, repeatedly ─▶ finish
+//!              TLS, CONNECT,   control messages, input,                    will, session,
+//!              auth, session   deliveries, one write                       log message
 //! ```
 //!
 //! A connection is one task on one [`Worker`] from accept to close. In each turn, that is, each poll of the task, it

@@ -29,7 +29,9 @@ use crate::client::Client;
 use crate::close_reason::CloseReason;
 use crate::listener::ListenerContext;
 use crate::worker::Worker;
-use crate::worker::large_payloads::{MIN_LARGE_PAYLOAD_BYTES, MIN_LAYERED_PAYLOAD_BYTES};
+use crate::worker::large_payloads::{
+    MIN_LARGE_PAYLOAD_BYTES, MIN_UNCOPIED_TLS_WEBSOCKET_QUIC_PAYLOAD_BYTES,
+};
 use crate::worker::turn::Turn;
 use crate::worker::write_batch::BatchWriter;
 use pending::PendingOutput;
@@ -62,7 +64,7 @@ impl Output {
         if self.is_waiting(turn) {
             turn.large_payloads.insert_into(turn.out);
         }
-        self.hold_and_release(turn, version, listener);
+        self.withhold_unconfirmed_and_release_confirmed_packets(turn, version, listener);
         debug_assert!(
             !turn.conditions.is_pending(),
             "output with unmet conditions must not reach the socket"
@@ -89,7 +91,7 @@ impl Output {
 
     /// Removes packets from the turn's output that must wait for the store or other nodes, and adds earlier ones that
     /// may be sent now.
-    fn hold_and_release(
+    fn withhold_unconfirmed_and_release_confirmed_packets(
         &mut self,
         turn: &mut Turn<'_, '_>,
         version: Version,
@@ -149,7 +151,7 @@ impl Output {
         let min_large_bytes = if is_plain {
             MIN_LARGE_PAYLOAD_BYTES
         } else {
-            MIN_LAYERED_PAYLOAD_BYTES
+            MIN_UNCOPIED_TLS_WEBSOCKET_QUIC_PAYLOAD_BYTES
         };
         if delivery.message.payload().len() < min_large_bytes {
             return mqtt.deliver(turn.now.wall, delivery, turn.out);
@@ -177,7 +179,7 @@ impl Output {
 
     /// Called at the end of the connection. Releases the output that the store and other nodes have confirmed, unless
     /// this node has lost its lease, and drops the rest. Returns whether CONNACK was sent: otherwise, no other packet may be sent [MQTT-3.2.0-1].
-    pub fn release_on_close(&mut self, worker: &Worker) -> bool {
+    pub fn release_confirmed_output_and_check_connack_sent(&mut self, worker: &Worker) -> bool {
         self.sender.leave_batch(&worker.write_batch);
         let Some(mut pending) = self.pending.take() else {
             return true;
@@ -199,7 +201,7 @@ impl Output {
     }
 
     /// Adds bytes that wait for no confirmation, such as the last ones before the connection closes.
-    pub fn push_released(&mut self, bytes: &[u8]) {
+    pub fn push_without_waiting_for_commit(&mut self, bytes: &[u8]) {
         self.sender.unsent.push(bytes);
     }
 
@@ -240,8 +242,8 @@ impl Output {
 
     /// Returns whether it is time to retry writing to a socket that was full, although the runtime hasn't reported it
     /// as writable. If so, schedules the next attempt ([`Output::next_probe`]).
-    pub fn take_due_probe(&mut self, now: Monotonic) -> bool {
-        self.sender.unsent.take_due_probe(now)
+    pub fn take_due_write_retry(&mut self, now: Monotonic) -> bool {
+        self.sender.unsent.take_due_write_retry(now)
     }
 
     /// Returns the number of bytes that the socket hasn't accepted yet.

@@ -50,7 +50,7 @@ pub(crate) struct Publisher {
 
 /// Data that only a few messages have: provenance and derived messages.
 #[derive(Default)]
-struct ProvenanceAndDerived<'a> {
+struct ProvenanceAndDerivedMessages<'a> {
     /// Encoded time, ID and publisher with which another node has accepted the message. Empty for a message of a local
     /// client.
     provenance: &'a [u8],
@@ -83,7 +83,7 @@ impl Publisher {
             is_repeated,
         } = incoming;
         if is_repeated && let Some(pubrec) = acknowledgement {
-            return repeated::derive_and_acknowledge(
+            return repeated::republish_derived_messages_and_acknowledge(
                 &mut self.back_pressure,
                 client,
                 turn,
@@ -154,7 +154,7 @@ impl Publisher {
             turn,
             topic,
             publish,
-            ProvenanceAndDerived::default(),
+            ProvenanceAndDerivedMessages::default(),
             acknowledgement,
         );
         if let Err(refusal) = dispatched {
@@ -180,7 +180,7 @@ impl Publisher {
             .apply_filters(turn, topic, publish)
             .and_then(|changed| {
                 let changed = changed.unwrap_or_default();
-                let extras = ProvenanceAndDerived {
+                let extras = ProvenanceAndDerivedMessages {
                     derived: DerivedMessages::new(
                         changed.derived,
                         publish.properties,
@@ -229,7 +229,7 @@ impl Publisher {
             properties,
             ..*received.publish
         };
-        let extras = ProvenanceAndDerived {
+        let extras = ProvenanceAndDerivedMessages {
             provenance: &provenance,
             derived: None,
         };
@@ -263,10 +263,10 @@ impl Publisher {
         turn: &mut Turn<'_, '_>,
         topic: TopicName<'_>,
         publish: &Publish<'_>,
-        ProvenanceAndDerived {
+        ProvenanceAndDerivedMessages {
             provenance,
             derived,
-        }: ProvenanceAndDerived<'_>,
+        }: ProvenanceAndDerivedMessages<'_>,
         acknowledgement: Option<Acknowledgement>,
     ) -> Result<(), PublishRefusal> {
         let worker = turn.worker;
@@ -283,7 +283,7 @@ impl Publisher {
             origin: origin(client, publish, acknowledgement),
         };
         let mut forwarded = if publish.retain {
-            client.permissions.source_properties()
+            client.permissions.encode_publisher_properties()
         } else {
             Vec::new()
         };
@@ -314,7 +314,9 @@ impl Publisher {
             client_id: principal.client_id(),
             user_name: principal.username().unwrap_or_default(),
             large_packet: turn.large_packet.as_ref(),
-            waits_at: self.back_pressure.wait_level(client),
+            waits_at: self
+                .back_pressure
+                .queue_fill_level_that_blocks_publishing(client),
         };
         let published = dispatch.publish_for(&publication, &sender);
         let has_done_much = dispatch.should_yield();
@@ -346,7 +348,7 @@ impl Publisher {
                 let deferred_ack = acknowledgement.map(|one| client.mqtt.defer(one));
                 let delayed = DelayedPublish::new(delayed, origin, deferred_ack, derived);
                 self.back_pressure
-                    .wait_to_publish(&worker.counters, delayed);
+                    .block_input_until_published(&worker.counters, delayed);
             }
         }
         if has_done_much {

@@ -27,7 +27,7 @@ pub(crate) struct TenantSlot {
 
 impl TenantSlot {
     /// Returns a slot, unless the cluster has `limit` connections of the tenant.
-    pub fn take(
+    pub fn try_reserve_tenant_connection(
         account: &Arc<TenantAccount>,
         budget: Rc<WorkBudget>,
         limit: Option<u64>,

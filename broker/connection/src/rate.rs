@@ -58,15 +58,19 @@ impl TokenBucket {
     /// refilled that far.
     pub fn request(&mut self, units: u64, now: Monotonic) -> bool {
         self.refill(now);
-        let is_available = self.tokens >= thousandths(units);
-        self.wanted = if is_available { 0 } else { thousandths(units) };
+        let is_available = self.tokens >= tokens_to_millitokens(units);
+        self.wanted = if is_available {
+            0
+        } else {
+            tokens_to_millitokens(units)
+        };
         is_available
     }
 
     /// Takes one token for each message, byte or microsecond, even if there aren't enough.
     pub fn take(&mut self, units: u64, now: Monotonic) {
         self.refill(now);
-        self.tokens = self.tokens.saturating_sub(thousandths(units));
+        self.tokens = self.tokens.saturating_sub(tokens_to_millitokens(units));
     }
 
     /// Returns the number of whole tokens as of the last refill.
@@ -78,7 +82,7 @@ impl TokenBucket {
     pub fn refund(&mut self, units: u64) {
         self.tokens = self
             .tokens
-            .saturating_add(thousandths(units))
+            .saturating_add(tokens_to_millitokens(units))
             .min(capacity(self.limit));
     }
 
@@ -105,7 +109,7 @@ impl TokenBucket {
 
     /// Returns this bucket with its last refused [`request`](Self::request) forgotten. Tokens above the bucket's normal
     /// capacity, which were saved up for that request, are discarded.
-    pub fn without_request(self) -> Self {
+    pub fn without_pending_token_request(self) -> Self {
         TokenBucket {
             tokens: self.tokens.min(capacity(self.limit)),
             wanted: 0,
@@ -123,10 +127,10 @@ impl TokenBucket {
 }
 
 fn capacity(limit: RateLimit) -> i64 {
-    thousandths(limit.per_second.get().into())
+    tokens_to_millitokens(limit.per_second.get().into())
 }
 
-fn thousandths(units: u64) -> i64 {
+fn tokens_to_millitokens(units: u64) -> i64 {
     i64::try_from(units).map_or(i64::MAX, |units| units.saturating_mul(1000))
 }
 

@@ -21,13 +21,19 @@ use crate::listener::ListenerContext;
 /// details about it.
 pub fn session_principal(session: &Session) -> Option<Principal> {
     let permissions = SessionAccess::of(session)?;
-    Some(ReadPermissions::from_port(&*permissions)?.principal.clone())
+    Some(
+        ReadPermissions::downcast_from_read_access(&*permissions)?
+            .principal
+            .clone(),
+    )
 }
 
 /// Returns the listener of a session's current or last client, if its rules restrict the client.
 pub(crate) fn session_listener(session: &Session) -> Option<Arc<ListenerContext>> {
     let permissions = SessionAccess::of(session)?;
-    ReadPermissions::from_port(&*permissions)?.listener.clone()
+    ReadPermissions::downcast_from_read_access(&*permissions)?
+        .listener
+        .clone()
 }
 
 /// Stores the identity of a client with the session that it has just got, unless the store already has it. Call it
@@ -49,7 +55,8 @@ pub(crate) fn record_identity(
         && (previous.login, previous.is_local) == (client.login, client.is_local)
         && principal.details().is_none()
         && session_principal(session).is_none_or(|previous| previous.details().is_none());
-    let change = (!is_unchanged).then(|| identity::to_change(session, client, principal, listener));
+    let change = (!is_unchanged)
+        .then(|| identity::store_change_for_identity(session, client, principal, listener));
     match change.flatten() {
         Some(change) if attached.state.is_some() => {
             attached.commit = router.record(&[change], Urgency::Now);
@@ -90,7 +97,7 @@ impl ReadPermissions {
             access.restored = None;
             let mount_point = restricting_mount_point(mount_point, filters);
             let permissions = Self::new(principal.clone(), Some(listener.clone()), mount_point);
-            permissions.store(access, filters, scope)
+            permissions.save_in_session(access, filters, scope)
         });
     }
 
@@ -107,14 +114,14 @@ impl ReadPermissions {
         }
     }
 
-    fn from_port(permissions: &dyn ReadAccess) -> Option<&Self> {
+    fn downcast_from_read_access(permissions: &dyn ReadAccess) -> Option<&Self> {
         (permissions as &dyn Any).downcast_ref()
     }
 
     /// Saves these permissions in a session, unless the client may read all topics and has no details, such as
     /// attributes, to keep. `scope` says which queued messages to check against them. Returns `scope`, or
     /// [`CheckScope::Nothing`] if the client may read all topics.
-    fn store(
+    fn save_in_session(
         self,
         access: &mut SessionAccess,
         filters: &[SubscriptionBuf],
@@ -168,7 +175,7 @@ impl ReadPermissions {
         let authorize = || policy.authorize(&self.principal, request);
         let response = if !has_plugins {
             Some(authorize())
-        } else if self.lacks_details(policy) {
+        } else if self.lacks_client_details_for_plugins(policy) {
             None
         } else {
             plugin_time.run(authorize)
@@ -191,11 +198,11 @@ impl ReadPermissions {
 
     /// Returns whether plugins need the client's details (address, listener and attributes), but these aren't known.
     /// The plugins could then deny a message by mistake.
-    fn lacks_details(&self, policy: &AccessPolicy) -> bool {
+    fn lacks_client_details_for_plugins(&self, policy: &AccessPolicy) -> bool {
         policy.wants_details() && self.principal.details().is_none()
     }
 
-    fn explain(
+    fn explain_denied_delivery(
         &self,
         policy: &AccessPolicy,
         topic: &str,
@@ -209,7 +216,7 @@ impl ReadPermissions {
         let explain = || policy.explain(&self.principal, &request).to_string();
         if !policy.has_plugins() {
             Some(explain())
-        } else if self.lacks_details(policy) {
+        } else if self.lacks_client_details_for_plugins(policy) {
             None
         } else {
             plugin_time.run(explain)
@@ -256,7 +263,8 @@ impl ReadAccess for ReadPermissions {
         counters
             .incidents()
             .record(Recipient(client_id), (event, ""), || {
-                let cause = self.explain(&listener.access.load(), topic, plugin_time);
+                let cause =
+                    self.explain_denied_delivery(&listener.access.load(), topic, plugin_time);
                 Incident {
                     event,
                     client_id: Some(client_id.into()),

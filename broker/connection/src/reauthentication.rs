@@ -209,8 +209,12 @@ fn apply_grant(client: &mut Client, grant: Grant, turn: &mut Turn<'_, '_>) {
         // The client's subscriptions and queued messages were checked against its old rules and attributes.
         permissions.recheck_deliveries();
         let (session, principal) = (&client.session, &permissions.principal);
-        let change =
-            identity::to_change(session, &session.client_info(), principal, &client.listener);
+        let change = identity::store_change_for_identity(
+            session,
+            &session.client_info(),
+            principal,
+            &client.listener,
+        );
         if let Some(change) = change {
             turn.record(change, Urgency::Now);
         }

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 /// Minimum time between two attempts to move the session of a relayed client.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// Number of waiting relays from which the list is swept for relays that have ended.
-const MIN_SWEPT_RELAYS: usize = 64;
+const MIN_RELAYS_BEFORE_REMOVING_ENDED: usize = 64;
 
 /// Relayed connections of persistent sessions from and to this node.
 pub struct Relays {
@@ -126,14 +126,15 @@ impl Relays {
 
     /// Registers the relay of a local client as a candidate for moving its session to this node. When the move begins,
     /// the returned receiver gets a request to stop forwarding the client's packets.
-    pub(crate) fn wait(
+    pub(crate) fn register_for_session_move(
         &self,
         client_id: Arc<str>,
         is_retry: bool,
     ) -> oneshot::Receiver<PauseRequest> {
         let (pause, requests) = oneshot::channel();
         let mut waiting = self.waiting[usize::from(is_retry)].lock();
-        if waiting.relays.len() >= MIN_SWEPT_RELAYS.max(2 * waiting.len_after_sweep) {
+        if waiting.relays.len() >= MIN_RELAYS_BEFORE_REMOVING_ENDED.max(2 * waiting.len_after_sweep)
+        {
             waiting.relays.retain(|(_, it)| !it.pause.is_closed());
             waiting.len_after_sweep = waiting.relays.len();
         }
@@ -145,13 +146,14 @@ impl Relays {
 
     /// Registers a connection that another node relays to this one. When the session is about to move to that node, the
     /// returned receiver gets a request to stop handling packets (to park).
-    pub(crate) fn serve(&self, id: u64) -> oneshot::Receiver<ParkRequest> {
+    pub(crate) fn register_incoming_relay(&self, id: u64) -> oneshot::Receiver<ParkRequest> {
         let (sender, requests) = oneshot::channel();
         self.served.lock().insert(id, sender);
         requests
     }
 
-    /// Unregisters a relayed connection, if it has dropped the receiver that [`Relays::serve`] returned.
+    /// Unregisters a relayed connection, if it has dropped the receiver that [`Relays::register_incoming_relay`]
+    /// returned.
     pub(crate) fn forget(&self, id: u64) {
         let mut served = self.served.lock();
         // Don't remove the entry of a newer connection: a relay keeps its ID if it sends CONNECT again on a new stream.

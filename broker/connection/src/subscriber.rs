@@ -112,7 +112,7 @@ impl Subscriber {
             client.install_read_permissions(CheckScope::All);
             let until = whole_seconds(turn.now.monotonic).saturating_add(RECHECK_SECONDS);
             self.recheck_until = NonZeroU32::new(until);
-            feeds::reconcile_consumers(client, worker, Start::Earliest);
+            feeds::sync_consumers_with_subscriptions(client, worker, Start::Earliest);
         }
         let check_all = self.recheck_until.is_some();
         if self.wait.take_if(|_| self.wait_until <= turn.now.monotonic) == Some(Wait::Release) {
@@ -160,11 +160,11 @@ impl Subscriber {
             if sent > 0 && self.may_have_retained && !worker.budget.is_waiting(turn.context.waker())
             {
                 // After these messages were sent, the queue has space for more retained messages.
-                turn.schedule_next();
+                turn.schedule_next_poll();
             }
             if limit == 0 {
                 if turn.is_output_full() && accepts {
-                    turn.schedule_next();
+                    turn.schedule_next_poll();
                 }
                 return DeliverOutcome::Done;
             }
@@ -307,7 +307,7 @@ impl Subscriber {
         drop(dispatch);
         match outcome {
             ScanOutcome::Done => self.may_have_retained = false,
-            ScanOutcome::More => turn.schedule_next(),
+            ScanOutcome::More => turn.schedule_next_poll(),
             // The next retained messages are queued after the client has received some messages.
             ScanOutcome::NoRoom => {}
             ScanOutcome::StoreBusy if !back_pressure.is_blocked() => {

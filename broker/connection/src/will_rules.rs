@@ -91,11 +91,18 @@ impl WillRules {
                 let listener = listeners.find(&client.listener, Some(&client.listener_key));
                 let (user, mut login) = (client.user.as_deref(), Login::decode(client.login));
                 if let Some(listener) = &listener {
-                    login = listener.access.load().adopt_login(login, user);
+                    login = listener
+                        .access
+                        .load()
+                        .localize_login_from_other_node(login, user);
                 }
                 let mut principal = Principal::new(client_id.clone(), user.map(Into::into));
                 if let Some(details) = client.details {
-                    principal = identity::with_details(principal, details, client.listener.into());
+                    principal = identity::add_stored_details_to_principal(
+                        principal,
+                        details,
+                        client.listener.into(),
+                    );
                 }
                 Owner {
                     principal,
@@ -111,8 +118,9 @@ impl WillRules {
     /// Returns why an operator has banned a client or its user.
     fn ban_reason(&self, client: &Principal, now: WallTime) -> Option<String> {
         let bans = self.admissions.bans();
-        let of_user = |user: &str| bans.reason(|| BanTarget::User(user.into()), now);
-        let of_client = bans.reason(|| BanTarget::Client(client.client_id().into()), now);
+        let of_user = |user: &str| bans.active_ban_reason(|| BanTarget::User(user.into()), now);
+        let of_client =
+            bans.active_ban_reason(|| BanTarget::Client(client.client_id().into()), now);
         // All listeners give a user the same full name.
         let user = match self.listeners.first() {
             Some(listener) => listener.access.load().tenancy().user_of(client),

@@ -146,15 +146,27 @@ impl Worker {
         let worker = self.clone();
         tokio::task::spawn_local(async move { worker.close_budget.run().await });
         let worker = self.clone();
-        tokio::task::spawn_local(async move { worker.plugins.serve_clients_within_limit().await });
+        tokio::task::spawn_local(async move {
+            worker
+                .plugins
+                .schedule_clients_within_plugin_time_limit()
+                .await
+        });
         let worker = self.clone();
-        tokio::task::spawn_local(async move { worker.plugins.serve_clients_over_limit().await });
+        tokio::task::spawn_local(async move {
+            worker
+                .plugins
+                .schedule_clients_over_plugin_time_limit()
+                .await
+        });
         let worker = self.clone();
         tokio::task::spawn_local(async move { worker.write_batch.run().await });
         let worker = self.clone();
         tokio::task::spawn_local(async move { worker.commits.run(&worker.router).await });
         let worker = self.clone();
-        tokio::task::spawn_local(async move { run_slices(&worker.router, &worker.dispatch).await });
+        tokio::task::spawn_local(async move {
+            run_large_fan_outs_in_steps(&worker.router, &worker.dispatch).await
+        });
         loop {
             poll_fn(|context| self.dispatch.borrow_mut().poll_mailboxes(context)).await;
         }
@@ -238,10 +250,10 @@ impl Worker {
 
 /// Pause before the next attempt to queue a slice (a part of a large fan-out), while another thread works on one or has
 /// to catch up.
-const SLICE_RETRY_INTERVAL: Duration = Duration::from_millis(1);
+const LARGE_FAN_OUT_RETRY_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Queues messages with very many recipients, one slice after each poll of the worker's sockets. Never returns.
-async fn run_slices(router: &Router, dispatch: &RefCell<Dispatch>) {
+async fn run_large_fan_outs_in_steps(router: &Router, dispatch: &RefCell<Dispatch>) {
     loop {
         router.wait_for_large_fan_out().await;
         loop {
@@ -250,7 +262,7 @@ async fn run_slices(router: &Router, dispatch: &RefCell<Dispatch>) {
                 SliceOutcome::Done => break,
                 // Yield, so that the subscribers woken by this part of the fan-out run before the next part is queued.
                 SliceOutcome::More => yield_now().await,
-                SliceOutcome::Wait => sleep(SLICE_RETRY_INTERVAL).await,
+                SliceOutcome::Wait => sleep(LARGE_FAN_OUT_RETRY_INTERVAL).await,
             }
         }
     }

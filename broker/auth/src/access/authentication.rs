@@ -13,7 +13,7 @@ use crate::{
 
 /// Maximum length of a refused client's user name that may be logged if an authenticator accepts tokens as user names.
 /// JSON Web Tokens are longer, so they never appear in the log.
-const MAX_PLAIN_USERNAME_BYTES: usize = 64;
+const MAX_LOGGED_USERNAME_BYTES: usize = 64;
 
 /// Result of authenticating a client with an [`AccessPolicy`].
 pub enum AuthOutcome {
@@ -61,7 +61,7 @@ impl AccessPolicy {
             Ok(grant) => AuthOutcome::Granted(grant),
             Err(denial) => {
                 let is_unknown = denial == Denial::BadCredentials && self.has_passwords();
-                let cause = match (is_unknown, self.auth_plugins()) {
+                let cause = match (is_unknown, self.formatted_auth_plugin_names()) {
                     (true, Some(names)) => Some(format!("unknown user, not accepted by {names}")),
                     (true, None) => Some("unknown user".into()),
                     (false, names) => names.map(|names| format!("not accepted by {names}")),
@@ -94,7 +94,7 @@ impl AccessPolicy {
     /// with plugins the name is only logged if it is short and the client has sent other credentials.
     pub fn may_log_username(&self, username: &str, has_credentials: bool) -> bool {
         let mut authenticators = self.authenticators.iter();
-        has_credentials && username.len() <= MAX_PLAIN_USERNAME_BYTES
+        has_credentials && username.len() <= MAX_LOGGED_USERNAME_BYTES
             || authenticators.all(|authenticator| authenticator.may_log_usernames())
     }
 

@@ -45,7 +45,7 @@ impl AccessPolicy {
     /// Converts the login of a client that another node has accepted into a login for this node. Replaces the
     /// `UserGeneration` of a password file user by the local one, because each node counts deleted users in its own
     /// file.
-    pub fn adopt_login(&self, login: Login, user: Option<&str>) -> Login {
+    pub fn localize_login_from_other_node(&self, login: Login, user: Option<&str>) -> Login {
         match (login, user.and_then(|user| self.password_login(user))) {
             (Login::Unknown, Some(own))
             | (Login::PasswordFile(_), Some(own @ Login::PasswordFile(_))) => own,

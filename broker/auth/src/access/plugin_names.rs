@@ -13,7 +13,7 @@ impl AccessPolicy {
             .authorizers
             .iter()
             .filter(|it| it.plugin_name().is_some());
-        let request = &super::tenant_view::request(principal, request);
+        let request = &super::tenant_view::request_without_tenant_prefix(principal, request);
         let has_several = plugins.clone().count() > 1;
         let mut asked = plugins.filter(|_| has_several);
         let failed =
@@ -44,14 +44,14 @@ impl AccessPolicy {
     /// Returns a description of the rules that a client was granted at login, such as "the rules granted at login by
     /// plugin jwt".
     pub fn granted_rules_name(&self) -> String {
-        match self.auth_plugins() {
+        match self.formatted_auth_plugin_names() {
             Some(names) => format!("the rules granted at login by {names}"),
             None => "the rules granted at login".into(),
         }
     }
 
     /// Names the auth plugins. Returns `None` if there are none.
-    pub(super) fn auth_plugins(&self) -> Option<String> {
+    pub(super) fn formatted_auth_plugin_names(&self) -> Option<String> {
         format_plugin_names(self.authenticators.iter().filter_map(|it| it.plugin_name()))
     }
 

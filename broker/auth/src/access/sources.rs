@@ -26,12 +26,12 @@ impl AccessPolicy {
         self
     }
 
-    /// Lets [`with_managed`](Self::with_managed) add users. If `ends_anonymous` is set, adding users also turns off
-    /// anonymous access.
+    /// Lets [`with_managed`](Self::with_managed) add users. If `users_disable_anonymous_access` is set, adding users
+    /// also turns off anonymous access.
     #[must_use]
-    pub fn accepting_managed_users(mut self, ends_anonymous: bool) -> Self {
+    pub fn accepting_managed_users(mut self, users_disable_anonymous_access: bool) -> Self {
         self.sources.uses_managed_users = true;
-        self.sources.managed_users_end_anonymous = ends_anonymous;
+        self.sources.managed_users_end_anonymous = users_disable_anonymous_access;
         self
     }
 
@@ -117,8 +117,8 @@ impl AccessPolicy {
         };
         let passwords = self.password_file().zip(earlier.password_file());
         let rules = self.acl_file().zip(earlier.acl_file());
-        self.uses_only_sources()
-            && earlier.uses_only_sources()
+        self.uses_only_files_and_managed_access()
+            && earlier.uses_only_files_and_managed_access()
             && settings(self) == settings(earlier)
             && self.tenancy == earlier.tenancy
             && passwords.is_none_or(|(new, old)| new.1.file().has_same_text(old.1.file()))
@@ -127,7 +127,7 @@ impl AccessPolicy {
 
     /// Returns whether the policy uses no plugins, but only the password file, the ACL file and the managed users and
     /// rules.
-    fn uses_only_sources(&self) -> bool {
+    fn uses_only_files_and_managed_access(&self) -> bool {
         let configured = self.sources.configured.as_deref().unwrap_or(self);
         configured.authenticators.len() == usize::from(self.sources.password_file.is_some())
             && configured.authorizers.len() == usize::from(self.sources.acl_file.is_some())

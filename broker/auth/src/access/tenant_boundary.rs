@@ -25,29 +25,35 @@ const ROOT: &str = "$tenant";
 /// Meaningless first topic level for a control test: a plugin that allows this level as well as `$tenant` has no
 /// explicit rule for `$tenant`, and so must not grant access to tenants. Only the last character differs, so that
 /// prefix rules match both levels, such as "topics that start with the client ID" for a client named `$t`.
-const DECOY_ROOT: &str = "$tenan_";
+const CONTROL_TEST_LEVEL: &str = "$tenan_";
 /// Text with which both `$tenant` and the control level `$tenan_` ([`CONTROL_TEST_LEVEL`]) begin. A client with this
 /// text in its name could make a plugin's rule match one of the two levels but not the other.
-const ROOT_PREFIX: &str = "$tenan";
-/// Text that replaces a client ID, user name or attribute containing [`ROOT_PREFIX`] when plugins are asked about a
-/// topic below `$tenant/`.
+const TENANT_AND_CONTROL_LEVEL_COMMON_PREFIX: &str = "$tenan";
+/// Text that replaces a client ID, user name or attribute containing [`TENANT_AND_CONTROL_LEVEL_COMMON_PREFIX`] when
+/// plugins are asked about a topic below `$tenant/`.
 const MASKED_NAME: &str = "(masked)";
 
 /// Returns whether a topic or topic filter is reserved for tenants. This includes the topic `$tenant` itself, because a
 /// decision about it may be cached for all of `$tenant/#`.
 #[inline]
-pub(super) fn contains(topic: &[u8]) -> bool {
+pub(super) fn is_reserved_for_tenants(topic: &[u8]) -> bool {
     matches!(topic.strip_prefix(ROOT.as_bytes()), Some([] | [b'/', ..]))
 }
 
 /// Returns whether the broker's own rules (ACL file, managed or granted at login) apply to the client. These rules
 /// allow topics below `$tenant/` only if they name this prefix literally.
-pub(super) fn has_literal_rules(authorizers: &[Arc<dyn Authorizer>], client: &Principal) -> bool {
+pub(super) fn has_rules_needing_explicit_tenant_prefix(
+    authorizers: &[Arc<dyn Authorizer>],
+    client: &Principal,
+) -> bool {
     // Ignore the rules granted at login if the client ID, user name or an attribute contains `$tenan`. The
     // authentication plugin may have built a rule such as `USER/#` from it, so a user named `$tenant` would get access
     // to all tenants.
     let has_granted_rules = client.granted_rules().is_some() && !has_tenant_like_name(client);
-    has_granted_rules || authorizers.iter().any(|rules| rules.is_name_based())
+    has_granted_rules
+        || authorizers
+            .iter()
+            .any(|rules| rules.decides_by_client_id_and_user_name_only())
 }
 
 /// Turns the `allowed` response for a topic below `$tenant/` into a denial, unless a rule or plugin allows this prefix
@@ -58,11 +64,11 @@ pub(super) fn restrict(
     request: &AccessRequest<'_>,
     allowed: AccessResponse,
 ) -> AccessResponse {
-    if has_literal_rules(authorizers, client) {
+    if has_rules_needing_explicit_tenant_prefix(authorizers, client) {
         return allowed;
     }
     let decision = ask_plugins(authorizers, client, |plugin, client| {
-        probe_message(plugin, client, request)
+        ask_if_tenant_message_is_explicitly_allowed(plugin, client, request)
     });
     if decision == Decision::Allow && !has_tenant_like_name(client) {
         return allowed;
@@ -79,7 +85,7 @@ pub(super) fn subscribe(
     client: &Principal,
     subscription: &RequestedSubscription<'_>,
 ) -> Decision {
-    if has_literal_rules(authorizers, client) {
+    if has_rules_needing_explicit_tenant_prefix(authorizers, client) {
         return Decision::Allow;
     }
     ask_plugins(authorizers, client, |plugin, client| {
@@ -87,7 +93,9 @@ pub(super) fn subscribe(
             None => plugin.subscribe(client, subscription),
             // Shared subscriptions need a stricter check: other nodes would route messages of the tenant's group to
             // this member even if it may read none of them.
-            Some(_) => probe_membership(plugin, client, subscription),
+            Some(_) => {
+                ask_if_tenant_subscription_is_explicitly_allowed(plugin, client, subscription)
+            }
         }
     })
 }
@@ -117,31 +125,32 @@ fn ask_plugins(
     total
 }
 
-fn probe_message(
+fn ask_if_tenant_message_is_explicitly_allowed(
     plugin: &dyn Authorizer,
     client: &Principal,
     request: &AccessRequest<'_>,
 ) -> Decision {
-    probe(request.topic.as_str(), |text| {
+    ask_if_tenant_topic_is_explicitly_allowed(request.topic.as_str(), |text| {
         let topic = TopicName::new_bounded(text, usize::MAX).ok()?;
         let request = AccessRequest { topic, ..*request };
         Some(plugin.authorize(client, &request).decision)
     })
 }
 
-fn probe_membership(
+fn ask_if_tenant_subscription_is_explicitly_allowed(
     plugin: &dyn Authorizer,
     client: &Principal,
     subscription: &RequestedSubscription<'_>,
 ) -> Decision {
-    let decision = probe(subscription.filter.as_str(), |text| {
-        let filter = TopicFilter::new_bounded(text, usize::MAX).ok()?;
-        let subscription = RequestedSubscription {
-            filter,
-            ..*subscription
-        };
-        Some(plugin.subscribe(client, &subscription))
-    });
+    let decision =
+        ask_if_tenant_topic_is_explicitly_allowed(subscription.filter.as_str(), |text| {
+            let filter = TopicFilter::new_bounded(text, usize::MAX).ok()?;
+            let subscription = RequestedSubscription {
+                filter,
+                ..*subscription
+            };
+            Some(plugin.subscribe(client, &subscription))
+        });
     if decision != Decision::Deny {
         return decision;
     }
@@ -149,19 +158,26 @@ fn probe_membership(
     // example topic that matches the filter, made by replacing the wildcards with `_`.
     let example = subscription.filter.as_str().replace(['+', '#'], "_");
     match TopicName::new_bounded(&example, usize::MAX) {
-        Ok(topic) => probe_message(plugin, client, &AccessRequest::new(Action::Receive, topic)),
+        Ok(topic) => ask_if_tenant_message_is_explicitly_allowed(
+            plugin,
+            client,
+            &AccessRequest::new(Action::Receive, topic),
+        ),
         Err(_) => Decision::Deny,
     }
 }
 
 /// Returns `Allow` if `ask` allows `topic` below `$tenant`, but doesn't allow the same topic below the meaningless
-/// level [`DECOY_ROOT`]. This excludes plugins that allow everything.
-fn probe(topic: &str, ask: impl Fn(&str) -> Option<Decision>) -> Decision {
+/// level [`CONTROL_TEST_LEVEL`]. This excludes plugins that allow everything.
+fn ask_if_tenant_topic_is_explicitly_allowed(
+    topic: &str,
+    ask: impl Fn(&str) -> Option<Decision>,
+) -> Decision {
     let decision = ask(topic).unwrap_or(Decision::Deny);
     if decision != Decision::Allow {
         return decision;
     }
-    match ask(&topic.replacen(ROOT, DECOY_ROOT, 1)) {
+    match ask(&topic.replacen(ROOT, CONTROL_TEST_LEVEL, 1)) {
         Some(Decision::Deny | Decision::Next) => Decision::Allow,
         Some(Decision::Unavailable) => Decision::Unavailable,
         Some(Decision::Allow) | None => Decision::Deny,
@@ -175,20 +191,22 @@ fn has_tenant_like_name(client: &Principal) -> bool {
         .details()
         .into_iter()
         .flat_map(|details| &details.attributes);
-    contains_root_prefix(client.client_id())
-        || client.username().is_some_and(contains_root_prefix)
-        || attributes.any(|(_, value)| contains_root_prefix(value))
+    resembles_tenant_level(client.client_id())
+        || client.username().is_some_and(resembles_tenant_level)
+        || attributes.any(|(_, value)| resembles_tenant_level(value))
 }
 
-/// Returns whether `name` contains [`ROOT_PREFIX`] at any position, ignoring case, because plugins may split, trim or
-/// convert names.
-fn contains_root_prefix(name: &str) -> bool {
-    let mut parts = name.as_bytes().windows(ROOT_PREFIX.len());
-    parts.any(|part| part.eq_ignore_ascii_case(ROOT_PREFIX.as_bytes()))
+/// Returns whether `name` contains [`TENANT_AND_CONTROL_LEVEL_COMMON_PREFIX`] at any position, ignoring case, because
+/// plugins may split, trim or convert names.
+fn resembles_tenant_level(name: &str) -> bool {
+    let mut parts = name
+        .as_bytes()
+        .windows(TENANT_AND_CONTROL_LEVEL_COMMON_PREFIX.len());
+    parts.any(|part| part.eq_ignore_ascii_case(TENANT_AND_CONTROL_LEVEL_COMMON_PREFIX.as_bytes()))
 }
 
-fn mask(name: &str) -> &str {
-    if contains_root_prefix(name) {
+fn replace_name_if_tenant_like(name: &str) -> &str {
+    if resembles_tenant_level(name) {
         MASKED_NAME
     } else {
         name
@@ -196,13 +214,17 @@ fn mask(name: &str) -> &str {
 }
 
 fn with_masked_names(client: &Principal) -> Principal {
-    let user = client.username().map(mask).map(Arc::from);
-    let masked = Principal::new(mask(client.client_id()), user);
+    let user = client
+        .username()
+        .map(replace_name_if_tenant_like)
+        .map(Arc::from);
+    let masked = Principal::new(replace_name_if_tenant_like(client.client_id()), user);
     let Some(details) = client.details() else {
         return masked;
     };
     let attributes = details.attributes.iter();
-    let attributes = attributes.map(|(name, value)| (name.clone(), mask(value).to_owned()));
+    let attributes = attributes
+        .map(|(name, value)| (name.clone(), replace_name_if_tenant_like(value).to_owned()));
     masked.with_details(PrincipalDetails {
         attributes: attributes.collect(),
         rules: None,

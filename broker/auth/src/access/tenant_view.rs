@@ -12,14 +12,20 @@ use crate::tenancy::Tenancy;
 /// Returns the client with its user name replaced by the [full name](Tenancy::full_name) `USER@TENANT`, by which access
 /// rules are looked up.
 #[inline]
-pub(super) fn client<'a>(tenancy: &Tenancy, client: &'a Principal) -> Cow<'a, Principal> {
+pub(super) fn client_with_full_user_name<'a>(
+    tenancy: &Tenancy,
+    client: &'a Principal,
+) -> Cow<'a, Principal> {
     match tenancy.user_of(client) {
         Some(Cow::Owned(name)) => Cow::Owned(client.with_username(name.into())),
         _ => Cow::Borrowed(client),
     }
 }
 
-pub(super) fn request<'a>(client: &Principal, request: &AccessRequest<'a>) -> AccessRequest<'a> {
+pub(super) fn request_without_tenant_prefix<'a>(
+    client: &Principal,
+    request: &AccessRequest<'a>,
+) -> AccessRequest<'a> {
     let topic = strip_tenant_prefix(client, request.topic.as_str())
         .and_then(|it| TopicName::new_bounded(it, usize::MAX).ok());
     AccessRequest {
@@ -34,7 +40,7 @@ pub(super) fn filter<'a>(client: &Principal, filter: TopicFilter<'a>) -> TopicFi
     local.unwrap_or(filter)
 }
 
-pub(super) fn subscription<'a>(
+pub(super) fn subscription_without_tenant_prefix<'a>(
     client: &Principal,
     requested: &RequestedSubscription<'a>,
 ) -> RequestedSubscription<'a> {
@@ -45,7 +51,10 @@ pub(super) fn subscription<'a>(
 }
 
 /// Prepends the topic prefix of the client's tenant to the topic filter for which a response may be cached.
-pub(super) fn response(client: &Principal, mut response: AccessResponse) -> AccessResponse {
+pub(super) fn add_tenant_prefix_to_cache_scope(
+    client: &Principal,
+    mut response: AccessResponse,
+) -> AccessResponse {
     if let Validity::For {
         scope: Some(scope), ..
     } = &mut response.validity

@@ -98,7 +98,7 @@ impl Authorizer for ConstantAuthorizer {
     }
 
     fn coverage(&self, _: &Principal, _: TopicFilter<'_>) -> Coverage {
-        self.coverage.expect("a coverage")
+        self.coverage.expect("a result for topic filters")
     }
 
     fn epoch(&self) -> u64 {

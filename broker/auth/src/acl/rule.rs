@@ -85,7 +85,7 @@ impl AclRule {
         }
     }
 
-    pub(crate) fn describe(clients: RuleClients, rule: &Rule) -> Self {
+    pub(crate) fn from_parsed_rule(clients: RuleClients, rule: &Rule) -> Self {
         let access = match (rule.is(RuleKind::Read), rule.is(RuleKind::Write)) {
             (true, true) => RuleAccess::ReadWrite,
             (true, false) => RuleAccess::Read,

@@ -93,7 +93,7 @@ impl SubscribeRules {
 
     /// Returns the number of the line that refuses a subscription. The first line that applies decides, and without one
     /// the subscription is accepted.
-    pub fn refusing_line(
+    pub fn line_number_refusing_subscription(
         &self,
         principal: &Principal,
         subscription: &RequestedSubscription<'_>,

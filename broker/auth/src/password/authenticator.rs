@@ -93,7 +93,7 @@ impl PasswordAuthenticator {
         password: &Bytes,
         network: Option<IpAddr>,
     ) -> Result<bool, Cow<'static, str>> {
-        let candidate = self.file.candidate(username);
+        let candidate = self.file.hash_to_verify_or_dummy(username);
         if !candidate.hash.is_slow() {
             return candidate.verify(password).map_err(unavailable);
         }

@@ -17,7 +17,7 @@ pub(super) fn parse(line: &str) -> Option<(&str, UserGeneration)> {
 
 /// Returns the text of a password file in which the `# deleted user` comment for `user` is added, or its count is
 /// incremented.
-pub(super) fn record(text: &str, user: &str) -> String {
+pub(super) fn with_user_deletion_recorded(text: &str, user: &str) -> String {
     let (mut new, mut generation) = (String::new(), UserGeneration::default());
     for line in text.lines() {
         match parse(line) {
@@ -34,7 +34,10 @@ mod tests {
 
     #[test]
     fn each_name_has_one_comment() {
-        let text = record(&record(&record("eve:x\n", "ada"), "bob"), "ada");
+        let text = with_user_deletion_recorded(
+            &with_user_deletion_recorded(&with_user_deletion_recorded("eve:x\n", "ada"), "bob"),
+            "ada",
+        );
         assert_eq!(text, "eve:x\n# deleted user bob:1\n# deleted user ada:2\n");
     }
 }

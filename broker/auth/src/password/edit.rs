@@ -65,7 +65,7 @@ pub fn delete_user(file: &Path, user: &str) -> Result<PasswordFileChange, FileEr
     if !found {
         return Ok(PasswordFileChange::Absent);
     }
-    replace(file, &deletions::record(&new, user))?;
+    replace(file, &deletions::with_user_deletion_recorded(&new, user))?;
     Ok(PasswordFileChange::Deleted)
 }
 

@@ -90,7 +90,10 @@ impl PasswordFile {
                     .hash_of(user)
                     .is_some_and(|hash| Some(hash) != complete.hash_of(user))
                 {
-                    let next = complete.generation(user).next().max(new.generation(user));
+                    let next = complete
+                        .deletion_generation_or_default(user)
+                        .next()
+                        .max(new.deletion_generation_or_default(user));
                     new.generations.insert(user.into(), next);
                 }
             }
@@ -206,7 +209,7 @@ impl PasswordFile {
     /// # Errors
     /// If there is not enough memory to compute the hash.
     pub fn verify(&self, user: &str, password: &[u8]) -> Result<bool, HashError> {
-        self.candidate(user).verify(password)
+        self.hash_to_verify_or_dummy(user).verify(password)
     }
 
     /// Returns whether the file contains `user`.
@@ -217,12 +220,13 @@ impl PasswordFile {
     /// Returns the generation of `user`, a counter that increases each time a user with this name is deleted. Returns
     /// `None` if the file doesn't contain the user.
     pub(crate) fn generation_of(&self, user: &str) -> Option<UserGeneration> {
-        self.contains_user(user).then(|| self.generation(user))
+        self.contains_user(user)
+            .then(|| self.deletion_generation_or_default(user))
     }
 
     /// Returns whether the login of a user with this generation is still valid.
     pub(crate) fn login_status(&self, user: &str, generation: UserGeneration) -> LoginStatus {
-        if self.generation(user) > generation {
+        if self.deletion_generation_or_default(user) > generation {
             LoginStatus::Deleted
         } else if self.contains_user(user) {
             LoginStatus::Valid
@@ -237,7 +241,8 @@ impl PasswordFile {
     /// again.
     pub fn deleted_since<'a>(&'a self, earlier: &'a Self) -> impl Iterator<Item = &'a str> {
         let earlier = earlier.complete.as_deref().unwrap_or(earlier);
-        let status = move |user: &str| self.login_status(user, earlier.generation(user));
+        let status =
+            move |user: &str| self.login_status(user, earlier.deletion_generation_or_default(user));
         let users = earlier.users();
         users.filter(move |user| status(user) == LoginStatus::Deleted)
     }
@@ -249,7 +254,7 @@ impl PasswordFile {
         complete.is_some_and(|it| it.users.len() > self.users.len())
     }
 
-    fn generation(&self, user: &str) -> UserGeneration {
+    fn deletion_generation_or_default(&self, user: &str) -> UserGeneration {
         self.generations.get(user).copied().unwrap_or_default()
     }
 
@@ -265,7 +270,7 @@ impl PasswordFile {
     /// Returns the hash of `user`. For an unknown user name it returns the hash of another user, always the same one
     /// for this name, or a dummy hash if the file has no users. The response time then doesn't reveal which users
     /// exist, even if the file mixes hash formats.
-    pub(super) fn candidate(&self, user: &str) -> Candidate<'_> {
+    pub(super) fn hash_to_verify_or_dummy(&self, user: &str) -> Candidate<'_> {
         let index = self.users.get(user);
         let dummy = || (self.users.hasher().hash_one(user) % self.hashes.len() as u64) as usize;
         Candidate {

@@ -98,7 +98,11 @@ impl HashingPool {
     /// from this network.
     pub(super) async fn slot(&self, network: Option<IpAddr>) -> Option<Slot<'_>> {
         let queue_slot = self.queue_slots.try_acquire().ok()?;
-        let network_permit = self.network_queues(network)?.acquire_owned().await.ok()?;
+        let network_permit = self
+            .concurrency_semaphore_for_network(network)?
+            .acquire_owned()
+            .await
+            .ok()?;
         let slot = Arc::clone(&self.slots).acquire_owned().await.ok()?;
         Some(Slot {
             slot,
@@ -108,7 +112,7 @@ impl HashingPool {
         })
     }
 
-    fn network_queues(&self, network: Option<IpAddr>) -> Option<Arc<Semaphore>> {
+    fn concurrency_semaphore_for_network(&self, network: Option<IpAddr>) -> Option<Arc<Semaphore>> {
         let mut all = self.network_queues.lock();
         if let Some(network_queues) = all.get(&network).and_then(Weak::upgrade) {
             let limit = self.concurrent + self.max_waiting.div_ceil(4);

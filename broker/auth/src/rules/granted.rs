@@ -6,7 +6,7 @@ use dunlin_topic::TopicFilter;
 
 use super::kind::RuleKind;
 use super::rule::{AccessMode, InvalidFilter, Rule};
-use super::rule_set::{RuleSet, coverage, decision, matching_rule};
+use super::rule_set::{RuleSet, decision, matching_rule, read_access_coverage_of_filter};
 use crate::client_names::ClientNames;
 use crate::{AccessRequest, Coverage, Decision};
 
@@ -70,13 +70,16 @@ impl GrantedRules {
 
     /// Decides whether `client` may publish to a topic or receive from it.
     pub(crate) fn authorize(&self, client: &ClientNames, request: &AccessRequest<'_>) -> Decision {
-        let (group, needed) = ([Some(&self.0.rules)], RuleKind::allowing(request.action));
+        let (group, needed) = (
+            [Some(&self.0.rules)],
+            RuleKind::allow_kind_for_action(request.action),
+        );
         decision(matching_rule(&group, client, needed, request.topic))
     }
 
     /// Returns whether `client` may receive all, some or none of the topics that match `filter`.
     pub(crate) fn coverage(&self, client: &ClientNames, filter: TopicFilter<'_>) -> Coverage {
-        coverage(&[&[Some(&self.0.rules)]], client, filter)
+        read_access_coverage_of_filter(&[&[Some(&self.0.rules)]], client, filter)
     }
 }
 

@@ -1,12 +1,12 @@
 //! Index of a large rule set.
 //!
 //! The index only selects candidates. [`Rule`] still decides whether a candidate applies, so the index can't change the
-//! meaning of a rule. The coverage of a filter can be more exact than without the index: a pattern that a very long name
+//! meaning of a rule. The result for a filter can be more exact than without the index: a pattern that a very long name
 //! makes invalid doesn't count for unrelated filters.
 
 use dunlin_topic::{MAX_LEVELS, MAX_TOPIC_BYTES, TopicFilter, TopicName};
 
-use super::key::{key, widened};
+use super::key::{key, key_with_invalid_names_as_wildcards};
 use super::kind::{InvalidNames, RuleKind};
 use super::rule::Rule;
 use super::trie::{CLIENT_ID, Candidates, Query, Trie, USERNAME};
@@ -48,7 +48,9 @@ impl RuleIndex {
         let widen = |kind, names| {
             let keys = keys.iter().zip(0..);
             let keys = keys.filter(|(_, at)| rules[*at as usize].is(kind));
-            let keys = keys.filter_map(|(key, at)| Some((widened(key, names)?, at)));
+            let keys = keys.filter_map(|(key, at)| {
+                Some((key_with_invalid_names_as_wildcards(key, names)?, at))
+            });
             let keys: Vec<_> = keys.collect();
             Trie::new(keys.iter().map(|(key, at)| (&key[..], *at)).collect())
         };
@@ -107,7 +109,7 @@ impl RuleIndex {
 
     /// Returns the first rule of this kind that would match `topic` if a client ID or user name with `/`, `+` or `#`
     /// could replace its placeholder ([`Rule::is_excluded_by_name`]).
-    pub fn first_excluded<'r>(
+    pub fn first_rule_matching_with_raw_client_name<'r>(
         &self,
         rules: &'r [Rule],
         kind: RuleKind,
@@ -123,7 +125,7 @@ impl RuleIndex {
             skips_system_names: false,
         };
         let mut names = query.client_id.into_iter().chain(query.username);
-        if names.all(|name| self.keeps_filters_valid(name)) {
+        if names.all(|name| self.filters_stay_valid_with_client_name(name)) {
             let candidates = self.kinds[kind as usize].candidates(query);
             return first_applying(rules, candidates, is_excluded);
         }
@@ -135,7 +137,7 @@ impl RuleIndex {
 
     /// Returns whether every rule stays a valid topic filter, without additional wildcards, if `name` replaces its
     /// placeholders.
-    fn keeps_filters_valid(&self, name: &str) -> bool {
+    fn filters_stay_valid_with_client_name(&self, name: &str) -> bool {
         let largest = &self.largest;
         !name.contains(['+', '#', '\0'])
             && largest.bytes + largest.placeholders * name.len() <= MAX_TOPIC_BYTES

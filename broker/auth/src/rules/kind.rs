@@ -18,7 +18,7 @@ impl RuleKind {
 
     /// Returns `DenyRead` for the kinds about reading, and `DenyWrite` for the kinds about writing.
     #[inline]
-    pub(super) fn denying(self) -> Self {
+    pub(super) fn to_deny_kind(self) -> Self {
         match self {
             Self::DenyRead | Self::Read => Self::DenyRead,
             Self::DenyWrite | Self::Write => Self::DenyWrite,
@@ -27,12 +27,12 @@ impl RuleKind {
 
     #[inline]
     pub(super) fn denies(self) -> bool {
-        self == self.denying()
+        self == self.to_deny_kind()
     }
 
     /// Returns the kind of the rules that allow an action.
     #[inline]
-    pub(crate) fn allowing(action: Action) -> Self {
+    pub(crate) fn allow_kind_for_action(action: Action) -> Self {
         match action {
             Action::Publish => Self::Write,
             Action::Receive => Self::Read,

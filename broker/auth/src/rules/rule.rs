@@ -29,9 +29,9 @@ impl AccessMode {
     pub(crate) const READ: Self = Self::allow(true, false);
     pub(crate) const WRITE: Self = Self::allow(false, true);
     pub(crate) const READ_WRITE: Self = Self::allow(true, true);
-    pub(crate) const DENY: Self = Self::READ_WRITE.denied();
-    pub(crate) const DENY_READ: Self = Self::READ.denied();
-    pub(crate) const DENY_WRITE: Self = Self::WRITE.denied();
+    pub(crate) const DENY: Self = Self::READ_WRITE.into_deny_rule_access();
+    pub(crate) const DENY_READ: Self = Self::READ.into_deny_rule_access();
+    pub(crate) const DENY_WRITE: Self = Self::WRITE.into_deny_rule_access();
 
     const fn allow(read: bool, write: bool) -> Self {
         Self {
@@ -41,7 +41,7 @@ impl AccessMode {
         }
     }
 
-    const fn denied(self) -> Self {
+    const fn into_deny_rule_access(self) -> Self {
         Self {
             denies: true,
             ..self
@@ -193,7 +193,9 @@ impl Rule {
                 // `#` also matches its parent level, so it matches even if no topic levels are left.
                 Some(ResolvedPart::MultiLevel) => return may_be_wildcard,
                 Some(ResolvedPart::SingleLevel) if may_be_wildcard => left.map(after_level),
-                Some(ResolvedPart::Text(text)) => left.and_then(|left| after_text(left, &text)),
+                Some(ResolvedPart::Text(text)) => {
+                    left.and_then(|left| strip_leading_topic_levels(left, &text))
+                }
                 _ => None,
             };
             match after {
@@ -362,7 +364,7 @@ fn after_level(topic: &str) -> Option<&str> {
 
 /// Removes the levels `text` from the start of `topic`. The outer `None` means that `topic` doesn't start with them,
 /// and the inner one that no levels remain.
-fn after_text<'a>(topic: &'a str, text: &str) -> Option<Option<&'a str>> {
+fn strip_leading_topic_levels<'a>(topic: &'a str, text: &str) -> Option<Option<&'a str>> {
     let left = topic.strip_prefix(text)?;
     if left.is_empty() {
         return Some(None);

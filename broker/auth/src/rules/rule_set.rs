@@ -57,14 +57,16 @@ impl RuleSet {
 
     /// Returns the first rule of this kind that would match `topic` if a client ID or user name with `/`, `+` or `#`
     /// could replace its placeholder ([`Rule::is_excluded_by_name`]).
-    pub(crate) fn first_excluded(
+    pub(crate) fn first_rule_matching_with_raw_client_name(
         &self,
         kind: RuleKind,
         client: &ClientNames,
         topic: TopicName<'_>,
     ) -> Option<&Rule> {
         match &self.index {
-            Some(index) => index.first_excluded(&self.rules, kind, client, topic),
+            Some(index) => {
+                index.first_rule_matching_with_raw_client_name(&self.rules, kind, client, topic)
+            }
             None => self
                 .iter()
                 .find(|rule| rule.is(kind) && rule.is_excluded_by_name(client, topic)),
@@ -74,7 +76,7 @@ impl RuleSet {
     /// Returns the first deny pattern of this kind that matches `topic` if a client ID or user name with `/` is
     /// inserted as several topic levels.
     #[inline]
-    fn first_spanning_denial(
+    fn first_deny_pattern_matching_multi_level_name(
         &self,
         kind: RuleKind,
         client: &ClientNames,
@@ -83,7 +85,7 @@ impl RuleSet {
         if !client.has_separator() || self.deny_count == 0 {
             return None;
         }
-        self.first_excluded(kind, client, topic)
+        self.first_rule_matching_with_raw_client_name(kind, client, topic)
     }
 
     /// Returns whether deny rules match all, some or none of the topics of `filter`. Includes patterns in which a
@@ -92,14 +94,31 @@ impl RuleSet {
         let kind = RuleKind::DenyRead;
         let spanning = match TopicName::new(filter.as_str()) {
             _ if !client.has_separator() || self.deny_count == 0 => Coverage::None,
-            Ok(topic) if self.first_spanning_denial(kind, client, topic).is_some() => Coverage::All,
+            Ok(topic)
+                if self
+                    .first_deny_pattern_matching_multi_level_name(kind, client, topic)
+                    .is_some() =>
+            {
+                Coverage::All
+            }
             Ok(_) => Coverage::None,
             Err(_) => Coverage::Mixed,
         };
-        widest_coverage([spanning, self.coverage(kind, client, filter)].into_iter())
+        widest_coverage(
+            [
+                spanning,
+                self.coverage_of_filter_by_rule_kind(kind, client, filter),
+            ]
+            .into_iter(),
+        )
     }
 
-    fn coverage(&self, kind: RuleKind, client: &ClientNames, filter: TopicFilter<'_>) -> Coverage {
+    fn coverage_of_filter_by_rule_kind(
+        &self,
+        kind: RuleKind,
+        client: &ClientNames,
+        filter: TopicFilter<'_>,
+    ) -> Coverage {
         match &self.index {
             Some(index) => index.coverage(&self.rules, kind, client, filter),
             None => {
@@ -135,9 +154,11 @@ pub(crate) fn matching_rule<'r>(
     };
     let spanning = || {
         let mut sets = group.iter().flatten();
-        sets.find_map(|rules| rules.first_spanning_denial(needed.denying(), client, topic))
+        sets.find_map(|rules| {
+            rules.first_deny_pattern_matching_multi_level_name(needed.to_deny_kind(), client, topic)
+        })
     };
-    first(needed.denying())
+    first(needed.to_deny_kind())
         .or_else(spanning)
         .or_else(|| first(needed))
 }
@@ -153,7 +174,7 @@ pub(crate) fn decision(matching_rule: Option<&Rule>) -> Decision {
 
 /// Returns whether the rules let `client` receive all, some or none of the topics that match `filter`. For each
 /// topic, the first group with a matching rule decides.
-pub(crate) fn coverage(
+pub(crate) fn read_access_coverage_of_filter(
     groups: &[&[Option<&RuleSet>]],
     client: &ClientNames,
     filter: TopicFilter<'_>,
@@ -167,7 +188,10 @@ pub(crate) fn coverage(
             Coverage::Mixed => some_denied = true,
             Coverage::None => {}
         }
-        match widest_coverage(sets().map(|rules| rules.coverage(RuleKind::Read, client, filter))) {
+        match widest_coverage(
+            sets()
+                .map(|rules| rules.coverage_of_filter_by_rule_kind(RuleKind::Read, client, filter)),
+        ) {
             Coverage::All if some_denied => return Coverage::Mixed,
             Coverage::All => return Coverage::All,
             Coverage::Mixed => some_allowed = true,

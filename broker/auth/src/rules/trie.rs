@@ -3,7 +3,7 @@
 //! A key is the topic filter of a rule, with a `/` after each level, and with tokens for wildcards and placeholders:
 //!
 //! ```text
-//!   a/+/id-%c   ->   a / SINGLE_LEVEL / i d - CLIENT_ID / END
+//!   a/+/id-%c   ->   a / SINGLE_LEVEL / i d - CLIENT_ID / END_OF_FILTER_TOKEN
 //!   a/#         ->   a / MULTI_LEVEL
 //! ```
 //!
@@ -13,7 +13,7 @@ use std::ops::Range;
 
 // Tokens in trie keys, which stand for the end of a filter, wildcards and placeholders. These bytes never occur in
 // UTF-8, and sort after all text.
-pub(super) const END: u8 = 0xFB;
+pub(super) const END_OF_FILTER_TOKEN: u8 = 0xFB;
 pub(super) const MULTI_LEVEL: u8 = 0xFC;
 pub(super) const SINGLE_LEVEL: u8 = 0xFD;
 pub(super) const CLIENT_ID: u8 = 0xFE;
@@ -64,7 +64,8 @@ impl Trie {
         let mut unfinished = vec![(0, &keys[..], 0)];
         while let Some((parent, below, depth)) = unfinished.pop() {
             let first_child = nodes.len() as u32;
-            // No key is a prefix of another, because each one ends with its only `END` or `MULTI_LEVEL`.
+            // No key is a prefix of another, because each one ends with its only `END_OF_FILTER_TOKEN` or
+            // `MULTI_LEVEL`.
             for group in below.chunk_by(|one, other| one.0[depth] == other.0[depth]) {
                 let ((first, rule), (last, _)) = (group[0], group[group.len() - 1]);
                 let common = first[depth..].iter().zip(&last[depth..]);
@@ -123,7 +124,7 @@ impl Candidates<'_> {
     fn add_children(&mut self, node: &Node, offset: usize, is_wanted: impl Fn(u8) -> bool) {
         let children = indices(&node.children);
         let initials = &self.trie.initials[children.clone()];
-        let tokens = initials.partition_point(|initial| *initial < END);
+        let tokens = initials.partition_point(|initial| *initial < END_OF_FILTER_TOKEN);
         let literals = match self.query.byte_at(offset) {
             Some(b'+' | b'#') if self.query.expands_wildcards => 0..tokens,
             Some(byte) => initials.binary_search(&byte).map_or(0..0, |at| at..at + 1),
@@ -168,7 +169,7 @@ impl Query<'_> {
         byte.or((offset == self.text.len()).then_some(b'/'))
     }
 
-    fn name(&self, placeholder: u8) -> Option<&str> {
+    fn placeholder_replacement(&self, placeholder: u8) -> Option<&str> {
         if placeholder == CLIENT_ID {
             self.client_id
         } else {
@@ -179,15 +180,15 @@ impl Query<'_> {
     /// Matches one byte of a key with the text at `offset`. Returns the offset of the remaining text.
     fn advance(&self, offset: usize, token: u8) -> Option<usize> {
         let Some(byte) = self.byte_at(offset) else {
-            return matches!(token, END | MULTI_LEVEL).then_some(offset);
+            return matches!(token, END_OF_FILTER_TOKEN | MULTI_LEVEL).then_some(offset);
         };
         let is_wildcard = self.expands_wildcards && matches!(byte, b'+' | b'#');
         let rest = &self.text.as_bytes()[offset..];
         match token {
             MULTI_LEVEL => Some(offset),
-            END => (is_wildcard && byte == b'#').then_some(offset),
+            END_OF_FILTER_TOKEN => (is_wildcard && byte == b'#').then_some(offset),
             CLIENT_ID | USERNAME => {
-                let name = self.name(token)?.as_bytes();
+                let name = self.placeholder_replacement(token)?.as_bytes();
                 if is_wildcard {
                     return Some(offset);
                 }
@@ -206,7 +207,11 @@ impl Query<'_> {
         let starts_with_wildcard = self.text.starts_with(['+', '#']);
         match token {
             SINGLE_LEVEL | MULTI_LEVEL => !self.text.starts_with('$'),
-            CLIENT_ID | USERNAME if self.name(token).is_some_and(|it| it.starts_with('$')) => {
+            CLIENT_ID | USERNAME
+                if self
+                    .placeholder_replacement(token)
+                    .is_some_and(|it| it.starts_with('$')) =>
+            {
                 !starts_with_wildcard && !self.skips_system_names
             }
             b'$' => !starts_with_wildcard,

@@ -127,7 +127,11 @@ fn check_proxy(listener: &ListenerConfig, path: &str, checker: &mut Checker<'_>)
     }
     let key = format!("{path}.proxy_tls");
     if !listener.proxy_protocol {
-        let on = checker.for_origin(&key, "proxy_protocol = true", "enable_proxy_protocol 2");
+        let on = checker.choose_toml_or_mosquitto_advice(
+            &key,
+            "proxy_protocol = true",
+            "enable_proxy_protocol 2",
+        );
         checker.report_error(&key, &format!("requires the PROXY protocol; set {on}"));
     }
     if listener.tls.is_some() {
@@ -226,7 +230,8 @@ pub(super) fn check_tls(tls: &TlsConfig, path: &str, checker: &mut Checker<'_>) 
         ];
         for (name, _) in wants.iter().filter(|(_, set)| *set) {
             let key = format!("{path}.{name}");
-            let authorities = checker.for_origin(&key, "client_ca", "cafile or capath");
+            let authorities =
+                checker.choose_toml_or_mosquitto_advice(&key, "client_ca", "cafile or capath");
             let text =
                 format!("needs {authorities}, the authorities that sign client certificates");
             checker.report_error(&key, &text);
@@ -257,7 +262,8 @@ fn check_access(config: &Config, listener: &ListenerConfig, path: &str, checker:
         } else {
             "tls.require_client_certificate"
         };
-        let require = checker.for_origin(&key, require, "require_certificate true");
+        let require =
+            checker.choose_toml_or_mosquitto_advice(&key, require, "require_certificate true");
         let text = format!("needs certificates from all clients; set {require}");
         checker.report_error(&key, &text);
     }

@@ -32,7 +32,7 @@ pub fn check(config: &Config, checker: &mut Checker<'_>) {
         checker.report_warning("pid_file", &format!("will not be written: {text}"));
     }
     if config.store == StoreKind::Disk
-        && let Some(text) = checker.write_error(&config.data_dir)
+        && let Some(text) = checker.reason_directory_is_unwritable(&config.data_dir)
     {
         checker.report_error("data_dir", &text);
     }

@@ -11,7 +11,8 @@ use dunlin_bridge::{
 use dunlin_codec::MAX_PACKET_SIZE;
 
 use super::system_config::{
-    ConnectorPlugins, SessionLimits, SystemConfig, SystemError, inflight_bytes, local_client_id,
+    ConnectorPlugins, SessionLimits, SystemConfig, SystemError, inflight_byte_limit_for_batches,
+    local_client_id,
 };
 use crate::schema::checker::Checker;
 use crate::sections::limits::WhenFull;
@@ -48,7 +49,10 @@ impl SystemConfig for ConnectorConfig {
             queued_bytes: self.queued_bytes.0.map(|size| size.0),
             has_client_minimum: false,
             keep_qos_0: self.queue_qos0,
-            inflight_bytes: inflight_bytes(self.batch_messages, self.batch_bytes.0),
+            inflight_bytes: inflight_byte_limit_for_batches(
+                self.batch_messages,
+                self.batch_bytes.0,
+            ),
         })
     }
 

@@ -94,7 +94,7 @@ pub struct SessionLimits {
 }
 
 /// Returns [`SessionLimits::inflight_bytes`] for a remote system with these limits for a batch.
-pub fn inflight_bytes(batch_messages: u16, batch_bytes: u64) -> u32 {
+pub fn inflight_byte_limit_for_batches(batch_messages: u16, batch_bytes: u64) -> u32 {
     let batch = batch_bytes + u64::from(batch_messages) * MESSAGE_OVERHEAD_BYTES;
     // One batch is being delivered while the next one arrives.
     u32::try_from(2 * batch).unwrap_or(u32::MAX)

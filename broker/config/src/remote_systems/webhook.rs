@@ -11,7 +11,7 @@ use dunlin_bridge::SystemSettings;
 
 use super::foreign_placeholders;
 use super::system_config::{
-    ConnectorPlugins, SessionLimits, SystemConfig, SystemError, inflight_bytes,
+    ConnectorPlugins, SessionLimits, SystemConfig, SystemError, inflight_byte_limit_for_batches,
 };
 use crate::schema::checker::Checker;
 use crate::sections::limits::WhenFull;
@@ -41,8 +41,11 @@ impl SystemConfig for WebhookConfig {
             // configurations written for Dunlin 0.2.0 raise the clients' limits to give a webhook a longer queue.
             has_client_minimum: true,
             keep_qos_0: self.queue_qos0,
-            inflight_bytes: inflight_bytes(self.batch_messages, self.batch_bytes.0)
-                .saturating_mul(self.concurrency.into()),
+            inflight_bytes: inflight_byte_limit_for_batches(
+                self.batch_messages,
+                self.batch_bytes.0,
+            )
+            .saturating_mul(self.concurrency.into()),
         })
     }
 

@@ -63,7 +63,12 @@ impl<'a> Checker<'a> {
 
     /// Returns `directive` if a Mosquitto directive set `key`, or else `toml`, for advice in
     /// errors.
-    pub fn for_origin<'t>(&self, key: &str, toml: &'t str, directive: &'t str) -> &'t str {
+    pub fn choose_toml_or_mosquitto_advice<'t>(
+        &self,
+        key: &str,
+        toml: &'t str,
+        directive: &'t str,
+    ) -> &'t str {
         match self.origin(key) {
             Origin::Directive { .. } => directive,
             _ => toml,
@@ -110,14 +115,14 @@ impl<'a> Checker<'a> {
         if directory.as_os_str().is_empty() || directory.is_dir() {
             None
         } else {
-            self.write_error(directory)
+            self.reason_directory_is_unwritable(directory)
         }
     }
 
     /// Returns the reason if a directory can neither be written to nor created. Only checks
     /// permissions, without creating or locking anything, because a broker may be using the
     /// directory.
-    pub fn write_error(&self, path: &Path) -> Option<String> {
+    pub fn reason_directory_is_unwritable(&self, path: &Path) -> Option<String> {
         if self.files == FileChecks::Skipped {
             return None;
         }

@@ -11,7 +11,7 @@ impl<T: Setting> Setting for Option<T> {
 
     fn expected() -> String {
         let expected = T::expected();
-        match T::NONE {
+        match T::WORD_FOR_NONE {
             Some(word) if !word.is_empty() && !expected.contains(&format!("\"{word}\"")) => {
                 match expected.strip_suffix(&format!(", or \"{AUTO}\"")) {
                     Some(values) => format!("{values}, \"{word}\" or \"{AUTO}\""),
@@ -23,7 +23,7 @@ impl<T: Setting> Setting for Option<T> {
     }
 
     fn read(node: &Node, reader: &mut Reader) -> Option<Self> {
-        match (&node.value, T::NONE) {
+        match (&node.value, T::WORD_FOR_NONE) {
             (Value::Text(text) | Value::Raw(text), Some(none)) if text == none => Some(None),
             _ => T::read(node, reader).map(Some),
         }
@@ -32,14 +32,18 @@ impl<T: Setting> Setting for Option<T> {
     fn value(&self) -> Option<Value> {
         match self {
             Some(value) => value.value(),
-            None => T::NONE.map(|word| Value::Text(word.into())),
+            None => T::WORD_FOR_NONE.map(|word| Value::Text(word.into())),
         }
     }
 
-    fn rows(default: Option<&Self>, row: KeyReference, rows: &mut Vec<KeyReference>) {
+    fn append_reference_rows(
+        default: Option<&Self>,
+        row: KeyReference,
+        rows: &mut Vec<KeyReference>,
+    ) {
         let before = rows.len();
-        T::rows(default.and_then(Option::as_ref), row, rows);
-        if let (Some(row), Some(none)) = (rows.get_mut(before), T::NONE) {
+        T::append_reference_rows(default.and_then(Option::as_ref), row, rows);
+        if let (Some(row), Some(none)) = (rows.get_mut(before), T::WORD_FOR_NONE) {
             row.kind = Self::expected();
             if let Some(None) = default {
                 row.default = format!("{none:?}");
@@ -47,16 +51,16 @@ impl<T: Setting> Setting for Option<T> {
         }
     }
 
-    fn magnitude(&self) -> Option<u64> {
-        self.as_ref().and_then(T::magnitude)
+    fn number_for_bounds_check(&self) -> Option<u64> {
+        self.as_ref().and_then(T::number_for_bounds_check)
     }
 
-    fn own_bounds() -> Option<RangeInclusive<u64>> {
-        T::own_bounds()
+    fn default_bounds_of_type() -> Option<RangeInclusive<u64>> {
+        T::default_bounds_of_type()
     }
 
-    fn format_magnitude(magnitude: u64) -> String {
-        T::format_magnitude(magnitude)
+    fn format_magnitude(number_for_bounds_check: u64) -> String {
+        T::format_magnitude(number_for_bounds_check)
     }
 }
 
@@ -78,16 +82,16 @@ macro_rules! value_or_word {
             }
         }
 
-        fn magnitude(&self) -> Option<u64> {
-            self.0.as_ref().and_then(T::magnitude)
+        fn number_for_bounds_check(&self) -> Option<u64> {
+            self.0.as_ref().and_then(T::number_for_bounds_check)
         }
 
-        fn own_bounds() -> Option<RangeInclusive<u64>> {
-            T::own_bounds()
+        fn default_bounds_of_type() -> Option<RangeInclusive<u64>> {
+            T::default_bounds_of_type()
         }
 
-        fn format_magnitude(magnitude: u64) -> String {
-            T::format_magnitude(magnitude)
+        fn format_magnitude(number_for_bounds_check: u64) -> String {
+            T::format_magnitude(number_for_bounds_check)
         }
     };
 }
@@ -127,7 +131,7 @@ pub struct Auto<T>(pub Option<T>);
 const AUTO: &str = "auto";
 
 impl<T: Setting> Setting for Auto<T> {
-    const NONE: Option<&'static str> = T::NONE;
+    const WORD_FOR_NONE: Option<&'static str> = T::WORD_FOR_NONE;
     const IS_SECRET: bool = T::IS_SECRET;
 
     fn expected() -> String {
@@ -195,9 +199,13 @@ impl<T: Setting> Setting for Vec<T> {
 
     /// Adds rows to the configuration reference: one per key for a list of tables, and a single one
     /// for other lists.
-    fn rows(default: Option<&Self>, row: KeyReference, rows: &mut Vec<KeyReference>) {
+    fn append_reference_rows(
+        default: Option<&Self>,
+        row: KeyReference,
+        rows: &mut Vec<KeyReference>,
+    ) {
         let mut inner = Vec::new();
-        T::rows(None, row.clone().list_entry(), &mut inner);
+        T::append_reference_rows(None, row.clone().list_entry(), &mut inner);
         if inner.len() > 1 {
             rows.append(&mut inner);
             return;

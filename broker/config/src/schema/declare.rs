@@ -9,7 +9,7 @@ use super::tree::{Node, Value};
 
 /// Declares a table of the configuration. Each key has a doc comment, which is also its text in the
 /// configuration reference, a type, a default and, after a semicolon, optional bounds (see
-/// [`Setting::magnitude`]).
+/// [`Setting::number_for_bounds_check`]).
 ///
 /// With `: group` after its name, the section is no table. Its keys then belong to the table that
 /// contains it.
@@ -59,7 +59,7 @@ macro_rules! section {
                 // table. The parent then checks them together with its own keys.
                 if Self::group_keys().is_none() {
                     let keys = [$($crate::schema::declare::keys_of::<$type>(&[stringify!($key)])),*];
-                    reader.table(node, &keys.concat())?;
+                    reader.check_table_keys(node, &keys.concat())?;
                 }
                 let default = Self::default();
                 Some(Self {
@@ -81,7 +81,7 @@ macro_rules! section {
                 Some($crate::schema::tree::Value::Table(entries))
             }
 
-            fn rows(
+            fn append_reference_rows(
                 default: Option<&Self>,
                 row: $crate::schema::key_reference::KeyReference,
                 rows: &mut Vec<$crate::schema::key_reference::KeyReference>,
@@ -205,6 +205,6 @@ impl Key {
         } else {
             table.child(self.name, self.doc, bounds_of::<T>(self.bounds))
         };
-        T::rows(Some(default), row, rows);
+        T::append_reference_rows(Some(default), row, rows);
     }
 }

@@ -9,7 +9,7 @@ pub struct Sha256Digest(pub [u8; 32]);
 
 impl Scalar for Sha256Digest {
     const EXPECTED: &'static str = "a SHA-256: 64 hexadecimal digits";
-    const NONE: Option<&'static str> = Some("");
+    const WORD_FOR_NONE: Option<&'static str> = Some("");
 
     fn from_text(text: &str) -> Option<Self> {
         let mut bytes = [0; 32];

@@ -108,7 +108,7 @@ fn masked(entries: &[(String, Node)], secrecy: Secrecy<'_>) -> Vec<(String, Node
             Value::List(nodes) => Value::List(
                 nodes
                     .iter()
-                    .map(|node| mask(node, secrecy.entry()))
+                    .map(|node| mask(node, secrecy.for_list_entries()))
                     .collect(),
             ),
             Value::Table(entries) => Value::Table(masked(entries, secrecy)),
@@ -121,7 +121,7 @@ fn masked(entries: &[(String, Node)], secrecy: Secrecy<'_>) -> Vec<(String, Node
         [(key, _)] if REFERENCE_KEYS.contains(&key.as_str()) => entries.to_vec(),
         _ => entries
             .iter()
-            .map(|(key, node)| (key.clone(), mask(node, secrecy.key(key))))
+            .map(|(key, node)| (key.clone(), mask(node, secrecy.for_table_key(key))))
             .collect(),
     }
 }

@@ -32,7 +32,7 @@ impl ByteSize {
 
 impl Scalar for ByteSize {
     const EXPECTED: &'static str = "a size, such as 65536 or \"64 KiB\"";
-    const NONE: Option<&'static str> = Some("unlimited");
+    const WORD_FOR_NONE: Option<&'static str> = Some("unlimited");
 
     fn from_text(text: &str) -> Option<Self> {
         let end = text.find(|c: char| !c.is_ascii_digit())?;
@@ -78,7 +78,7 @@ const TIME_UNITS: [(&str, u64); 5] = [
 impl Scalar for Duration {
     const EXPECTED: &'static str =
         "a duration, such as \"500ms\", \"10s\", \"5m\", \"12h\" or \"7d\"";
-    const NONE: Option<&'static str> = Some("unlimited");
+    const WORD_FOR_NONE: Option<&'static str> = Some("unlimited");
 
     /// Parses a duration that consists of one or more numbers with units, such as `"10s"` or
     /// `"1h30m"`.

@@ -12,7 +12,7 @@ pub trait Scalar: Clone {
     /// Description of the accepted values, for errors and the configuration reference.
     const EXPECTED: &'static str;
     /// Word that stands for a missing value if the key is optional, such as `"unlimited"`.
-    const NONE: Option<&'static str> = None;
+    const WORD_FOR_NONE: Option<&'static str> = None;
     /// Whether invalid values may contain secrets, which errors must not show.
     const IS_SECRET: bool = false;
 
@@ -41,7 +41,7 @@ pub trait Scalar: Clone {
     }
 
     /// Returns the bounds of the type, which apply to keys that declare none.
-    fn own_bounds() -> Option<RangeInclusive<u64>> {
+    fn default_bounds_of_type() -> Option<RangeInclusive<u64>> {
         None
     }
 
@@ -78,8 +78,8 @@ pub fn read<T: Scalar>(node: &Node, reader: &mut Reader) -> Option<T> {
 macro_rules! setting_from_scalar {
     ($($type:ty),*) => {$(
         impl $crate::schema::setting::Setting for $type {
-            const NONE: Option<&'static str> =
-                <$type as $crate::schema::scalar::Scalar>::NONE;
+            const WORD_FOR_NONE: Option<&'static str> =
+                <$type as $crate::schema::scalar::Scalar>::WORD_FOR_NONE;
             const IS_SECRET: bool = <$type as $crate::schema::scalar::Scalar>::IS_SECRET;
 
             fn expected() -> String {
@@ -97,16 +97,16 @@ macro_rules! setting_from_scalar {
                 Some($crate::schema::scalar::Scalar::to_value(self))
             }
 
-            fn magnitude(&self) -> Option<u64> {
+            fn number_for_bounds_check(&self) -> Option<u64> {
                 $crate::schema::scalar::Scalar::amount(self)
             }
 
-            fn own_bounds() -> Option<std::ops::RangeInclusive<u64>> {
-                <$type as $crate::schema::scalar::Scalar>::own_bounds()
+            fn default_bounds_of_type() -> Option<std::ops::RangeInclusive<u64>> {
+                <$type as $crate::schema::scalar::Scalar>::default_bounds_of_type()
             }
 
-            fn format_magnitude(magnitude: u64) -> String {
-                <$type as $crate::schema::scalar::Scalar>::format_amount(magnitude)
+            fn format_magnitude(number_for_bounds_check: u64) -> String {
+                <$type as $crate::schema::scalar::Scalar>::format_amount(number_for_bounds_check)
             }
         }
     )*};
@@ -141,7 +141,7 @@ macro_rules! integers {
     ($($type:ty),*) => {$(
         impl Scalar for $type {
             const EXPECTED: &'static str = "a number";
-            const NONE: Option<&'static str> = Some("unlimited");
+            const WORD_FOR_NONE: Option<&'static str> = Some("unlimited");
 
             fn from_integer(number: i64) -> Option<Self> {
                 number.try_into().ok()
@@ -155,7 +155,7 @@ macro_rules! integers {
                 Some(u64::from(*self))
             }
 
-            fn own_bounds() -> Option<RangeInclusive<u64>> {
+            fn default_bounds_of_type() -> Option<RangeInclusive<u64>> {
                 Some(0..=u64::from(<$type>::MAX))
             }
         }
@@ -166,7 +166,7 @@ integers!(u8, u16, u32);
 
 impl Scalar for String {
     const EXPECTED: &'static str = "text";
-    const NONE: Option<&'static str> = Some("");
+    const WORD_FOR_NONE: Option<&'static str> = Some("");
 
     fn from_text(text: &str) -> Option<Self> {
         Some(text.to_owned())
@@ -179,7 +179,7 @@ impl Scalar for String {
 
 impl Scalar for Secret {
     const EXPECTED: &'static str = "text";
-    const NONE: Option<&'static str> = Some("");
+    const WORD_FOR_NONE: Option<&'static str> = Some("");
     const IS_SECRET: bool = true;
 
     fn from_text(text: &str) -> Option<Self> {
@@ -193,7 +193,7 @@ impl Scalar for Secret {
 
 impl Scalar for PathBuf {
     const EXPECTED: &'static str = "a path";
-    const NONE: Option<&'static str> = Some("");
+    const WORD_FOR_NONE: Option<&'static str> = Some("");
 
     fn from_text(text: &str) -> Option<Self> {
         Some(PathBuf::from(text))
@@ -207,7 +207,7 @@ impl Scalar for PathBuf {
 
 impl Scalar for IpAddr {
     const EXPECTED: &'static str = "an IP address without a port, such as \"192.0.2.7\"";
-    const NONE: Option<&'static str> = Some("any");
+    const WORD_FOR_NONE: Option<&'static str> = Some("any");
 
     fn from_text(text: &str) -> Option<Self> {
         text.parse().ok()
@@ -220,7 +220,7 @@ impl Scalar for IpAddr {
 
 impl Scalar for SocketAddr {
     const EXPECTED: &'static str = "an address, such as \"127.0.0.1:9883\" or \"[::1]:9883\"";
-    const NONE: Option<&'static str> = Some("off");
+    const WORD_FOR_NONE: Option<&'static str> = Some("off");
 
     fn from_text(text: &str) -> Option<Self> {
         text.parse().ok()

@@ -6,9 +6,9 @@
 use serde_json::Value as Json;
 
 /// Keywords that [`Secrecy`] follows to find the schema of a nested value.
-const FOLLOWED_KEYWORDS: [&str; 3] = ["properties", "additionalProperties", "items"];
+const NESTED_SCHEMA_KEYWORDS: [&str; 3] = ["properties", "additionalProperties", "items"];
 /// Maximum number of nested `$ref`s to follow in a JSON Schema. Values behind deeper references count as secret.
-const MAX_REFERENCES: usize = 3;
+const MAX_SCHEMA_REF_DEPTH: usize = 3;
 
 /// Cursor into the JSON Schema of a plugin's settings, which determines whether the value at its position is secret.
 #[derive(Clone, Copy)]
@@ -31,13 +31,13 @@ impl<'s> Secrecy<'s> {
 
     /// Returns the secrecy of the value under `key`, by descending from this table's JSON Schema to the schema of that
     /// key.
-    pub fn key(self, key: &str) -> Self {
+    pub fn for_table_key(self, key: &str) -> Self {
         let own = self.schema["properties"].get(key);
         self.enter(own.unwrap_or(&self.schema["additionalProperties"]))
     }
 
     /// Returns the secrecy of this list's entries, by descending from the list's JSON Schema to its `items` schema.
-    pub fn entry(self) -> Self {
+    pub fn for_list_entries(self) -> Self {
         self.enter(&self.schema["items"])
     }
 
@@ -52,7 +52,7 @@ impl<'s> Secrecy<'s> {
         let mut keywords = schema.as_object().into_iter().flatten();
         let has_unknown_secret = schema["items"].is_array()
             || keywords.any(|(keyword, value)| {
-                !FOLLOWED_KEYWORDS.contains(&keyword.as_str())
+                !NESTED_SCHEMA_KEYWORDS.contains(&keyword.as_str())
                     && self.marks_secret(keyword, value, 0)
             });
         let is_public = !has_unknown_secret && (self.is_public || schema["writeOnly"] == false);
@@ -79,7 +79,7 @@ impl<'s> Secrecy<'s> {
             ("$ref" | "$dynamicRef" | "$recursiveRef", Json::String(target)) => {
                 let target = target
                     .strip_prefix('#')
-                    .filter(|_| references < MAX_REFERENCES);
+                    .filter(|_| references < MAX_SCHEMA_REF_DEPTH);
                 let target = target.and_then(|pointer| self.root.pointer(pointer));
                 target.is_none_or(|target| self.has_secret(target, references + 1))
             }
@@ -96,11 +96,17 @@ mod tests {
 
     #[test]
     fn values_are_secret_unless_the_schema_says_otherwise() {
-        assert!(Secrecy::of(&Json::Null).key("a").is_secret());
+        assert!(Secrecy::of(&Json::Null).for_table_key("a").is_secret());
         let schema = json!({ "properties": { "a": {}, "b": { "writeOnly": false } } });
         let table = Secrecy::of(&schema);
-        assert!(table.key("a").is_secret() && table.key("other").is_secret());
-        assert!(!table.key("b").entry().key("c").is_secret());
+        assert!(table.for_table_key("a").is_secret() && table.for_table_key("other").is_secret());
+        assert!(
+            !table
+                .for_table_key("b")
+                .for_list_entries()
+                .for_table_key("c")
+                .is_secret()
+        );
     }
 
     #[test]
@@ -114,11 +120,14 @@ mod tests {
             "plain": { "$ref": "#/$defs/text" },
         }, "$defs": { "text": { "type": "string" } } });
         let table = Secrecy::of(&schema);
-        let entry = table.key("list").entry();
-        assert!(entry.key("key").is_secret() && !entry.key("name").is_secret());
-        assert!(!table.key("plain").is_secret());
+        let entry = table.for_table_key("list").for_list_entries();
+        assert!(entry.for_table_key("key").is_secret() && !entry.for_table_key("name").is_secret());
+        assert!(!table.for_table_key("plain").is_secret());
         for key in ["either", "referenced", "endless"] {
-            assert!(table.key(key).key("key").is_secret(), "{key}");
+            assert!(
+                table.for_table_key(key).for_table_key("key").is_secret(),
+                "{key}"
+            );
         }
     }
 }

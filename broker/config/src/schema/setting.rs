@@ -13,7 +13,7 @@ use super::tree::{Node, Origin, Value};
 pub trait Setting: Sized {
     /// Word that stands for a missing value if the key is an `Option`, such as `"unlimited"`.
     /// `None` if a missing value can only be expressed by omitting the key.
-    const NONE: Option<&'static str> = None;
+    const WORD_FOR_NONE: Option<&'static str> = None;
 
     /// Whether invalid values may contain secrets. Errors then mention only the type of the value.
     const IS_SECRET: bool = false;
@@ -35,7 +35,11 @@ pub trait Setting: Sized {
     fn value(&self) -> Option<Value>;
 
     /// Adds the rows of the configuration reference for this setting to `rows`.
-    fn rows(default: Option<&Self>, row: KeyReference, rows: &mut Vec<KeyReference>) {
+    fn append_reference_rows(
+        default: Option<&Self>,
+        row: KeyReference,
+        rows: &mut Vec<KeyReference>,
+    ) {
         let default = default
             .and_then(Self::value)
             .map_or_else(String::new, |v| v.to_string());
@@ -48,18 +52,18 @@ pub trait Setting: Sized {
 
     /// Returns the value that bounds apply to: the number itself, bytes or milliseconds. `None` if
     /// the type has no bounds.
-    fn magnitude(&self) -> Option<u64> {
+    fn number_for_bounds_check(&self) -> Option<u64> {
         None
     }
 
     /// Returns the bounds of the type, for keys that declare none.
-    fn own_bounds() -> Option<RangeInclusive<u64>> {
+    fn default_bounds_of_type() -> Option<RangeInclusive<u64>> {
         None
     }
 
-    /// Formats a number returned by `magnitude` as written in TOML.
-    fn format_magnitude(magnitude: u64) -> String {
-        magnitude.to_string()
+    /// Formats a number returned by `number_for_bounds_check` as written in TOML.
+    fn format_magnitude(number_for_bounds_check: u64) -> String {
+        number_for_bounds_check.to_string()
     }
 }
 
@@ -93,7 +97,7 @@ impl Reader {
         let Some(node) = table.get(key) else {
             return default;
         };
-        let bounds = bounds.or_else(T::own_bounds);
+        let bounds = bounds.or_else(T::default_bounds_of_type);
         self.with_path_step(key, |reader| {
             let around = mem::replace(
                 &mut reader.bounds,
@@ -101,7 +105,7 @@ impl Reader {
             );
             let is_secret = mem::replace(&mut reader.is_secret, T::IS_SECRET);
             let value = reader
-                .node(node)
+                .parse_setting(node)
                 .and_then(|value| reader.read_within_bounds(node, value, bounds));
             (reader.bounds, reader.is_secret) = (around, is_secret);
             value
@@ -112,14 +116,14 @@ impl Reader {
     /// Parses an entry of a list.
     pub fn entry<T: Setting>(&mut self, index: usize, node: &Node) -> Option<T> {
         let around = mem::replace(&mut self.is_secret, T::IS_SECRET);
-        let value = self.with_path_step(&format!("[{index}]"), |reader| reader.node(node));
+        let value = self.with_path_step(&format!("[{index}]"), |reader| reader.parse_setting(node));
         self.is_secret = around;
         value
     }
 
     /// Reports an error for each key of the table `node` that is not in `keys`. If `node` is not a table, reports that
     /// and returns `None`.
-    pub fn table(&mut self, node: &Node, keys: &[&'static str]) -> Option<()> {
+    pub fn check_table_keys(&mut self, node: &Node, keys: &[&'static str]) -> Option<()> {
         let Value::Table(entries) = &node.value else {
             self.report_invalid(node, "a table of keys");
             return None;
@@ -146,7 +150,7 @@ impl Reader {
         self.report_error(node, format!("needs {expected}{bounds}, not {found}"));
     }
 
-    fn node<T: Setting>(&mut self, node: &Node) -> Option<T> {
+    fn parse_setting<T: Setting>(&mut self, node: &Node) -> Option<T> {
         self.origins.insert(self.path.clone(), node.origin.clone());
         T::read(node, self)
     }
@@ -157,7 +161,7 @@ impl Reader {
         value: T,
         bounds: Option<RangeInclusive<u64>>,
     ) -> Option<T> {
-        match (value.magnitude(), bounds) {
+        match (value.number_for_bounds_check(), bounds) {
             (Some(size), Some(bounds)) if !bounds.contains(&size) => {
                 self.report_invalid(node, T::expected());
                 None
@@ -207,7 +211,7 @@ pub fn describe_bounds<T: Setting>(bounds: &RangeInclusive<u64>) -> String {
 /// Describes the bounds that a configuration key declares, or else the bounds of its type.
 pub fn bounds_of<T: Setting>(declared: Option<RangeInclusive<u64>>) -> Option<String> {
     declared
-        .or_else(T::own_bounds)
+        .or_else(T::default_bounds_of_type)
         .as_ref()
         .map(describe_bounds::<T>)
 }

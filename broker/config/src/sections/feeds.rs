@@ -91,7 +91,7 @@ impl QueueConfig {
             max_inflight: NonZeroU16::new(self.max_inflight)
                 .ok_or(invalid("max_inflight", "must be at least 1"))?,
         });
-        definition(FeedKind::Queue, &self.name, &self.topics, settings)
+        build_feed_definition(FeedKind::Queue, &self.name, &self.topics, settings)
     }
 }
 
@@ -105,11 +105,11 @@ impl StreamConfig {
             max_age: self.max_age.unwrap_or(Duration::MAX),
             max_bytes: self.max_bytes.map_or(usize::MAX, bytes),
         });
-        definition(FeedKind::Stream, &self.name, &self.topics, settings)
+        build_feed_definition(FeedKind::Stream, &self.name, &self.topics, settings)
     }
 }
 
-fn definition(
+fn build_feed_definition(
     kind: FeedKind,
     name: &str,
     topics: &[String],

@@ -93,9 +93,11 @@ impl fmt::Display for BanTarget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             BanTarget::Client(name) | BanTarget::User(name) => f.write_str(name),
-            BanTarget::Address(address) => write!(f, "{address}{}", network_suffix(*address)),
+            BanTarget::Address(address) => {
+                write!(f, "{address}{}", ipv6_prefix_length_suffix(*address))
+            }
             BanTarget::Device(id, address) => {
-                write!(f, "{id}@{address}{}", network_suffix(*address))
+                write!(f, "{id}@{address}{}", ipv6_prefix_length_suffix(*address))
             }
         }
     }
@@ -104,7 +106,7 @@ impl fmt::Display for BanTarget {
 /// Suffix that marks an IPv6 address as a whole network.
 const NETWORK_SUFFIX: &str = "/64";
 
-fn network_suffix(address: IpAddr) -> &'static str {
+fn ipv6_prefix_length_suffix(address: IpAddr) -> &'static str {
     let host_bits = match address {
         IpAddr::V6(v6) => v6.to_bits() as u64,
         IpAddr::V4(_) => 1,
@@ -298,7 +300,11 @@ impl BanList {
     }
 
     /// Returns the reason why a target is banned, or `None` if it isn't.
-    pub fn reason(&self, target: impl FnOnce() -> BanTarget, now: WallTime) -> Option<String> {
+    pub fn active_ban_reason(
+        &self,
+        target: impl FnOnce() -> BanTarget,
+        now: WallTime,
+    ) -> Option<String> {
         if self.count.load(Relaxed) == 0 {
             return None;
         }
@@ -310,8 +316,8 @@ impl BanList {
 
     /// Returns the reason why an address or its network is banned, or `None` if it isn't.
     pub fn reason_for_address(&self, address: IpAddr, now: WallTime) -> Option<String> {
-        let reason = self.reason(|| BanTarget::Address(address), now);
-        reason.or_else(|| self.reason(|| BanTarget::Address(network_of(address)), now))
+        let reason = self.active_ban_reason(|| BanTarget::Address(address), now);
+        reason.or_else(|| self.active_ban_reason(|| BanTarget::Address(network_of(address)), now))
     }
 
     /// Waits until a ban is added, changed or lifted.

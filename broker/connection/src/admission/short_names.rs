@@ -15,9 +15,9 @@ const MAX_WARNINGS: usize = 100;
 /// entry is "rule" or "ban" with the full user name. A warning isn't repeated, because `USER` may be correct: it may
 /// mean another user, who belongs to no tenant.
 #[derive(Debug, Default)]
-pub(super) struct ShortNames(Mutex<HashSet<(&'static str, String)>>);
+pub(super) struct MissingTenantSuffixWarnings(Mutex<HashSet<(&'static str, String)>>);
 
-impl ShortNames {
+impl MissingTenantSuffixWarnings {
     pub fn check(
         &self,
         access: &AccessPolicy,
@@ -33,7 +33,10 @@ impl ShortNames {
         if access.has_rules_only_for_short_name(user, &full_name) {
             self.warn("rule", user, &full_name);
         }
-        let is_banned = |name: &str| bans.reason(|| BanTarget::User(name.into()), now).is_some();
+        let is_banned = |name: &str| {
+            bans.active_ban_reason(|| BanTarget::User(name.into()), now)
+                .is_some()
+        };
         if is_banned(user) && !is_banned(&full_name) {
             self.warn("ban", user, &full_name);
         }

@@ -62,7 +62,7 @@ pub(crate) struct ReaderState {
     /// more until the reader asks again.
     is_recalled: bool,
     /// Time until which SUBACK waits for the stream's host to report the start offset.
-    pub opens_until: Option<Monotonic>,
+    pub suback_deadline: Option<Monotonic>,
 }
 
 impl Role {
@@ -73,19 +73,19 @@ impl Role {
         })
     }
 
-    pub fn reader(position: StreamPosition, opens_until: Option<Monotonic>) -> Self {
+    pub fn reader(position: StreamPosition, suback_deadline: Option<Monotonic>) -> Self {
         Role::Reader(ReaderState {
             position,
             read: None,
             batch_ends: VecDeque::new(),
             is_recalled: false,
-            opens_until,
+            suback_deadline,
         })
     }
 
     /// Returns the request that opens a new link to the queue or stream. For a stream, it contains the current
     /// position.
-    fn request(&self, description: &dunlin_queues::Consumer) -> Request {
+    fn build_open_request(&self, description: &dunlin_queues::Consumer) -> Request {
         match self {
             Role::QueueConsumer(state) => Request::Consume(description.clone(), state.window),
             Role::Reader(reader) => {
@@ -128,7 +128,7 @@ impl Consumer {
             tenant: address.tenant.clone(),
         };
         let request = first_cursor.map_or_else(
-            || role.request(&description),
+            || role.build_open_request(&description),
             |it| Request::Read(description.clone(), it),
         );
         Consumer {
@@ -150,9 +150,9 @@ impl Consumer {
 
     /// Returns the time until which SUBACK is delayed so that this consumer can open its stream first, or `None` if
     /// SUBACK isn't delayed.
-    pub fn opens_until(&self) -> Option<Monotonic> {
+    pub fn suback_deadline(&self) -> Option<Monotonic> {
         match &self.role {
-            Role::Reader(reader) => reader.opens_until,
+            Role::Reader(reader) => reader.suback_deadline,
             Role::QueueConsumer(_) => None,
         }
     }
@@ -179,7 +179,7 @@ impl Consumer {
                     self.pending.extend(items);
                 }
                 (Some(Offer::Opened(opened)), Role::Reader(reader)) => {
-                    (reader.read, reader.opens_until) = (Some((opened, opened.from)), None);
+                    (reader.read, reader.suback_deadline) = (Some((opened, opened.from)), None);
                 }
                 (Some(Offer::Recall), Role::Reader(reader)) => {
                     if let Some(offset) = reader.drop_unsent(&mut self.pending) {
@@ -221,7 +221,10 @@ impl Consumer {
             reader.drop_unsent(&mut self.pending);
             reader.is_recalled = false;
         }
-        self.link = feeds.link(&self.address.id, self.role.request(&self.description));
+        self.link = feeds.link(
+            &self.address.id,
+            self.role.build_open_request(&self.description),
+        );
     }
 
     /// Called when the client could receive messages but none are pending. Frees a large buffer. If unsent batches of
@@ -248,7 +251,7 @@ impl Consumer {
     /// Restarts the acknowledgement timeouts of this queue consumer's messages that were waiting behind a message of
     /// another subscription, which the client has now acknowledged. `next_sent` returns the number of this consumer's
     /// first message that was sent after the acknowledged one.
-    pub fn renew(&mut self, next_sent: impl FnOnce() -> Option<u64>) {
+    pub fn restart_ack_timeouts(&mut self, next_sent: impl FnOnce() -> Option<u64>) {
         if let Role::QueueConsumer(state) = &mut self.role
             && state.renewal.is_none()
         {

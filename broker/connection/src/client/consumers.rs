@@ -23,14 +23,14 @@ pub(crate) const MAX_CONSUMERS: usize = 64;
 pub(crate) struct Consumers {
     pub list: Vec<Consumer>,
     /// Messages that the client has not acknowledged, oldest first. Bounded by its send quota.
-    pub inflight: VecDeque<Sent>,
+    pub inflight: VecDeque<UnackedDelivery>,
     pub annotator: Annotator,
     /// Time at which to retry a permission check that a plugin couldn't decide. Nothing is sent until then.
     pub retry_at: Option<Monotonic>,
 }
 
 #[derive(Clone, Copy)]
-pub(crate) struct Sent {
+pub(crate) struct UnackedDelivery {
     pub packet_id: PacketId,
     /// [ID](Consumer::number) of the consumer when the message was sent. A queue consumer gets a new ID when it
     /// reconnects to its queue, so that acknowledgements of earlier deliveries no longer match it.
@@ -47,7 +47,7 @@ impl Consumers {
     pub fn deadline(&self) -> Option<Monotonic> {
         self.list
             .iter()
-            .filter_map(Consumer::opens_until)
+            .filter_map(Consumer::suback_deadline)
             .chain(self.retry_at)
             .min()
     }
@@ -74,7 +74,7 @@ impl Consumers {
                 .inflight
                 .range(at..)
                 .filter(|later| later.consumer == number);
-            other.renew(|| behind.next().map(|later| later.number));
+            other.restart_ack_timeouts(|| behind.next().map(|later| later.number));
         }
         if let Some(consumer) = self.list.iter_mut().find(|it| it.number == sent.consumer) {
             let outcome = if !reason.is_error() {
@@ -106,7 +106,12 @@ impl Consumers {
 
     /// Reports acknowledgements to the hosts of the client's queues and streams, and stores the positions of stream
     /// readers.
-    pub fn report(&mut self, router: &Router, session: &Session, urgency: Urgency) {
+    pub fn report_acks_and_store_positions(
+        &mut self,
+        router: &Router,
+        session: &Session,
+        urgency: Urgency,
+    ) {
         let inflight = &self.inflight;
         self.list.retain_mut(|consumer| {
             let number = consumer.number;
@@ -148,6 +153,6 @@ impl Consumers {
                 consumer.settle(sent.number, Outcome::Lost);
             }
         }
-        self.report(router, session, Urgency::Later);
+        self.report_acks_and_store_positions(router, session, Urgency::Later);
     }
 }

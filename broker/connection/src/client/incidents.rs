@@ -9,7 +9,7 @@ use dunlin_topic::TopicName;
 
 use crate::client::Client;
 use crate::client::permissions::Permissions;
-use crate::client::publish_check::without_plugin_time;
+use crate::client::publish_check::clone_with_separate_plugin_time_counter;
 use crate::client::publish_refusal::{PublishRefusal, RefusedMessage, explain_access};
 use crate::close_reason::CloseReason;
 use crate::worker::turn::Turn;
@@ -62,7 +62,7 @@ impl Client {
             (_, None) => "denied",
         };
         turn.trace_notes.add(|| {
-            let principal = without_plugin_time(&self.permissions.principal);
+            let principal = clone_with_separate_plugin_time_counter(&self.permissions.principal);
             let cause = refused.describe(&self.permissions.access, &principal, topic);
             format!("{verb}: {cause}")
         });
@@ -181,7 +181,7 @@ impl Client {
         let principal = &self.permissions.principal;
         self.report(counters, event, filter, filter, || cause(principal));
         let note = || {
-            let cause = cause(&without_plugin_time(principal));
+            let cause = cause(&clone_with_separate_plugin_time_counter(principal));
             format!("denied: {cause} ({filter})")
         };
         turn.trace_notes.add(note);

@@ -206,7 +206,7 @@ impl Permissions {
             will.forwarded = properties.as_properties().as_bytes().into();
         }
         if will.retain {
-            let source = self.source_properties();
+            let source = self.encode_publisher_properties();
             will.forwarded = [&source[..], &will.forwarded].concat().into();
         }
         Ok(changed.derived)
@@ -215,7 +215,7 @@ impl Permissions {
     /// Encodes the client ID and user name as properties to store with a retained message, so that the publisher's
     /// permission can be checked at delivery. Empty if that check is off, or if there are no rules for it and none can
     /// be added through the admin API.
-    pub fn source_properties(&self) -> Vec<u8> {
+    pub fn encode_publisher_properties(&self) -> Vec<u8> {
         if self.access.records_retain_source() {
             let (client, is_checked) = (&self.principal, self.access.checks_retain_source());
             Message::encode_source(client.client_id(), client.username(), is_checked)

@@ -167,7 +167,7 @@ pub fn check_publish(
     let mut options = listener.options.load_full();
     Arc::make_mut(&mut options).mount_point = listener.mount_point_of(principal.client_id());
     let access = listener.access.load();
-    let principal = &without_plugin_time(principal);
+    let principal = &clone_with_separate_plugin_time_counter(principal);
     let topic = options.mount_point.add_prefix(publish.topic);
     let terms = PublishTerms {
         options: &options,
@@ -215,7 +215,7 @@ pub fn check_publish(
 
 /// Returns the same principal with its own counter of plugin time, so that the time that plugins need for a decision
 /// doesn't count towards the limit of the connected client.
-pub(super) fn without_plugin_time(principal: &Principal) -> Principal {
+pub(super) fn clone_with_separate_plugin_time_counter(principal: &Principal) -> Principal {
     let copy = Principal::new(
         principal.shared_client_id().clone(),
         principal.shared_username().cloned(),

@@ -10,7 +10,7 @@ use crate::listener::ConnectionLimits;
 use crate::quotas::TenantSlot;
 use crate::rate::recent::{InputBuckets, RateKey, RecentRates};
 use crate::rate::rules::{RateScope, Unit, first_match};
-use crate::rate::shared::{Share, SharedRates, Sharers};
+use crate::rate::shared::{SharedLimitHandle, SharedRates, Sharers};
 use crate::rate::{RateLimit, TokenBucket};
 
 /// Rate limits of one client, and its slot in the quotas of its tenant. Boxed, because most clients have none.
@@ -24,12 +24,12 @@ struct Buckets {
     /// Limits the time that plugins run for this client. The unit is microseconds.
     plugin_time: Option<TokenBucket>,
     /// Rate limits that count this client's traffic together with that of other clients, such as those of its tenant.
-    shares: Vec<Share>,
+    shares: Vec<SharedLimitHandle>,
     tenant: Option<TenantSlot>,
     /// Whether the broker has assigned the client ID, so that the client's next connection has another one.
     has_assigned_id: bool,
     /// Whether the client's DISCONNECT has arrived.
-    has_disconnect: bool,
+    has_received_disconnect: bool,
     /// Whether a packet from the client was dropped because it exceeded a rate limit while the connection was closing.
     /// All later packets are then dropped too, so that the client can resend them in order after it reconnects.
     is_dropping: bool,
@@ -88,8 +88,9 @@ impl RateLimits {
                 find(RateScope::Total, unit).map(|(rule, limit)| (Sharers::Rule(rule), limit)),
                 tenant.map(|it| (Sharers::Tenant(it), quotas.rates[unit as usize])),
             ];
-            let join =
-                |(sharers, limit): (_, Option<_>)| Some(shared.join(sharers, unit, limit?, now));
+            let join = |(sharers, limit): (_, Option<_>)| {
+                Some(shared.handle_for_shared_limit(sharers, unit, limit?, now))
+            };
             shares.extend(all.into_iter().flatten().filter_map(join));
         }
         if self.0.is_some() || !shares.is_empty() {
@@ -204,7 +205,7 @@ impl RateLimits {
     /// Returns whether tokens are still missing for the packet that [`RateLimits::allow`] has refused.
     pub fn is_waiting(&self) -> bool {
         let input = self.0.iter().flat_map(|it| [&it.messages, &it.bytes]);
-        input.flatten().any(TokenBucket::is_waiting) || self.shares_blocked_until().is_some()
+        input.flatten().any(TokenBucket::is_waiting) || self.shared_limits_wait_deadline().is_some()
     }
 
     /// Returns whether the client has overdrawn its message or byte rate with packets that are handled without waiting
@@ -224,15 +225,15 @@ impl RateLimits {
     pub fn blocked_until(&self) -> Option<Monotonic> {
         self.0.as_ref()?;
         let own = self.buckets().filter_map(TokenBucket::blocked_until);
-        own.chain(self.shares_blocked_until()).min()
+        own.chain(self.shared_limits_wait_deadline()).min()
     }
 
-    fn shares_blocked_until(&self) -> Option<Monotonic> {
+    fn shared_limits_wait_deadline(&self) -> Option<Monotonic> {
         self.0
             .as_ref()?
             .shares
             .iter()
-            .filter_map(Share::blocked_until)
+            .filter_map(SharedLimitHandle::blocked_until)
             .max()
     }
 
@@ -240,18 +241,18 @@ impl RateLimits {
     /// limit, because no packets before its DISCONNECT wait for tokens.
     pub fn note_disconnect(&mut self) {
         if let Some(buckets) = &mut self.0 {
-            buckets.has_disconnect =
+            buckets.has_received_disconnect =
                 buckets.messages.is_some() || buckets.bytes.is_some() || !buckets.shares.is_empty();
         }
     }
 
     /// Returns whether [`RateLimits::note_disconnect`] has recorded a DISCONNECT.
-    pub fn has_disconnect(&self) -> bool {
-        self.0.as_ref().is_some_and(|it| it.has_disconnect)
+    pub fn has_received_disconnect(&self) -> bool {
+        self.0.as_ref().is_some_and(|it| it.has_received_disconnect)
     }
 
     /// Makes [`RateLimits::allow`] refuse all further packets.
-    pub fn refuse_all(&mut self) {
+    pub fn refuse_all_further_packets(&mut self) {
         if let Some(buckets) = &mut self.0 {
             buckets.is_dropping = true;
         }
@@ -276,17 +277,20 @@ impl Buckets {
         // overlap.
         let has_messages = request(&mut self.messages, messages);
         let has_bytes = request(&mut self.bytes, bytes);
-        has_messages && has_bytes && !self.is_dropping && self.charge_shares(messages, bytes, now)
+        has_messages
+            && has_bytes
+            && !self.is_dropping
+            && self.try_charge_shared_limits(messages, bytes, now)
     }
 
     /// Charges a packet to all shared limits, or to none if it must wait for one.
-    fn charge_shares(&mut self, messages: usize, bytes: usize, now: Monotonic) -> bool {
+    fn try_charge_shared_limits(&mut self, messages: usize, bytes: usize, now: Monotonic) -> bool {
         if messages > 1 {
             // If a shared rate limit applies, return `false` for a batch, so that the caller handles its messages one
             // by one. Otherwise, the first message would wait until the limit permits the whole batch.
             return self.shares.is_empty();
         }
-        let units = |share: &Share| [messages, bytes][share.unit as usize] as u64;
+        let units = |share: &SharedLimitHandle| [messages, bytes][share.unit as usize] as u64;
         let is_allowed = self
             .shares
             .iter_mut()

@@ -15,7 +15,7 @@ impl Client {
         let session = self.session.id;
         if *sent != SendOutcome::Sent || delivery.qos == Qos::AtMostOnce {
             let entry = EntryKey::from_delivery(delivery);
-            return turn.collect(Change::Dequeued { session, entry });
+            return turn.buffer_store_change(Change::Dequeued { session, entry });
         }
         let change = Change::Sent {
             session,
@@ -25,7 +25,7 @@ impl Client {
         // For QoS 1, the packet ID is only needed for retransmission. For QoS 2, losing it could duplicate the message.
         match delivery.qos {
             Qos::ExactlyOnce => turn.record(change, Urgency::Now),
-            _ => turn.collect(change),
+            _ => turn.buffer_store_change(change),
         }
     }
 
@@ -35,7 +35,7 @@ impl Client {
         let session = self.session.id;
         if delivery.stored {
             let entry = EntryKey::from_delivery(delivery);
-            turn.collect(Change::Dequeued { session, entry });
+            turn.buffer_store_change(Change::Dequeued { session, entry });
         }
     }
 
@@ -57,7 +57,7 @@ impl Client {
             };
             self.record_finished(turn, &finished);
         }
-        turn.record_collected();
+        turn.record_buffered_store_changes();
     }
 
     /// Records in the store how an acknowledgement from the client has changed the state of a message.
@@ -105,7 +105,7 @@ impl Client {
     fn record_pubcomp(&self, turn: &mut Turn<'_, '_>, packet_id: PacketId) {
         let session = self.session.id;
         if self.session.is_stored() {
-            turn.collect(Change::PubcompReceived { session, packet_id });
+            turn.buffer_store_change(Change::PubcompReceived { session, packet_id });
         }
     }
 

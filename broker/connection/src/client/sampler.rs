@@ -12,7 +12,7 @@ use crate::worker::samples::window_of;
 /// Controls how fast sampling thins out. A client's messages in a sampling window (about one second) are split into
 /// blocks, and one message per block is sampled. The first 32 blocks contain one message each. After that, the messages
 /// per block double every 2^4 = 16 blocks; this constant is the exponent.
-const BLOCKS_PER_DOUBLING_LOG: u32 = 4;
+const LOG2_SAMPLES_PER_RATE_HALVING: u32 = 4;
 
 /// Sampling state of a connection.
 #[derive(Default)]
@@ -36,7 +36,7 @@ pub(crate) struct SelectedSample {
 
 impl Sampler {
     /// Counts a message, and returns whether it must be sampled. If so, call [`Sampler::select`] or
-    /// [`Sampler::skip_window`].
+    /// [`Sampler::stop_sampling_until_next_window`].
     #[inline(always)]
     pub fn is_due(&mut self, now: Monotonic) -> bool {
         if self.skip == 0 || self.window != window_of(now) {
@@ -48,7 +48,7 @@ impl Sampler {
 
     /// Counts `count` messages at once, unless one of them must be sampled. Returns whether it has counted them.
     #[inline]
-    pub fn skip_all(&mut self, count: usize, now: Monotonic) -> bool {
+    pub fn try_count_unsampled_messages(&mut self, count: usize, now: Monotonic) -> bool {
         let is_skipped = count <= self.skip as usize && self.window == window_of(now);
         if is_skipped {
             self.skip -= count as u32;
@@ -62,24 +62,24 @@ impl Sampler {
             (self.window, self.position) = (window_of(now), 0);
         }
         let position = self.position;
-        let weight = block_length(position);
+        let weight = messages_per_sample_at(position);
         let next_block = (position | (weight - 1)).saturating_add(1);
-        self.position = next_block | (random & (block_length(next_block) - 1));
+        self.position = next_block | (random & (messages_per_sample_at(next_block) - 1));
         self.skip = (self.position - position).saturating_sub(1);
         SelectedSample { weight, position }
     }
 
     /// Skips all messages until the next window begins.
-    pub fn skip_window(&mut self, now: Monotonic) {
+    pub fn stop_sampling_until_next_window(&mut self, now: Monotonic) {
         (self.window, self.skip) = (window_of(now), u32::MAX);
     }
 }
 
 /// Returns the length of the block of messages that contains `position`, from which one message is sampled. The length
 /// is a power of two, and blocks start at multiples of it.
-fn block_length(position: u32) -> u32 {
+fn messages_per_sample_at(position: u32) -> u32 {
     let magnitude = position.max(1).ilog2();
-    1 << magnitude.saturating_sub(BLOCKS_PER_DOUBLING_LOG)
+    1 << magnitude.saturating_sub(LOG2_SAMPLES_PER_RATE_HALVING)
 }
 
 #[cfg(test)]

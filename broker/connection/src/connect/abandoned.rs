@@ -67,7 +67,7 @@ impl ConnectingClient {
                         sleep_until(connect_at + PIPELINING_TIMEOUT).await;
                     }
                     let cause = "the client closed the connection before CONNACK";
-                    return Refusal::silent(ReasonCode::UnspecifiedError, cause);
+                    return Refusal::without_connack(ReasonCode::UnspecifiedError, cause);
                 }
                 Err(refusal) => return refusal,
             }

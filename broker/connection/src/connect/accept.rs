@@ -111,7 +111,7 @@ impl ConnectingClient {
                 .iter()
                 .map(|(alias, topic)| (*alias, &**topic));
             client.mqtt.continue_connection(aliases);
-            output.push_released(&continuation.unsent);
+            output.push_without_waiting_for_commit(&continuation.unsent);
             // The receiver is only dropped at shutdown.
             let _ = continuation.attached.send(());
         } else if resumes {
@@ -128,14 +128,15 @@ impl ConnectingClient {
             } else {
                 Start::Latest
             };
-            feeds::reconcile_consumers(&mut client, &worker, start);
+            feeds::sync_consumers_with_subscriptions(&mut client, &worker, start);
         }
         let publisher = Publisher::new(will);
         publisher.save_will(&mut client, turn);
         if !may_acknowledge {
             let never = Arc::<PendingAcks>::default();
             never.add();
-            turn.conditions.hold_for_acks(Some(never));
+            turn.conditions
+                .withhold_output_until_nodes_acknowledge(Some(never));
         }
         output.push(turn, client.mqtt.version());
         let expires_at = grant.expires_in.map(|expires| now + expires);
@@ -159,7 +160,7 @@ impl ConnectingClient {
 
 /// Retransmits the session's unacknowledged messages, except those that the client may no longer receive.
 fn retransmit_inflight(client: &mut Client, turn: &mut Turn<'_, '_>) {
-    releases::stop_waiting_after_reconnects(client, turn.worker);
+    releases::give_up_on_pubcomp_after_client_reconnects(client, turn.worker);
     let now = turn.now;
     let has_read_checks = session_listener(&client.session).is_some();
     let Client {

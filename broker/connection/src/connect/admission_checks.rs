@@ -68,10 +68,12 @@ impl ConnectingClient {
             .and_then(|address| {
                 let device = || BanTarget::Device(id(), network_of(address));
                 let reason = bans.reason_for_address(address, now);
-                reason.or_else(|| bans.reason(device, now))
+                reason.or_else(|| bans.active_ban_reason(device, now))
             })
-            .or_else(|| bans.reason(|| BanTarget::Client(id()), now))
-            .or_else(|| user.and_then(|user| bans.reason(|| BanTarget::User(user.into()), now)));
+            .or_else(|| bans.active_ban_reason(|| BanTarget::Client(id()), now))
+            .or_else(|| {
+                user.and_then(|user| bans.active_ban_reason(|| BanTarget::User(user.into()), now))
+            });
         match reason {
             Some(reason) => {
                 let failure = Failure::new(ReasonCode::Banned, reason);
@@ -83,7 +85,11 @@ impl ConnectingClient {
 
     /// Returns whether there is an offline session with queued messages that possibly belongs to this client. Only the
     /// session's client can free the memory of these messages, by receiving them.
-    fn would_free_memory(&self, client_id: &str, user: Option<&str>) -> bool {
+    fn has_offline_session_with_queued_messages(
+        &self,
+        client_id: &str,
+        user: Option<&str>,
+    ) -> bool {
         let named = user.and_then(tenant::split_user);
         let of_tenant = named.map(|(name, _)| tenant::client_id(name, client_id));
         let candidates = of_tenant.as_deref().into_iter().chain([client_id]);
@@ -99,7 +105,7 @@ impl ConnectingClient {
     ) -> Result<(), Refusal> {
         let pressure = self.worker.router.memory_pressure();
         if pressure < MemoryPressure::Exhausted
-            || self.would_free_memory(&negotiated.client_id, user)
+            || self.has_offline_session_with_queued_messages(&negotiated.client_id, user)
         {
             return Ok(());
         }
@@ -133,7 +139,7 @@ impl ConnectingClient {
         }
         let session = self.worker.router.session(&negotiated.client_id);
         if session.is_some_and(|session| session.is_connected()) {
-            self.admission.take_over_slot();
+            self.admission.admit_in_place_of_closing_connection();
             return Ok(());
         }
         self.admission.wait_for_slot().await.map_err(|refused| {

@@ -19,7 +19,7 @@ use crate::connect::authenticate::Authenticated;
 use crate::connect::connecting::{ConnectingClient, Refusal};
 use crate::connect::{presence, tenants};
 use crate::connection::Connection;
-use crate::connection::finish::finish_unstarted;
+use crate::connection::finish::close_without_handling_packets;
 use crate::listener::is_reserved_client_id;
 use crate::read_access::record_identity;
 
@@ -94,7 +94,7 @@ impl ConnectingClient {
         if !may_acknowledge {
             // The connection must close before its connect event was published. Close it without handling the packets
             // that the client has sent ahead of CONNACK, because their messages would appear before that event.
-            Box::pin(finish_unstarted(connection)).await;
+            Box::pin(close_without_handling_packets(connection)).await;
             return None;
         }
         Some(connection)

@@ -76,7 +76,7 @@ impl ConnectingClient {
             wait_for_bans(self.admission.bans().gate(), &negotiated).await?;
         }
         let access = self.listener.access.load_full();
-        tenants::complete_user_name(&access, &mut request);
+        tenants::append_listener_tenant_to_user_name(&access, &mut request);
         self.check_bans_before_login(&access, &negotiated, request.username.as_deref())?;
         if !limits.is_bridge {
             self.check_memory_pressure(&negotiated, request.username.as_deref())?;
@@ -108,7 +108,7 @@ impl ConnectingClient {
         self.find_slot(&negotiated).await?;
         let certificate = request.peer.certificate.take();
         let certificate = certificate.filter(|_| request.authentication.is_some());
-        let reached = self.reach_session(
+        let reached = self.locate_session_or_relay_connect(
             &negotiated,
             &grant,
             certificate.as_ref(),
@@ -175,13 +175,13 @@ impl ConnectingClient {
         self.read().await?;
         self.number = relayed_at.unwrap_or_else(|| self.worker.router.next_number());
         if let Some(hint) = detect_wrong_protocol(ExpectedProtocol::Mqtt, &self.input) {
-            return Err(Refusal::silent(ReasonCode::ProtocolError, hint));
+            return Err(Refusal::without_connack(ReasonCode::ProtocolError, hint));
         }
         let mut login = None;
         let received = self
             .receive(Version::Mqtt5, &options, |packet, peer| {
                 let Packet::Connect(connect) = &packet else {
-                    return Err(Refusal::silent(
+                    return Err(Refusal::without_connack(
                         ReasonCode::ProtocolError,
                         "the first packet is not CONNECT [MQTT-3.1.0-1]",
                     ));
@@ -222,7 +222,8 @@ impl ConnectingClient {
     ) -> Result<Grant, Refusal> {
         if let Some(relayed) = self.pre_authenticated.take() {
             let mut grant = relayed.grant;
-            grant.login = access.adopt_login(grant.login, grant.username.as_deref());
+            grant.login =
+                access.localize_login_from_other_node(grant.login, grant.username.as_deref());
             request.peer.certificate = relayed.certificate;
             return Ok(grant);
         }
@@ -231,7 +232,9 @@ impl ConnectingClient {
             // Without `pin!`, the future of each connecting client would reserve space for two copies of the large
             // `verify` future.
             let verification = pin!(verify(self, access, request, negotiated, connect_at, limit));
-            deadline.pause_for(connect_at, verification).await?
+            deadline
+                .run_with_deadline_suspended(connect_at, verification)
+                .await?
         };
         loop {
             match verdict {
@@ -318,7 +321,7 @@ impl ConnectingClient {
         let cause = "no response to AUTH within limits.connect_timeout";
         Refusal {
             client_id: negotiated.client_id.to_string(),
-            ..Refusal::silent(ReasonCode::KeepAliveTimeout, cause)
+            ..Refusal::without_connack(ReasonCode::KeepAliveTimeout, cause)
         }
     }
 
@@ -333,7 +336,7 @@ impl ConnectingClient {
             negotiated
                 .response(&packet)
                 .map(Bytes::copy_from_slice)
-                .map_err(|failure| Refusal::silent(failure.reason, failure.message))
+                .map_err(|failure| Refusal::without_connack(failure.reason, failure.message))
         })
         .await
     }

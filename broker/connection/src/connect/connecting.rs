@@ -76,7 +76,10 @@ impl Refusal {
         }
     }
 
-    pub fn silent(reason: ReasonCode, message: impl Into<std::borrow::Cow<'static, str>>) -> Self {
+    pub fn without_connack(
+        reason: ReasonCode,
+        message: impl Into<std::borrow::Cow<'static, str>>,
+    ) -> Self {
         Refusal {
             version: None,
             failure: Failure::new(reason, message),
@@ -119,7 +122,7 @@ impl ConnectingClient {
                         decode_failure(error, &self.input, maximum, limit);
                     return Err(Refusal {
                         version,
-                        ..Refusal::silent(reason, message)
+                        ..Refusal::without_connack(reason, message)
                     });
                 }
             }
@@ -136,7 +139,7 @@ impl ConnectingClient {
             })
         });
         match count.await {
-            Ok(0) => Err(Refusal::silent(
+            Ok(0) => Err(Refusal::without_connack(
                 ReasonCode::UnspecifiedError,
                 "the client closed the connection before CONNECT",
             )),
@@ -146,9 +149,9 @@ impl ConnectingClient {
                 let traffic = counters.traffic(&self.listener.name);
                 traffic.received_bytes.add(count);
                 let checked = self.worker.check_memory(self.input.len());
-                checked.map_err(|failure| Refusal::silent(failure.reason, failure.message))
+                checked.map_err(|failure| Refusal::without_connack(failure.reason, failure.message))
             }
-            Err(error) => Err(Refusal::silent(
+            Err(error) => Err(Refusal::without_connack(
                 ReasonCode::UnspecifiedError,
                 error.to_string(),
             )),
@@ -160,9 +163,9 @@ impl ConnectingClient {
             self.stream.write_all(bytes).await?;
             self.stream.flush().await
         };
-        written
-            .await
-            .map_err(|error| Refusal::silent(ReasonCode::UnspecifiedError, error.to_string()))
+        written.await.map_err(|error| {
+            Refusal::without_connack(ReasonCode::UnspecifiedError, error.to_string())
+        })
     }
 
     pub async fn refuse(self, refusal: Refusal) {

@@ -26,7 +26,11 @@ impl Deadline {
     }
 
     /// Runs `work`, which began at `since`, and postpones the deadline by its duration.
-    pub async fn pause_for<T>(&self, since: Instant, work: impl Future<Output = T>) -> T {
+    pub async fn run_with_deadline_suspended<T>(
+        &self,
+        since: Instant,
+        work: impl Future<Output = T>,
+    ) -> T {
         self.is_paused.set(true);
         let result = work.await;
         self.at.set(self.at.get() + since.elapsed());

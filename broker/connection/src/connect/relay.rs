@@ -59,7 +59,7 @@ impl ConnectingClient {
     ///
     /// # Errors
     /// The session isn't available, for example because its node is unreachable (0x88).
-    pub async fn reach_session(
+    pub async fn locate_session_or_relay_connect(
         &mut self,
         negotiated: &Negotiated,
         grant: &Grant,
@@ -122,7 +122,7 @@ impl ConnectingClient {
         reached.map_err(|error| {
             if matches!(error, LocateError::Moved) {
                 // Close without a CONNACK, so that the relaying node looks for the session again.
-                return Refusal::silent(ReasonCode::UnspecifiedError, error.to_string());
+                return Refusal::without_connack(ReasonCode::UnspecifiedError, error.to_string());
             }
             let failure = Failure::new(ReasonCode::ServerUnavailable, error.to_string());
             Refusal::new(negotiated, failure)

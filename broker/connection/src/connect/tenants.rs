@@ -20,7 +20,10 @@ const SLOT_ATTEMPTS: u32 = 10;
 const SLOT_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Lets the user `NAME@TENANT` log in as `NAME` on the listener of its tenant.
-pub(super) fn complete_user_name(access: &AccessPolicy, request: &mut ConnectRequest) {
+pub(super) fn append_listener_tenant_to_user_name(
+    access: &AccessPolicy,
+    request: &mut ConnectRequest,
+) {
     if let (Some(tenant), Some(name)) = (&access.tenancy().listener, &mut request.username) {
         let full_name = format!("{name}@{tenant}");
         if access.has_user(&full_name) {
@@ -101,7 +104,7 @@ pub(super) async fn admit(
         let is_takeover = session.is_some_and(|it| it.is_connected());
         if adds_session && quotas.sessions.is_some_and(|limit| sessions >= limit) {
             cause = "the tenant has reached its max_sessions";
-        } else if let Some(slot) = TenantSlot::take(
+        } else if let Some(slot) = TenantSlot::try_reserve_tenant_connection(
             &account,
             worker.budget_of(name),
             quotas.connections.filter(|_| !is_takeover),

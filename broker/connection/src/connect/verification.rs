@@ -16,7 +16,7 @@ use crate::connect::connecting::{ConnectingClient, Refusal};
 const BAN_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Time for which a client waits while this node lacks the ban list. Afterwards, the client is refused, so that it can try
 /// another node.
-const MISSING_BANS_TIMEOUT: Duration = Duration::from_secs(1);
+const BAN_LIST_WAIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 const TIMEOUT_MESSAGE: &str =
     "timed out waiting for password verification; see limits.authentication_timeout";
@@ -66,7 +66,7 @@ pub(crate) async fn verify(
 /// # Errors
 /// No other node has sent the ban list in time.
 pub(crate) async fn wait_for_bans(gate: &BanGate, negotiated: &Negotiated) -> Result<(), Refusal> {
-    if timeout(MISSING_BANS_TIMEOUT, gate.wait_until_open())
+    if timeout(BAN_LIST_WAIT_TIMEOUT, gate.wait_until_open())
         .await
         .is_err()
     {

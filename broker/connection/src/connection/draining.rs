@@ -6,13 +6,13 @@ use crate::close_reason::CloseReason;
 /// Maximum number of times that a closing connection reads from its socket to handle the client's remaining packets.
 /// That is enough for 6 MiB, the most that a socket buffers with the default settings of Linux. The limit is needed
 /// because a client whose session was taken over may keep sending.
-const MAX_READS: u8 = 100;
+const MAX_SOCKET_READS_WHILE_CLOSING: u8 = 100;
 
 /// Set while a connection is closing and the client's remaining packets are handled.
 #[derive(Default)]
-pub(crate) struct Draining(Option<Box<State>>);
+pub(crate) struct Draining(Option<Box<DrainProgress>>);
 
-struct State {
+struct DrainProgress {
     /// Reason for the close, unless the client's remaining packets contain DISCONNECT or an error.
     reason: CloseReason,
     reads: u8,
@@ -32,13 +32,13 @@ impl Draining {
     }
 
     pub fn start(&mut self, reason: CloseReason) {
-        self.0 = Some(Box::new(State { reason, reads: 0 }));
+        self.0 = Some(Box::new(DrainProgress { reason, reads: 0 }));
     }
 
     /// Counts a read. Returns `false` if the connection may not be read again.
-    pub fn count_read(&mut self) -> bool {
+    pub fn try_use_read_allowance(&mut self) -> bool {
         match &mut self.0 {
-            Some(state) if state.reads < MAX_READS => {
+            Some(state) if state.reads < MAX_SOCKET_READS_WHILE_CLOSING => {
                 state.reads += 1;
                 true
             }

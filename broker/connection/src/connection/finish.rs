@@ -14,14 +14,14 @@ use crate::close_reason::{CloseReason, limit_counter};
 use crate::connection::Connection;
 use crate::connection::partial_packet::PartialPacket;
 use crate::output::socket::close;
-use crate::subscriber::node_refusals::remove_probe;
+use crate::subscriber::node_refusals::remove_disk_space_probe;
 use crate::worker::Worker;
 
 /// Units of [work](crate::worker::budget) for closing a socket.
-const CLOSE_WORK: usize = 8;
+const SOCKET_CLOSE_BUDGET_COST: usize = 8;
 
 /// Ends a connection that was told to close before its first turn, without handling any of its packets.
-pub(crate) async fn finish_unstarted(mut connection: Connection) {
+pub(crate) async fn close_without_handling_packets(mut connection: Connection) {
     // Take the close reason from the request that told this connection to close. If a newer connection has withdrawn
     // its takeover request in the meantime, there is no such request, and the reason defaults to `TakenOver`.
     let reason = connection.handle_controls().err();
@@ -35,7 +35,10 @@ pub(crate) async fn finish(mut connection: Connection, reason: CloseReason) {
     // Free the buffer of an incomplete packet now: closing can take long, and other clients' packets may wait for this
     // memory.
     connection.partial_packet = PartialPacket::default();
-    if connection.output.release_on_close(&worker) {
+    if connection
+        .output
+        .release_confirmed_output_and_check_connack_sent(&worker)
+    {
         connection.send_disconnect(&reason);
     }
     let is_moving = worker.router.is_moving();
@@ -61,7 +64,7 @@ pub(crate) async fn finish(mut connection: Connection, reason: CloseReason) {
         } = &mut connection;
         publisher
             .back_pressure
-            .poll_closed(client, &worker, context)
+            .poll_fan_out_after_disconnect(client, &worker, context)
     })
     .await;
     let recent = connection.admission.recent_rates();
@@ -80,7 +83,7 @@ pub(crate) async fn finish(mut connection: Connection, reason: CloseReason) {
         ..
     } = connection;
     let will = publisher.take_due_will(&mut client, &worker, &reason);
-    remove_probe(&mut client);
+    remove_disk_space_probe(&mut client);
     if let Some(consumers) = client.consumers.take() {
         consumers.close(&worker.router, &client.session, &mut client.mqtt, &reason);
     }
@@ -118,7 +121,7 @@ pub(crate) async fn finish(mut connection: Connection, reason: CloseReason) {
         // Wait for the worker's budget before the socket is closed at the end of this function. Closing is expensive,
         // and would delay other clients if thousands of connections broke at once. The will is published above without
         // this wait, because otherwise the client could reconnect and publish before its will appears.
-        worker.close_budget.acquire(CLOSE_WORK).await;
+        worker.close_budget.acquire(SOCKET_CLOSE_BUDGET_COST).await;
     }
 }
 
@@ -153,7 +156,7 @@ impl Connection {
             ),
             CloseReason::Closed | CloseReason::Io(_) | CloseReason::Disconnected(_) => {}
         }
-        self.output.push_released(&out);
+        self.output.push_without_waiting_for_commit(&out);
     }
 
     fn count_close(&self, reason: &CloseReason) {

@@ -18,7 +18,7 @@ use crate::connection::Connection;
 use crate::connection::packet_memory::PacketMemory;
 use crate::listener::ClientKind;
 use crate::publisher::burst;
-use crate::subscriber::subscribe::filter_work;
+use crate::subscriber::subscribe::budget_cost_of_topic_filters;
 use crate::worker::turn::Turn;
 
 /// Maximum number of reads each time a connection is polled. TLS and WebSocket may return data in small portions.
@@ -29,7 +29,7 @@ const MAX_LARGE_MESSAGES: u64 = 32;
 /// Number of missing bytes above which an incomplete packet counts as activity for Keep Alive, as in Mosquitto: on a
 /// slow connection, a large packet may take longer than the Keep Alive interval. A client that sends slowly on purpose
 /// gains no more than with PINGREQ, and its buffered data is limited by the maximum packet size.
-const MIN_ACTIVITY_BYTES: usize = 1000;
+const MIN_MISSING_BYTES_TO_EXTEND_KEEP_ALIVE: usize = 1000;
 
 impl Connection {
     /// Reads available data, up to a limit, and handles the complete packets in it. Returns the number of bytes read.
@@ -61,7 +61,7 @@ impl Connection {
             }
         }
         // The socket may have more data, which is read when the connection is polled next.
-        turn.schedule_next();
+        turn.schedule_next_poll();
         Ok(total)
     }
 
@@ -153,7 +153,7 @@ impl Connection {
             return Ok(());
         };
         memory.poll(turn.worker, turn.context.waker())?;
-        memory.check_progress(turn.worker, received_bytes, is_paused, now)
+        memory.check_packet_arrives_fast_enough(turn.worker, received_bytes, is_paused, now)
     }
 
     fn handle_input(&mut self, turn: &mut Turn<'_, '_>, bytes: &[u8]) -> Result<(), CloseReason> {
@@ -194,23 +194,23 @@ impl Connection {
 
     /// Handles the packets delayed by back-pressure if the reason for the delay is gone. Otherwise the connection is
     /// polled again when it is gone.
-    pub fn unblock(&mut self, turn: &mut Turn<'_, '_>) -> Result<(), CloseReason> {
+    pub fn resume_delayed_packets(&mut self, turn: &mut Turn<'_, '_>) -> Result<(), CloseReason> {
         let back_pressure = &mut self.publisher.back_pressure;
-        if back_pressure.filter_changes().is_some() {
+        if back_pressure.pending_subscription_changes().is_some() {
             self.subscriber
                 .continue_filter_changes(&mut self.client, back_pressure, turn)?;
         }
         while let Some(packets) = self
             .publisher
             .back_pressure
-            .take_ready(&mut self.client, turn)
+            .take_packets_if_wait_ended(&mut self.client, turn)
         {
             // All delayed packets are complete, so the returned length isn't needed. Some of them may have to wait
             // again.
             self.handle_packets(turn, &packets, true)?;
             if self.partial_packet.is_large() {
                 // No waker was registered with the socket while reading was paused, so schedule a poll to read again.
-                turn.schedule_next();
+                turn.schedule_next_poll();
             }
         }
         Ok(())
@@ -252,8 +252,12 @@ impl Connection {
             }
             if let Some(topic) = known_topic
                 && used >= bursts_from
-                && self.publisher.back_pressure.handles_messages_at_once()
-                && let Some(burst) = burst::find(&self.client, turn, &bytes[used..], topic)
+                && self
+                    .publisher
+                    .back_pressure
+                    .can_handle_publish_immediately()
+                && let Some(burst) =
+                    burst::find_publish_run_on_topic(&self.client, turn, &bytes[used..], topic)
             {
                 bursts_from = used + burst.packets.len();
                 if self
@@ -274,7 +278,10 @@ impl Connection {
             let known_text = known_topic.map_or("", TopicName::as_str);
             match decode_publish(&bytes[used..], version, maximum, known_text) {
                 Ok(Some((publish, length)))
-                    if self.publisher.back_pressure.handles_messages_at_once()
+                    if self
+                        .publisher
+                        .back_pressure
+                        .can_handle_publish_immediately()
                         && self.client.rates.allow(1, length, now) =>
                 {
                     self.client.rates.charge_bytes(length, now);
@@ -306,13 +313,15 @@ impl Connection {
                 packets += 1;
                 used += AckKind::SHORT_BYTES;
                 self.client.rates.charge_bytes(AckKind::SHORT_BYTES, now);
-                if let Err(failure) = self.handle_short_ack(turn, kind, packet_id) {
+                if let Err(failure) = self.handle_ack_without_reason_code(turn, kind, packet_id) {
                     break Err(failure.into());
                 }
                 continue;
             }
             let back_pressure = &mut self.publisher.back_pressure;
-            if let Some(length) = back_pressure.delay_undecoded(&bytes[used..], maximum) {
+            if let Some(length) =
+                back_pressure.try_queue_undecoded_subscription_packet(&bytes[used..], maximum)
+            {
                 self.client.mqtt.reset_keep_alive(turn.now);
                 used += length;
                 traced = used;
@@ -341,7 +350,7 @@ impl Connection {
                 }
                 Ok(Decoded::Incomplete { needed }) => {
                     let missing = needed.map_or(0, |needed| used + needed - bytes.len());
-                    if missing > MIN_ACTIVITY_BYTES {
+                    if missing > MIN_MISSING_BYTES_TO_EXTEND_KEEP_ALIVE {
                         self.client.mqtt.reset_keep_alive(turn.now);
                     }
                     break Ok(used);
@@ -368,7 +377,7 @@ impl Connection {
     ) -> Result<(), CloseReason> {
         // First pass the buffered changes from the client's earlier acknowledgements to the store, so that the commit
         // for this PUBLISH includes them.
-        turn.record_collected();
+        turn.record_buffered_store_changes();
         let Connection {
             client, publisher, ..
         } = self;
@@ -380,13 +389,13 @@ impl Connection {
             publisher.publish(client, turn, incoming, known_topic)?;
             publisher.back_pressure.charge_plugin_time(client, turn);
         } else if is_retained && !client.is_node() {
-            turn.hold_for_all_nodes();
+            turn.withhold_output_until_all_nodes_acknowledge();
         }
         Ok(())
     }
 
     /// Handles an acknowledgement in its 4-byte form. Called even while other packets wait because of back-pressure.
-    fn handle_short_ack(
+    fn handle_ack_without_reason_code(
         &mut self,
         turn: &mut Turn<'_, '_>,
         kind: AckKind,
@@ -413,7 +422,7 @@ impl Connection {
             turn.worker.counters.add(Counter::PublishesStorageFull, 1);
             return true;
         }
-        back_pressure.keep_order_for_filters(client);
+        back_pressure.forbid_overtaking_if_plugins_derive_messages(client);
         let changes_subscriptions = matches!(packet, Packet::Subscribe(_) | Packet::Unsubscribe(_));
         if changes_subscriptions
             && !back_pressure.is_blocked()
@@ -429,14 +438,17 @@ impl Connection {
         }
         if changes_subscriptions
             && !back_pressure.is_blocked()
-            && !turn.may_work(filter_work(packet))
+            && !turn.may_work(budget_cost_of_topic_filters(packet))
         {
             back_pressure.wait_for_budget();
         }
         if !client.rates.is_unlimited() && self.throttle(turn, packet, raw.len()) {
             return true;
         }
-        let is_delayed = self.publisher.back_pressure.delay(packet, raw);
+        let is_delayed = self
+            .publisher
+            .back_pressure
+            .try_queue_behind_waiting_packets(packet, raw);
         if is_delayed {
             // For Keep Alive, the packet counts when it arrives, although it is handled later [MQTT-3.1.2-22].
             self.client.mqtt.reset_keep_alive(turn.now);
@@ -450,14 +462,18 @@ impl Connection {
         turn: &mut Turn<'_, '_>,
         packet: Packet<'_>,
     ) -> Result<(), CloseReason> {
-        turn.record_collected();
+        turn.record_buffered_store_changes();
         let Connection {
             client,
             publisher,
             subscriber,
             ..
         } = self;
-        if client.is_node() && subscriber.refusals.keep_refused(client, turn, &packet) {
+        if client.is_node()
+            && subscriber
+                .refusals
+                .keep_refused_message_for_retry(client, turn, &packet)
+        {
             return Ok(());
         }
         let back_pressure = &mut publisher.back_pressure;

@@ -74,7 +74,12 @@ fn update_details(client: &mut Client, address: SocketAddr, router: &Router) {
     permissions.set_details(details);
     permissions.recheck_deliveries();
     let (session, principal) = (&client.session, &permissions.principal);
-    let change = identity::to_change(session, &session.client_info(), principal, &client.listener);
+    let change = identity::store_change_for_identity(
+        session,
+        &session.client_info(),
+        principal,
+        &client.listener,
+    );
     if let Some(change) = change {
         router.record(&[change], Urgency::Later);
     }

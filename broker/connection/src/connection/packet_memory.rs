@@ -16,7 +16,7 @@ use crate::worker::Worker;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 /// Number of `PROGRESS_INTERVAL`s in which a client must send a large packet, at an even minimum rate, while other
 /// clients wait for the memory that is reserved for it. A slow client thus holds that memory for five minutes at most.
-const PROGRESS_PARTS: usize = 30;
+const PROGRESS_INTERVALS_PER_PACKET: usize = 30;
 
 /// If a progress check is later than this, the broker is assumed to have been paused, and the client doesn't count as
 /// stalled.
@@ -73,14 +73,14 @@ impl PacketMemory {
         polled.map_err(|refusal| failure(worker, refusal, self.packet_bytes))
     }
 
-    /// Returns the time for the next [`PacketMemory::check_progress`].
+    /// Returns the time for the next [`PacketMemory::check_packet_arrives_fast_enough`].
     pub fn deadline(&self) -> Monotonic {
         self.checked_at + PROGRESS_INTERVAL
     }
 
     /// Fails if the client sends its packet too slowly while other packets wait for memory. `is_paused` says whether the
     /// broker has paused reading from the client.
-    pub fn check_progress(
+    pub fn check_packet_arrives_fast_enough(
         &mut self,
         worker: &Worker,
         received_bytes: usize,
@@ -90,7 +90,7 @@ impl PacketMemory {
         let was_paused = std::mem::replace(&mut self.was_paused, is_paused);
         let is_late = now > self.deadline() + MAX_TIMER_DELAY;
         let could_send = !is_paused && !was_paused && !is_late;
-        let expected_bytes = self.checked_bytes + self.packet_bytes / PROGRESS_PARTS;
+        let expected_bytes = self.checked_bytes + self.packet_bytes / PROGRESS_INTERVALS_PER_PACKET;
         let is_stalled = could_send && received_bytes < expected_bytes;
         if is_stalled && now < self.deadline() {
             return Ok(());

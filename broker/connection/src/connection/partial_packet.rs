@@ -13,7 +13,7 @@ const LARGE_PACKET_BYTES: usize = 2 * 1024 * 1024;
 
 /// Number of bytes of a packet that are received before memory is reserved for all of it. Packets within the default
 /// `limits.packet_size` therefore need no reservation, and a client can't reserve memory just by announcing a large length.
-const UNRESERVED_BYTES: usize = LARGE_PACKET_BYTES / 2;
+const BYTES_RECEIVED_BEFORE_RESERVING_MEMORY: usize = LARGE_PACKET_BYTES / 2;
 
 /// Buffer for an incomplete packet. Boxed to keep idle connections small.
 #[derive(Default)]
@@ -53,7 +53,7 @@ impl PartialPacket {
     /// Returns whether so many bytes of the packet have arrived that memory must be reserved before the rest is read.
     #[inline]
     pub fn needs_memory(&self) -> bool {
-        self.len() >= UNRESERVED_BYTES
+        self.len() >= BYTES_RECEIVED_BEFORE_RESERVING_MEMORY
     }
 
     pub fn memory(&self) -> Option<&PacketMemory> {
@@ -75,7 +75,7 @@ impl PartialPacket {
     /// The system has no memory for a large packet.
     pub fn push(&mut self, bytes: &[u8], counters: &WorkerCounters) -> Result<(), Failure> {
         let buffer = &mut self.0.get_or_insert_default().bytes;
-        if buffer.len() >= UNRESERVED_BYTES
+        if buffer.len() >= BYTES_RECEIVED_BEFORE_RESERVING_MEMORY
             && let Some(length) = packet_length(buffer)
         {
             // Allocate one extra read buffer, because the packet's last read may also return the start of further

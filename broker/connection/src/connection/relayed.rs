@@ -67,7 +67,7 @@ impl RelayEnd {
     ) -> Poll<Option<CloseReason>> {
         loop {
             self.phase = match std::mem::replace(&mut self.phase, Phase::Idle) {
-                Phase::Idle => Phase::Running(self.relays.serve(self.id)),
+                Phase::Idle => Phase::Running(self.relays.register_incoming_relay(self.id)),
                 Phase::Replaced => {
                     self.phase = Phase::Replaced;
                     return running.poll(context).map(Some);
@@ -87,7 +87,9 @@ impl RelayEnd {
                         return Poll::Ready(Some(reason));
                     }
                     let received = self.counts.received.load(Ordering::Relaxed);
-                    if received != request.forwarded_bytes || !running.with(|it| is_settled(it)) {
+                    if received != request.forwarded_bytes
+                        || !running.with(|it| has_no_pending_input_or_output(it))
+                    {
                         self.phase = Phase::Parking(request);
                         return Poll::Pending;
                     }
@@ -143,7 +145,7 @@ impl Drop for RelayEnd {
 }
 
 /// Returns whether the connection has answered all packets that it has read, and has no unsent output.
-fn is_settled(connection: &Connection) -> bool {
+fn has_no_pending_input_or_output(connection: &Connection) -> bool {
     connection.partial_packet.is_empty()
         && !connection.draining.is_active()
         && !connection.publisher.back_pressure.is_blocked()
@@ -155,7 +157,7 @@ fn is_settled(connection: &Connection) -> bool {
 
 /// Ends a connection that was paused (parked) to move its session, after the session has moved to the node to which the
 /// client is directly connected. Publishes no will and sends no DISCONNECT.
-pub(crate) async fn leave(mut connection: Connection) {
+pub(crate) async fn close_after_session_moved(mut connection: Connection) {
     let worker = &connection.worker;
     worker.timers.disarm(&mut connection.timer);
     worker.counters.add(Counter::ConnectionsClosed, 1);

@@ -33,9 +33,12 @@ impl RunningConnection {
         running
     }
 
-    /// Runs a [turn](Connection::turn). Returns the reason when the connection must end.
+    /// Runs a [turn](Connection::poll_input_and_output). Returns the reason when the connection must end.
     pub fn poll(&self, context: &mut Context<'_>) -> Poll<CloseReason> {
-        self.0.connection.borrow_mut().turn(context, self.writer())
+        self.0
+            .connection
+            .borrow_mut()
+            .poll_input_and_output(context, self.writer())
     }
 
     /// Calls `function` with the connection, between two turns.

@@ -46,7 +46,7 @@ impl Connection {
             back_pressure.wait_for_rate_limit();
             return false;
         }
-        client.rates.refuse_all();
+        client.rates.refuse_all_further_packets();
         counters.add(Counter::PacketsReceived, 1);
         if messages > 0 {
             // Without a topic, all dropped messages share one incident.
@@ -65,7 +65,7 @@ impl Connection {
         }
         // Don't read after DISCONNECT: the next read would find the end of the stream, which would drop the packets
         // that still wait for the rate limit.
-        rates.has_disconnect()
+        rates.has_received_disconnect()
             && self.publisher.back_pressure.is_blocked()
             && !self.draining.is_active()
     }

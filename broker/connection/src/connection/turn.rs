@@ -35,7 +35,7 @@ const MAX_TIMER_DELAY: Duration = Duration::from_secs(1);
 impl Connection {
     /// Handles everything that has happened since the connection was last polled, then writes once. Returns the reason
     /// when the connection must end. With a `writer`, the write may be left to the worker's batch.
-    pub fn turn(
+    pub fn poll_input_and_output(
         &mut self,
         context: &mut Context<'_>,
         writer: Option<Weak<dyn BatchWriter>>,
@@ -126,15 +126,16 @@ impl Connection {
 
     /// Reads and handles packets, then sends queued messages. Returns the number of bytes read from the client.
     fn run_steps(&mut self, turn: &mut Turn<'_, '_>) -> Result<usize, CloseReason> {
-        self.client.refresh(&self.admission, turn.now.monotonic);
+        self.client
+            .refresh_access_rules_and_rate_limits(&self.admission, turn.now.monotonic);
         follow_address(self, turn.context)?;
         self.check_deadlines(turn)?;
-        self.unblock(turn)?;
+        self.resume_delayed_packets(turn)?;
         let read = self.read(turn)?;
         self.reauthentication.poll(&mut self.client, turn)?;
         // `unblock` is called again to register a waker for packets that have just started to wait because of
         // back-pressure.
-        self.unblock(turn)?;
+        self.resume_delayed_packets(turn)?;
         self.check_keep_alive(turn)?;
         self.deliver(turn)?;
         self.publisher
@@ -148,7 +149,8 @@ impl Connection {
         let now = turn.now.monotonic;
         let is_stalled = |it: &Connection| it.output.deadline().is_some_and(|at| at <= now);
         // Publishers wait for a full queue only while its client keeps reading, so try a write to detect such progress.
-        let must_probe = self.output.take_due_probe(now) && self.client.session.is_congested();
+        let must_probe =
+            self.output.take_due_write_retry(now) && self.client.session.is_congested();
         if must_probe || is_stalled(self) {
             self.output
                 .flush_ignoring_readiness(turn, &mut self.socket, &self.client.listener)?;
@@ -196,7 +198,7 @@ impl Connection {
             return Ok(());
         }
         self.read_ignoring_readiness(turn)?;
-        self.unblock(turn)?;
+        self.resume_delayed_packets(turn)?;
         let Err(failure) = self.client.mqtt.check_keep_alive(turn.now) else {
             return Ok(());
         };
@@ -243,9 +245,11 @@ impl Connection {
     pub(super) fn handle_controls(&mut self) -> Result<(), CloseReason> {
         while let Some(control) = self.client.session.next_control() {
             match control {
-                Control::FeedsChanged => {
-                    feeds::reconcile_consumers(&mut self.client, &self.worker, Start::Earliest)
-                }
+                Control::FeedsChanged => feeds::sync_consumers_with_subscriptions(
+                    &mut self.client,
+                    &self.worker,
+                    Start::Earliest,
+                ),
                 Control::TakeOver(receiver) if receiver.is_closed() => {}
                 Control::TakeOver(receiver) => {
                     self.client
@@ -322,7 +326,7 @@ impl Connection {
         if !self.draining.is_active() {
             self.publisher.back_pressure.disable(turn);
             self.draining.start(reason);
-            turn.schedule_next();
+            turn.schedule_next_poll();
         }
         Ok(0)
     }
@@ -330,15 +334,16 @@ impl Connection {
     /// Handles some of the packets that the client sent before the connection ended, then yields to other connections.
     #[cold]
     fn drain(&mut self, turn: &mut Turn<'_, '_>) -> Result<usize, CloseReason> {
-        self.client.refresh(&self.admission, turn.now.monotonic);
+        self.client
+            .refresh_access_rules_and_rate_limits(&self.admission, turn.now.monotonic);
         follow_address(self, turn.context)?;
-        self.unblock(turn)?;
+        self.resume_delayed_packets(turn)?;
         if self.publisher.back_pressure.is_blocked() {
             // `unblock` has registered a waker, so the connection is polled again when its packets may be handled.
             return Ok(0);
         }
         if self.read_more(turn)? {
-            turn.schedule_next();
+            turn.schedule_next_poll();
             return Ok(0);
         }
         Err(self.draining.finish())
@@ -347,7 +352,7 @@ impl Connection {
     /// Reads and handles some of the packets that remain in the socket of a closing connection. Returns whether there
     /// may be more.
     fn read_more(&mut self, turn: &mut Turn<'_, '_>) -> Result<bool, CloseReason> {
-        if !self.draining.count_read() {
+        if !self.draining.try_use_read_allowance() {
             return Ok(false);
         }
         match self.read_ignoring_readiness(turn) {

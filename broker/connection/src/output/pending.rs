@@ -9,12 +9,12 @@ use dunlin_router::Router;
 use dunlin_router::ports::{Barrier, Commit, Durability};
 
 use crate::worker::commit_waiters::CommitWaiters;
-use crate::worker::release_conditions::ReleaseConditions;
+use crate::worker::release_conditions::OutputSendConditions;
 
 /// Consecutive packets of the pending output that have the same conditions.
 #[derive(Debug)]
 struct Part {
-    conditions: ReleaseConditions,
+    conditions: OutputSendConditions,
     /// Whether the part consists of PUBACK and PUBREC only.
     only_acks: bool,
     /// End offset of this group of withheld packets, counted over all bytes that were ever queued, including those that
@@ -90,7 +90,7 @@ pub(crate) struct PendingOutput {
     released: u64,
     /// Hashes of the topics of all messages that wait or have waited here, as a bit set. New messages with these topics
     /// must wait, too.
-    topic_bits: u64,
+    ordering_mask_of_topic_hashes: u64,
     /// Commit of the store for which the connection's waker is registered.
     registered: (Commit, Durability),
 }
@@ -110,7 +110,7 @@ impl PendingOutput {
 
     /// Queues packets from `out` that must wait until `conditions` are met, and leaves the other packets in `out`.
     /// Messages never overtake a SUBACK or an earlier message with the same topic.
-    pub fn hold(&mut self, conditions: ReleaseConditions, version: Version, out: &mut Vec<u8>) {
+    pub fn hold(&mut self, conditions: OutputSendConditions, version: Version, out: &mut Vec<u8>) {
         let mut part = Part {
             conditions,
             only_acks: true,
@@ -119,14 +119,16 @@ impl PendingOutput {
         let (mut kept_bytes, mut at, before) = (0, 0, self.bytes.len());
         while let Some(length) = packet_length(&out[at..]) {
             let next = at + length;
-            let topic_bit = topic_bits(&out[at..next], version);
+            let topic_bit = ordering_mask_of_topic_hashes(&out[at..next], version);
             let is_withheld = part.conditions.holds_messages && topic_bit != 0;
-            let must_wait = self.has_connack() || topic_bit & self.topic_bits != 0 || is_withheld;
+            let must_wait = self.has_connack()
+                || topic_bit & self.ordering_mask_of_topic_hashes != 0
+                || is_withheld;
             if !must_wait && may_overtake(out[at]) {
                 out.copy_within(at..next, kept_bytes);
                 kept_bytes += length;
             } else {
-                self.topic_bits |= topic_bit;
+                self.ordering_mask_of_topic_hashes |= topic_bit;
                 part.only_acks &= is_ack(out[at]);
                 self.bytes.extend(&out[at..next]);
             }
@@ -208,7 +210,7 @@ fn may_overtake(first_byte: u8) -> bool {
 /// is hashed to one bit, and a PUBLISH sets the bit of its own topic. A PUBLISH with a topic alias sets all bits,
 /// because other packets may depend on the alias. SUBACK also sets all bits, because some clients can't handle messages
 /// of a subscription before its SUBACK.
-fn topic_bits(packet: &[u8], version: Version) -> u64 {
+fn ordering_mask_of_topic_hashes(packet: &[u8], version: Version) -> u64 {
     match packet
         .first()
         .copied()
@@ -259,7 +261,7 @@ mod tests {
 
     fn hold(
         pending: &mut PendingOutput,
-        conditions: ReleaseConditions,
+        conditions: OutputSendConditions,
         packets: &[&[u8]],
     ) -> Vec<u8> {
         let mut out = packets.concat();
@@ -284,14 +286,14 @@ mod tests {
         let (router, mut pending) = (router(), PendingOutput::default());
         let pending_acks = Arc::new(PendingAcks::default());
         pending_acks.add();
-        let conditions = ReleaseConditions {
+        let conditions = OutputSendConditions {
             pending_acks: Some(pending_acks.clone()),
-            ..ReleaseConditions::default()
+            ..OutputSendConditions::default()
         };
         hold(&mut pending, conditions, &[PUBACK]);
         hold(
             &mut pending,
-            ReleaseConditions::default(),
+            OutputSendConditions::default(),
             &[&[0x40, 2, 0, 2]],
         );
         let mut out = Vec::new();
@@ -308,7 +310,7 @@ mod tests {
         let mut pending = PendingOutput::default();
         // The first PUBACK refuses a message, which doesn't count for latency metrics.
         for arrived_us in [None, Some(7), Some(5)] {
-            let mut conditions = ReleaseConditions::default();
+            let mut conditions = OutputSendConditions::default();
             if let Some(arrived_us) = arrived_us {
                 conditions.acked.add(arrived_us);
             }
@@ -325,7 +327,7 @@ mod tests {
         let mut pending = PendingOutput::default();
         let kept_bytes = hold(
             &mut pending,
-            ReleaseConditions::default(),
+            OutputSendConditions::default(),
             &[PUBACK, PINGRESP, qos_0],
         );
         assert_eq!(kept_bytes, [PINGRESP, qos_0].concat());
@@ -337,7 +339,7 @@ mod tests {
         assert!(
             hold(
                 &mut pending,
-                ReleaseConditions::default(),
+                OutputSendConditions::default(),
                 &[connack, PINGRESP]
             )
             .is_empty()
@@ -351,12 +353,12 @@ mod tests {
         let mut pending = PendingOutput::default();
         let packets = [suback, PINGRESP, qos_0];
         assert_eq!(
-            hold(&mut pending, ReleaseConditions::default(), &packets),
+            hold(&mut pending, OutputSendConditions::default(), &packets),
             PINGRESP
         );
-        let withheld = ReleaseConditions {
+        let withheld = OutputSendConditions {
             holds_messages: true,
-            ..ReleaseConditions::default()
+            ..OutputSendConditions::default()
         };
         let packets = [PINGRESP, qos_0];
         assert_eq!(
@@ -374,7 +376,7 @@ mod tests {
         let mut pending = PendingOutput::default();
         let packets = [qos_1, qos_0, other, aliased, other];
         assert_eq!(
-            hold(&mut pending, ReleaseConditions::default(), &packets),
+            hold(&mut pending, OutputSendConditions::default(), &packets),
             other
         );
         let mut out = Vec::new();

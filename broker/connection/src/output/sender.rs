@@ -59,7 +59,7 @@ impl Sender {
             self.write(turn, socket)?;
             self.update_deadline(turn, listener, true);
         }
-        socket.flush_layers(turn.context)
+        socket.flush_tls_and_websocket_buffers(turn.context)
     }
 
     /// Writes the output of a turn, and keeps the bytes that the socket doesn't accept.
@@ -92,7 +92,7 @@ impl Sender {
             MAX_TURN_BYTES,
         )?;
         if written >= MAX_TURN_BYTES {
-            turn.schedule_next();
+            turn.schedule_next_poll();
         } else if self.unsent.is_empty() {
             // No messages were taken from the queue while bytes were unsent, so the connection is polled again to
             // continue.
@@ -180,7 +180,11 @@ impl Sender {
     ) {
         self.batched = None;
         let written = socket.write(context, counters, bytes);
-        match written.and_then(|written| socket.flush_layers(context).map(|()| written)) {
+        match written.and_then(|written| {
+            socket
+                .flush_tls_and_websocket_buffers(context)
+                .map(|()| written)
+        }) {
             Ok(written) if written == bytes.len() => return,
             Ok(written) => self.unsent.push(&bytes[written..]),
             Err(reason) => self.unsent.set_failure(reason),

@@ -88,7 +88,10 @@ impl Socket {
     }
 
     /// Flushes the buffers of TLS and WebSocket.
-    pub fn flush_layers(&mut self, context: &mut Context<'_>) -> Result<(), CloseReason> {
+    pub fn flush_tls_and_websocket_buffers(
+        &mut self,
+        context: &mut Context<'_>,
+    ) -> Result<(), CloseReason> {
         if let Stream::Boxed(stream) = &mut self.stream
             && let Poll::Ready(Err(error)) = Pin::new(stream).poll_flush(context)
         {

@@ -73,7 +73,7 @@ impl Unsent {
         self.0.as_ref()?.next_probe
     }
 
-    pub fn take_due_probe(&mut self, now: Monotonic) -> bool {
+    pub fn take_due_write_retry(&mut self, now: Monotonic) -> bool {
         let next_probe = self.0.as_mut().and_then(|it| it.next_probe.as_mut());
         let due = next_probe.filter(|at| **at <= now);
         due.map(|at| *at = now + PROBE_INTERVAL).is_some()

@@ -12,7 +12,7 @@ use dunlin_time::Monotonic;
 
 use crate::client::Client;
 use crate::client::filter_changes::FilterChanges;
-use crate::publisher::blocked_input::{BlockedInput, READY, WaitReason};
+use crate::publisher::blocked_input::{BlockedInput, WAIT_ENDED, WaitReason};
 use crate::publisher::delayed::{DelayedPublish, RemainingWork};
 use crate::publisher::derived_publish::DerivedPublish;
 use crate::publisher::large_fan_out::UnfinishedPublish;
@@ -30,7 +30,7 @@ const MAX_PAUSE: Duration = Duration::from_secs(1);
 const FULL_INPUT_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum count of a publisher's pauses for slow subscribers that have timed out. Each one halves the next pause, so
 /// at this count the publisher no longer pauses.
-const MAX_TIMEOUTS: u8 = 31;
+const MAX_SLOW_SUBSCRIBER_TIMEOUT_COUNT: u8 = 31;
 
 /// Received packets of a client that can't be handled yet, for example because a subscriber is slow or the store is
 /// busy. Acknowledgements and PINGREQ don't wait. Otherwise, clients that send messages to each other or to themselves
@@ -57,7 +57,7 @@ impl BackPressure {
     /// Returns whether the client's next PUBLISH can be handled immediately: no earlier packets are waiting, and no
     /// earlier message was dropped, which would require dropping later ones too.
     #[inline]
-    pub fn handles_messages_at_once(&self) -> bool {
+    pub fn can_handle_publish_immediately(&self) -> bool {
         !self.is_blocked() && !self.has_dropped_message
     }
 
@@ -90,9 +90,9 @@ impl BackPressure {
     }
 
     /// Delays a received packet if it must wait. `raw` contains its encoded bytes. Returns whether the packet waits.
-    pub fn delay(&mut self, packet: &Packet<'_>, raw: &[u8]) -> bool {
+    pub fn try_queue_behind_waiting_packets(&mut self, packet: &Packet<'_>, raw: &[u8]) -> bool {
         match &mut self.blocked {
-            Some(blocked) if !blocked.may_pass(packet) => {
+            Some(blocked) if !blocked.may_overtake_waiting_packets(packet) => {
                 blocked.push(packet, raw);
                 true
             }
@@ -104,7 +104,11 @@ impl BackPressure {
     /// without checking its topic filters, which is expensive. Returns the length of the delayed packet. `maximum` is the
     /// maximum packet size.
     #[inline]
-    pub fn delay_undecoded(&mut self, input: &[u8], maximum: u32) -> Option<usize> {
+    pub fn try_queue_undecoded_subscription_packet(
+        &mut self,
+        input: &[u8],
+        maximum: u32,
+    ) -> Option<usize> {
         let blocked = self.blocked.as_mut()?;
         let packet_type = PacketType::from_first_byte(*input.first()?)?;
         if !matches!(blocked.reason, WaitReason::Budget | WaitReason::Filters(_))
@@ -143,24 +147,31 @@ impl BackPressure {
 
     /// Delays the client's next packets until the store is no longer busy.
     pub fn wait_for_store(&mut self, counters: &WorkerCounters) {
-        self.wait_to_publish(counters, DelayedPublish::without_message(Obstacle::Store));
+        self.block_input_until_published(
+            counters,
+            DelayedPublish::without_message(Obstacle::Store),
+        );
     }
 
     /// Delays the client's next packets until a message that must wait is published.
-    pub fn wait_to_publish(&mut self, counters: &WorkerCounters, delayed: DelayedPublish) {
+    pub fn block_input_until_published(
+        &mut self,
+        counters: &WorkerCounters,
+        delayed: DelayedPublish,
+    ) {
         if delayed.waits_for_store() && self.is_disabled {
             self.has_dropped_message |= delayed.would_drop_message(None);
             return counters.add(Counter::PublishesStorageFull, 1);
         }
-        counters.add(delayed.wait.counter(), 1);
-        let has_qos_0 = delayed.has_qos_0();
+        counters.add(delayed.wait.wait_count_metric(), 1);
+        let has_qos_0 = delayed.holds_qos_0_message();
         self.block(WaitReason::Delayed(Box::new(delayed)), has_qos_0);
     }
 
     /// Returns how full a subscriber's queue must be before this client's messages wait for space in it. Returns `None`
     /// if the connection is closing, in which case they never wait for a queue.
     #[inline]
-    pub fn wait_level(&self, client: &Client) -> Option<WaitLevel> {
+    pub fn queue_fill_level_that_blocks_publishing(&self, client: &Client) -> Option<WaitLevel> {
         // While reading from a client is paused, its acknowledgements aren't read either. If it sends messages to
         // itself, or two clients send messages to each other, their queues could never drain.
         let delays_acks = self.is_full() && client.mqtt.unacknowledged() > 0;
@@ -190,16 +201,22 @@ impl BackPressure {
         turn: &mut Turn<'_, '_>,
         mut messages: DerivedPublish,
     ) {
-        if !messages.advance(client, turn, self.wait_level(client)) {
+        if !messages.advance(
+            client,
+            turn,
+            self.queue_fill_level_that_blocks_publishing(client),
+        ) {
             self.block(WaitReason::Derived(Box::new(messages)), false);
-        } else if let Some(reason) = self.wait_reason_after_derived(client, turn, &mut messages) {
+        } else if let Some(reason) =
+            self.wait_reason_after_derived_messages(client, turn, &mut messages)
+        {
             self.block(reason, false);
         }
     }
 
     /// If a filter plugin may derive additional messages, forbids new QoS 0 messages to overtake the client's waiting
     /// packets. The derived messages might have to wait too, and only one wait is possible at a time.
-    pub fn keep_order_for_filters(&mut self, client: &Client) {
+    pub fn forbid_overtaking_if_plugins_derive_messages(&mut self, client: &Client) {
         if let Some(blocked) = &mut self.blocked {
             let mut filters = client.permissions.access.filters().iter();
             blocked.has_qos_0 |= filters.any(|filter| filter.derives_messages());
@@ -224,16 +241,18 @@ impl BackPressure {
     }
 
     /// Waits until the last message of a closed connection is in all its queues.
-    pub fn poll_closed(
+    pub fn poll_fan_out_after_disconnect(
         &mut self,
         client: &mut Client,
         worker: &Worker,
         context: &mut Context<'_>,
     ) -> Poll<()> {
         match self.blocked.as_mut().map(|blocked| &mut blocked.reason) {
-            Some(WaitReason::FanOut(message)) => message.poll_closed(client, context),
+            Some(WaitReason::FanOut(message)) => {
+                message.poll_fan_out_after_disconnect(client, context)
+            }
             Some(WaitReason::Derived(messages)) => {
-                messages.finish_closed(client, worker);
+                messages.publish_remaining_after_disconnect(client, worker);
                 Poll::Ready(())
             }
             _ => Poll::Ready(()),
@@ -280,17 +299,17 @@ impl BackPressure {
     /// Returns whether a received packet must wait behind earlier ones.
     pub fn must_wait(&self, packet: &Packet<'_>) -> bool {
         let blocked = self.blocked.as_ref();
-        blocked.is_some_and(|blocked| !blocked.may_pass(packet))
+        blocked.is_some_and(|blocked| !blocked.may_overtake_waiting_packets(packet))
     }
 
-    /// Delays the client's next packets until [`BackPressure::complete_filter_changes`] is called.
+    /// Delays the client's next packets until [`BackPressure::take_finished_subscription_changes`] is called.
     pub fn wait_for_filter_changes(&mut self, changes: FilterChanges) {
         self.block(WaitReason::Filters(Box::new(changes)), false);
     }
 
     /// Returns the SUBSCRIBE or UNSUBSCRIBE that the client's next packets wait for.
     #[inline]
-    pub fn filter_changes(&mut self) -> Option<&mut FilterChanges> {
+    pub fn pending_subscription_changes(&mut self) -> Option<&mut FilterChanges> {
         match &mut self.blocked.as_mut()?.reason {
             WaitReason::Filters(changes) => Some(changes),
             _ => None,
@@ -299,9 +318,9 @@ impl BackPressure {
 
     /// Marks the SUBSCRIBE or UNSUBSCRIBE in progress as finished, so that the client's later packets can be handled.
     /// Returns its state, or `None` if none was in progress.
-    pub fn complete_filter_changes(&mut self) -> Option<FilterChanges> {
-        self.filter_changes()?;
-        match std::mem::replace(&mut self.blocked.as_mut()?.reason, READY) {
+    pub fn take_finished_subscription_changes(&mut self) -> Option<FilterChanges> {
+        self.pending_subscription_changes()?;
+        match std::mem::replace(&mut self.blocked.as_mut()?.reason, WAIT_ENDED) {
             WaitReason::Filters(changes) => Some(*changes),
             _ => None,
         }
@@ -331,9 +350,13 @@ impl BackPressure {
 
     /// Returns the waiting packets if the reason for the delay is gone. They are complete, and some of them may have to
     /// wait again. Otherwise the connection is polled again when the reason is gone.
-    pub fn take_ready(&mut self, client: &mut Client, turn: &mut Turn<'_, '_>) -> Option<Vec<u8>> {
+    pub fn take_packets_if_wait_ended(
+        &mut self,
+        client: &mut Client,
+        turn: &mut Turn<'_, '_>,
+    ) -> Option<Vec<u8>> {
         self.blocked.as_ref()?;
-        let level = self.wait_level(client);
+        let level = self.queue_fill_level_that_blocks_publishing(client);
         let mut blocked = self.blocked.take()?;
         self.has_dropped_message |=
             matches!(&blocked.reason, WaitReason::Delayed(it) if it.would_drop_message(level));
@@ -347,7 +370,7 @@ impl BackPressure {
             WaitReason::Delayed(_) | WaitReason::Derived(_) | WaitReason::FanOut(_) => false,
             WaitReason::Yield { requested } => {
                 if !*requested {
-                    turn.schedule_next();
+                    turn.schedule_next_poll();
                 }
                 std::mem::replace(requested, true)
             }
@@ -395,7 +418,7 @@ impl BackPressure {
                         Some(RemainingWork::Derived(messages)) => {
                             Some(WaitReason::Derived(messages))
                         }
-                        None => Some(READY),
+                        None => Some(WAIT_ENDED),
                     }
                 }
                 Poll::Pending => None,
@@ -403,8 +426,8 @@ impl BackPressure {
             WaitReason::Derived(messages) => {
                 let is_done = messages.poll(client, turn, level).is_ready();
                 is_done.then(|| {
-                    self.wait_reason_after_derived(client, turn, messages)
-                        .unwrap_or(READY)
+                    self.wait_reason_after_derived_messages(client, turn, messages)
+                        .unwrap_or(WAIT_ENDED)
                 })
             }
             WaitReason::FanOut(message) => {
@@ -413,7 +436,7 @@ impl BackPressure {
                     return None;
                 };
                 let next = self.wait_reason_after_fan_out(client, turn, published, is_acknowledged);
-                Some(next.unwrap_or(READY))
+                Some(next.unwrap_or(WAIT_ENDED))
             }
             _ => None,
         }
@@ -421,7 +444,7 @@ impl BackPressure {
 
     /// Called when all messages that plugins have derived from a client's PUBLISH are published. Returns why the
     /// client's next packets must still wait, such as a slow subscriber, or `None` if they needn't.
-    fn wait_reason_after_derived(
+    fn wait_reason_after_derived_messages(
         &mut self,
         client: &Client,
         turn: &Turn<'_, '_>,
@@ -470,7 +493,7 @@ impl BackPressure {
             return false;
         }
         session.set_lagging();
-        self.timeouts = MAX_TIMEOUTS.min(self.timeouts + 1);
+        self.timeouts = MAX_SLOW_SUBSCRIBER_TIMEOUT_COUNT.min(self.timeouts + 1);
         true
     }
 
@@ -491,7 +514,7 @@ impl BackPressure {
     /// connections while it handles its remaining packets.
     pub fn disable(&mut self, turn: &Turn<'_, '_>) {
         self.cancel_wait_for_consumer(turn.context);
-        self.timeouts = MAX_TIMEOUTS;
+        self.timeouts = MAX_SLOW_SUBSCRIBER_TIMEOUT_COUNT;
         self.is_disabled = true;
         if let Some(blocked) = &mut self.blocked
             && !matches!(

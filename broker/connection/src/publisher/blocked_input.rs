@@ -10,7 +10,7 @@ use crate::client::filter_changes::FilterChanges;
 use crate::publisher::delayed::DelayedPublish;
 use crate::publisher::derived_publish::DerivedPublish;
 use crate::publisher::large_fan_out::UnfinishedPublish;
-use crate::publisher::obstacle_wait::ObstacleWait;
+use crate::publisher::obstacle_wait::StoreOrQueueWait;
 
 /// Number of bytes of received packets waiting to be handled above which the client's socket is no longer read.
 const MAX_WAITING_BYTES: usize = 64 * 1024;
@@ -53,19 +53,19 @@ pub(super) enum WaitReason {
 
 /// Placeholder for the wait reason after a wait has ended: a yield that was already made, so the waiting packets are
 /// handled on the next check.
-pub(super) const READY: WaitReason = WaitReason::Yield { requested: true };
+pub(super) const WAIT_ENDED: WaitReason = WaitReason::Yield { requested: true };
 
 impl BlockedInput {
-    pub fn obstacle(&self) -> Option<&ObstacleWait> {
+    pub fn obstacle(&self) -> Option<&StoreOrQueueWait> {
         match &self.reason {
             WaitReason::Delayed(delayed) => Some(&delayed.wait),
-            WaitReason::Derived(messages) => messages.wait(),
+            WaitReason::Derived(messages) => messages.store_or_queue_wait(),
             _ => None,
         }
     }
 
     /// Returns whether a new packet may be handled before the packets that are already waiting.
-    pub fn may_pass(&self, packet: &Packet<'_>) -> bool {
+    pub fn may_overtake_waiting_packets(&self, packet: &Packet<'_>) -> bool {
         match packet {
             Packet::Puback(_)
             | Packet::Pubrec(_)

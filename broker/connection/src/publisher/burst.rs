@@ -13,7 +13,7 @@ use crate::worker::turn::Turn;
 /// Returns the burst, a run of consecutive PUBLISH packets on `topic`, at the start of a client's input. No packet in
 /// it exceeds a limit of the listener.
 #[inline]
-pub(crate) fn find<'p>(
+pub(crate) fn find_publish_run_on_topic<'p>(
     client: &Client,
     turn: &Turn<'_, '_>,
     input: &'p [u8],
@@ -64,7 +64,10 @@ impl Publisher {
         turn.messages.received += burst.count as u64;
         turn.messages.received_bytes += burst.payload_bytes as u64;
         client.rates.charge_messages(burst.count, now);
-        if !client.sampler.skip_all(burst.count, now) {
+        if !client
+            .sampler
+            .try_count_unsampled_messages(burst.count, now)
+        {
             for payload in burst.payloads() {
                 if client.sampler.is_due(now) {
                     super::sample(

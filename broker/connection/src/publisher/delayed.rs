@@ -11,14 +11,14 @@ use crate::client::publish_refusal::{PublishRefusal, QUEUE_REFUSAL};
 use crate::publisher::derived::DerivedMessages;
 use crate::publisher::derived_publish::DerivedPublish;
 use crate::publisher::large_fan_out::UnfinishedPublish;
-use crate::publisher::obstacle_wait::ObstacleWait;
+use crate::publisher::obstacle_wait::StoreOrQueueWait;
 use crate::worker::turn::Turn;
 
 /// Publish that is delayed until the store is no longer busy or a subscriber's queue has room.
 pub(crate) struct DelayedPublish {
     /// Message to publish after the wait. `None` if only the client's next packets wait.
     message: Option<PendingMessage>,
-    pub wait: ObstacleWait,
+    pub wait: StoreOrQueueWait,
     /// Whether the message was refused without an acknowledgement, so that the client will send it again.
     pub is_unanswered: bool,
 }
@@ -62,22 +62,25 @@ impl DelayedPublish {
     pub fn without_message(obstacle: Obstacle) -> Self {
         DelayedPublish {
             message: None,
-            wait: ObstacleWait::new(obstacle),
+            wait: StoreOrQueueWait::new(obstacle),
             is_unanswered: false,
         }
     }
 
     pub fn waits_for_store(&self) -> bool {
-        self.wait.is_for_store()
+        self.wait.is_waiting_for_store()
     }
 
     /// Returns whether the next [`DelayedPublish::poll`] will drop a QoS 1 or 2 message without acknowledging it. That
     /// happens if the connection is closing (`level` is `None`) while the message waits for the store.
     pub fn would_drop_message(&self, level: Option<WaitLevel>) -> bool {
-        level.is_none() && self.waits_for_store() && self.message.is_some() && !self.has_qos_0()
+        level.is_none()
+            && self.waits_for_store()
+            && self.message.is_some()
+            && !self.holds_qos_0_message()
     }
 
-    pub fn has_qos_0(&self) -> bool {
+    pub fn holds_qos_0_message(&self) -> bool {
         self.message
             .as_ref()
             .is_some_and(|it| it.deferred_ack.is_none())
@@ -102,7 +105,10 @@ impl DelayedPublish {
                 counters.add(Counter::PublishesStorageFull, self.message.is_some().into());
                 return Poll::Ready(None);
             }
-            if self.wait.remains(router, level, turn.context.waker()) {
+            if self
+                .wait
+                .must_keep_waiting(router, level, turn.context.waker())
+            {
                 return Poll::Pending;
             }
             let Some(pending) = &mut self.message else {
@@ -123,7 +129,7 @@ impl DelayedPublish {
             // next poll: the caller checks `would_drop_message` before each poll, and must learn of the drop to discard
             // the client's later messages too.
             if self.would_drop_message(level) {
-                turn.schedule_next();
+                turn.schedule_next_poll();
                 return Poll::Pending;
             }
         }

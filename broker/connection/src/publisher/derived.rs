@@ -138,7 +138,8 @@ fn check_limits<'t>(
     if !is_promised {
         client.check_quota(message.qos, message.retain, &message.payload)?;
     }
-    let (terms, permissions) = client.publish_terms(worker.router.is_storage_low());
+    let (terms, permissions) =
+        client.publish_limits_and_permissions(worker.router.is_storage_low());
     // The operator has chosen the QoS and the RETAIN flag, so the listener doesn't restrict them.
     let checked = terms
         .options

@@ -12,7 +12,7 @@ use dunlin_session::{DeferredAck, Message};
 use crate::client::Client;
 use crate::client::publish_refusal::QUEUE_REFUSAL;
 use crate::publisher::derived::{DerivedMessages, publish_even_if_store_busy, report_if_refused};
-use crate::publisher::obstacle_wait::ObstacleWait;
+use crate::publisher::obstacle_wait::StoreOrQueueWait;
 use crate::worker::Worker;
 use crate::worker::turn::Turn;
 
@@ -41,7 +41,7 @@ pub(crate) struct DerivedPublish {
 /// State of the last message that was passed to the router.
 enum Step {
     Routed(Published),
-    Delayed(Message, ObstacleWait),
+    Delayed(Message, StoreOrQueueWait),
 }
 
 impl DerivedPublish {
@@ -66,7 +66,7 @@ impl DerivedPublish {
     }
 
     /// Returns what the current message waits for (the store or a full queue), or `None` if it waits for neither.
-    pub fn wait(&self) -> Option<&ObstacleWait> {
+    pub fn store_or_queue_wait(&self) -> Option<&StoreOrQueueWait> {
         match &self.current {
             Step::Delayed(_, wait) => Some(wait),
             Step::Routed(_) => None,
@@ -91,8 +91,8 @@ impl DerivedPublish {
             self.current = match next.flatten() {
                 Some(Ok(published)) => Step::Routed(published),
                 Some(Err(Delayed { message, obstacle })) => {
-                    let wait = ObstacleWait::new(obstacle);
-                    turn.worker.counters.add(wait.counter(), 1);
+                    let wait = StoreOrQueueWait::new(obstacle);
+                    turn.worker.counters.add(wait.wait_count_metric(), 1);
                     Step::Delayed(message, wait)
                 }
                 None => {
@@ -105,7 +105,8 @@ impl DerivedPublish {
             // Take the acknowledgements that other nodes still owe. They also cover the client's earlier messages in
             // this poll, so the packets that this poll sends to the client must wait for them too.
             self.node_acks = turn.worker.dispatch.borrow_mut().take_pending_acks();
-            turn.conditions.hold_for_acks(self.node_acks.clone());
+            turn.conditions
+                .withhold_output_until_nodes_acknowledge(self.node_acks.clone());
         }
         false
     }
@@ -134,7 +135,7 @@ impl DerivedPublish {
 
     /// Publishes the remaining messages after the connection has ended. The client gets no acknowledgement, but its
     /// session must recognize a retransmission of a QoS 2 message [MQTT-4.3.3-10].
-    pub fn finish_closed(&mut self, client: &mut Client, worker: &Worker) {
+    pub fn publish_remaining_after_disconnect(&mut self, client: &mut Client, worker: &Worker) {
         let mut published = match &mut self.current {
             Step::Routed(published) => mem::take(published),
             Step::Delayed(message, _) => publish_even_if_store_busy(worker, message),
@@ -166,9 +167,9 @@ impl DerivedPublish {
                 Step::Routed(published) => return published.poll_complete(turn.context),
                 Step::Delayed(message, wait) => (&*message, wait),
             };
-            let retried = if level.is_none() && wait.is_for_store() {
+            let retried = if level.is_none() && wait.is_waiting_for_store() {
                 Ok(publish_even_if_store_busy(worker, message))
-            } else if wait.remains(&worker.router, level, turn.context.waker()) {
+            } else if wait.must_keep_waiting(&worker.router, level, turn.context.waker()) {
                 return Poll::Pending;
             } else {
                 worker

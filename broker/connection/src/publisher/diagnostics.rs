@@ -42,7 +42,9 @@ pub(super) fn sample(client: &mut Client, turn: &Turn<'_, '_>, message: &Publica
     let (now, mut samples) = (turn.now, turn.worker.samples.borrow_mut());
     // Messages from other nodes are sampled on the node of their publisher.
     if !samples.is_enabled || client.is_node() {
-        return client.sampler.skip_window(now.monotonic);
+        return client
+            .sampler
+            .stop_sampling_until_next_window(now.monotonic);
     }
     let selected = client.sampler.select(now.monotonic, samples.random());
     let sample = TopicSample {

@@ -43,7 +43,8 @@ impl UnfinishedPublish {
         // These pending acknowledgements also cover the earlier messages of this turn, so the turn's output waits for them.
         let mut dispatch = turn.worker.dispatch.borrow_mut();
         let node_acks = deferred_ack.and_then(|_| dispatch.take_pending_acks());
-        turn.conditions.hold_for_acks(node_acks.clone());
+        turn.conditions
+            .withhold_output_until_nodes_acknowledge(node_acks.clone());
         UnfinishedPublish {
             published,
             deferred_ack,
@@ -82,7 +83,11 @@ impl UnfinishedPublish {
 
     /// Waits until the message is in all its queues, although the connection has ended. The client gets no
     /// acknowledgement, but its session must recognize a retransmission of a QoS 2 message [MQTT-4.3.3-10].
-    pub fn poll_closed(&mut self, client: &mut Client, context: &mut Context<'_>) -> Poll<()> {
+    pub fn poll_fan_out_after_disconnect(
+        &mut self,
+        client: &mut Client,
+        context: &mut Context<'_>,
+    ) -> Poll<()> {
         ready!(self.published.poll_complete(context));
         let reason = self.published.reason();
         // A refused message isn't recorded as received, so that the client's retransmission is handled as a new message.

@@ -9,7 +9,7 @@ use dunlin_time::Monotonic;
 
 /// State of a message that can't be published yet because the store is busy or a subscriber's queue is full: what it
 /// waits for, and when to try again.
-pub(crate) struct ObstacleWait {
+pub(crate) struct StoreOrQueueWait {
     pub obstacle: Obstacle,
     /// Commit for which the connection's waker is registered, or the default value if there is none.
     requested: Commit,
@@ -17,22 +17,22 @@ pub(crate) struct ObstacleWait {
     pub until: Option<Monotonic>,
 }
 
-impl ObstacleWait {
+impl StoreOrQueueWait {
     pub fn new(obstacle: Obstacle) -> Self {
-        ObstacleWait {
+        StoreOrQueueWait {
             obstacle,
             requested: Commit::default(),
             until: None,
         }
     }
 
-    pub fn is_for_store(&self) -> bool {
+    pub fn is_waiting_for_store(&self) -> bool {
         matches!(self.obstacle, Obstacle::Store)
     }
 
     /// Returns the metric that counts waits of this kind.
-    pub fn counter(&self) -> Counter {
-        if self.is_for_store() {
+    pub fn wait_count_metric(&self) -> Counter {
+        if self.is_waiting_for_store() {
             Counter::StoreWaits
         } else {
             Counter::QueueWaits
@@ -49,7 +49,12 @@ impl ObstacleWait {
     /// Returns whether the message must still wait for the store or a subscriber's queue. If so, `waker` is woken when
     /// that may have changed. `level` is how full a queue must be to delay the message; with `None`, queues don't delay
     /// it.
-    pub fn remains(&mut self, router: &Router, level: Option<WaitLevel>, waker: &Waker) -> bool {
+    pub fn must_keep_waiting(
+        &mut self,
+        router: &Router,
+        level: Option<WaitLevel>,
+        waker: &Waker,
+    ) -> bool {
         if let Obstacle::Queue(queue) = &self.obstacle {
             self.until = level.and_then(|level| queue.wait_until(router, level, Some(waker)));
             return self.until.is_some();

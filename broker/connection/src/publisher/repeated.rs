@@ -18,7 +18,7 @@ use crate::worker::turn::Turn;
 /// Handles a retransmitted QoS 2 message: publishes the messages that plugins derive from it again, and then sends
 /// PUBREC.
 #[cold]
-pub(super) fn derive_and_acknowledge(
+pub(super) fn republish_derived_messages_and_acknowledge(
     back_pressure: &mut BackPressure,
     client: &mut Client,
     turn: &mut Turn<'_, '_>,
@@ -26,7 +26,7 @@ pub(super) fn derive_and_acknowledge(
     publish: &Publish<'_>,
     pubrec: Acknowledgement,
 ) -> Result<(), CloseReason> {
-    match derive(client, turn, topic, publish) {
+    match derive_messages_with_plugins(client, turn, topic, publish) {
         Ok(Some(derived)) => {
             let (mut original, pubrec) = (Published::default(), client.mqtt.defer(pubrec));
             original.matched = 1;
@@ -52,7 +52,7 @@ pub(super) fn derive_and_acknowledge(
     Ok(())
 }
 
-fn derive(
+fn derive_messages_with_plugins(
     client: &mut Client,
     turn: &Turn<'_, '_>,
     topic: &str,

@@ -41,7 +41,8 @@ impl Publisher {
             let encode = || identity::encode(&session.client_info(), principal, &client.listener);
             let identity = will.is_some().then(|| encode().into());
             let saved = cluster.client_connected(&session.client_id, will, identity);
-            turn.conditions.hold_for_acks(saved);
+            turn.conditions
+                .withhold_output_until_nodes_acknowledge(saved);
         }
         if let Some(will) = will {
             let change = Change::SessionResumed {
@@ -100,7 +101,7 @@ fn permitted_will(
 ) -> Option<(Will, Vec<DerivedMessage>)> {
     // The client can't send its will again later, so the will may use disk space that is reserved for the broker.
     let is_storage_low = false;
-    let (terms, permissions) = client.publish_terms(is_storage_low);
+    let (terms, permissions) = client.publish_limits_and_permissions(is_storage_low);
     let checked = permissions
         .check_will(terms, now, &mut will)
         .and_then(|derived| {

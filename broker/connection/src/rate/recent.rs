@@ -58,7 +58,8 @@ impl RecentRates {
             clients.buckets.shrink_to_fit();
         }
         if clients.buckets.len() < MAX_CLIENTS {
-            let buckets = buckets.map(|bucket| bucket.map(TokenBucket::without_request));
+            let buckets =
+                buckets.map(|bucket| bucket.map(TokenBucket::without_pending_token_request));
             clients.buckets.insert(self.hasher.hash_one(key), buckets);
         }
     }

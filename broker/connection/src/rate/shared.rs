@@ -46,7 +46,7 @@ struct Table {
 }
 
 /// One client's access to a shared bucket.
-pub(crate) struct Share {
+pub(crate) struct SharedLimitHandle {
     pub unit: Unit,
     bucket: Arc<Mutex<TokenBucket>>,
     /// Tokens that the client has reserved and not spent.
@@ -58,13 +58,13 @@ pub(crate) struct Share {
 
 impl SharedRates {
     /// Returns one client's access to the token bucket of a shared limit. A changed limit starts with a new bucket.
-    pub fn join(
+    pub fn handle_for_shared_limit(
         &self,
         sharers: Sharers<'_>,
         unit: Unit,
         limit: RateLimit,
         now: Monotonic,
-    ) -> Share {
+    ) -> SharedLimitHandle {
         let mut table = self.table.lock();
         if table.buckets.len() >= MIN_SWEPT_BUCKETS.max(2 * table.len_after_sweep) {
             // A bucket stays until it is full, so that reconnecting doesn't refill it.
@@ -78,7 +78,7 @@ impl SharedRates {
         let bucket = entry
             .or_insert_with(|| Arc::new(TokenBucket::new(limit, now).into()))
             .clone();
-        Share {
+        SharedLimitHandle {
             unit,
             bucket,
             credit: 0,
@@ -88,7 +88,7 @@ impl SharedRates {
     }
 }
 
-impl Share {
+impl SharedLimitHandle {
     /// Reserves tokens unless the client has them already. Returns whether it may spend them now.
     pub fn request(&mut self, units: u64, now: Monotonic) -> bool {
         if self.credit < units {
@@ -108,7 +108,7 @@ impl Share {
         self.blocked_until.is_none()
     }
 
-    /// Spends tokens for which [`Share::request`] has returned `true`.
+    /// Spends tokens for which [`SharedLimitHandle::request`] has returned `true`.
     pub fn spend(&mut self, units: u64) {
         debug_assert!(self.credit >= units, "only reserved tokens are spent");
         self.credit = self.credit.saturating_sub(units);
@@ -125,7 +125,7 @@ impl Share {
     }
 }
 
-impl Drop for Share {
+impl Drop for SharedLimitHandle {
     fn drop(&mut self) {
         self.bucket.lock().refund(self.credit);
     }
@@ -135,9 +135,9 @@ impl Drop for Share {
 mod tests {
     use super::*;
 
-    fn join(rates: &SharedRates, per_second: u32) -> Share {
+    fn join(rates: &SharedRates, per_second: u32) -> SharedLimitHandle {
         let per_second = per_second.try_into().expect("not zero");
-        rates.join(
+        rates.handle_for_shared_limit(
             Sharers::Rule(0),
             Unit::Messages,
             RateLimit { per_second },

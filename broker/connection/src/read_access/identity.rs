@@ -18,7 +18,7 @@ const PERMISSIONS: [(Permission, char); 4] = [
 
 /// Returns the change that stores the identity of a session's client. Returns `None` if the session isn't stored, or
 /// belongs to a bridge or node, whose identity follows from the configuration.
-pub(crate) fn to_change(
+pub(crate) fn store_change_for_identity(
     session: &Session,
     client: &ClientInfo,
     principal: &Principal,
@@ -51,7 +51,7 @@ pub(crate) fn encode(
 }
 
 /// Adds the stored details of a client to its principal. Adds none if they are invalid.
-pub(crate) fn with_details(
+pub(crate) fn add_stored_details_to_principal(
     principal: Principal,
     stored: IdentityDetails,
     listener: Arc<str>,
@@ -105,7 +105,8 @@ mod tests {
         let stored = stored_details(&details);
         let letters: String = stored.rules.iter().flatten().map(|rule| rule.0).collect();
         assert_eq!(letters, "drwb");
-        let principal = with_details(Principal::new("c", None), stored, "plant".into());
+        let principal =
+            add_stored_details_to_principal(Principal::new("c", None), stored, "plant".into());
         assert_eq!(
             format!("{:?}", principal.details()),
             format!("{:?}", Some(details))

@@ -49,7 +49,7 @@ impl Listeners<'_> {
         let previous = access
             .permissions
             .as_deref()
-            .and_then(ReadPermissions::from_port);
+            .and_then(ReadPermissions::downcast_from_read_access);
         let permissions = if let Some(previous) = previous {
             let listener = match &previous.listener {
                 // A connection keeps its listener, even if the configuration no longer has it.
@@ -74,7 +74,7 @@ impl Listeners<'_> {
                 restricting_mount_point(&listener.mount_point_of(&session.client_id), filters)
             });
             if let Some(details) = restored.details {
-                principal = identity::with_details(principal, details, name);
+                principal = identity::add_stored_details_to_principal(principal, details, name);
             }
             ReadPermissions::new(principal, listener, mount_point.unwrap_or_default())
         } else if session.is_connected() {
@@ -88,7 +88,7 @@ impl Listeners<'_> {
         } else {
             ReadPermissions::new(principal, self.find(&name, None), MountPoint::default())
         };
-        permissions.store(access, filters, CheckScope::All)
+        permissions.save_in_session(access, filters, CheckScope::All)
     }
 
     /// Returns the listener with this name. A listener without a configured name is named after its address, which may be

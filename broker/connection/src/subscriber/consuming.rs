@@ -9,9 +9,9 @@ use dunlin_router::ports::Urgency;
 use dunlin_session::{Delivery, Failure, SendOutcome};
 
 use crate::client::Client;
-use crate::client::consumers::{Consumers, Sent};
+use crate::client::consumers::{Consumers, UnackedDelivery};
 use crate::output::Output;
-use crate::subscriber::feeds::{ACCESS_RETRY_INTERVAL, reconcile_consumers};
+use crate::subscriber::feeds::{ACCESS_RETRY_INTERVAL, sync_consumers_with_subscriptions};
 use crate::subscriber::writing::write;
 use crate::worker::trace_notes::DeliveryNote;
 use crate::worker::turn::Turn;
@@ -33,7 +33,7 @@ pub(crate) fn deliver(
 ) -> Result<(), Failure> {
     let retry_at = client.consumers.as_mut().map(|it| &mut it.retry_at);
     if retry_at.is_some_and(|at| at.take_if(|at| *at <= turn.now.monotonic).is_some()) {
-        reconcile_consumers(client, turn.worker, Start::Earliest);
+        sync_consumers_with_subscriptions(client, turn.worker, Start::Earliest);
     }
     let Some(mut consumers) = client.consumers.take() else {
         return Ok(());
@@ -44,7 +44,7 @@ pub(crate) fn deliver(
     consumers.list.rotate_left(shift);
     for index in 0..consumers.list.len() {
         let consumer = &mut consumers.list[index];
-        if consumer.opens_until().is_none()
+        if consumer.suback_deadline().is_none()
             && only.is_none_or(|kind| kind == consumer.address.id.kind())
         {
             result = result
@@ -52,7 +52,7 @@ pub(crate) fn deliver(
             send_pending(client, output, turn, &mut consumers, index);
         }
     }
-    consumers.report(&worker.router, &client.session, Urgency::Later);
+    consumers.report_acks_and_store_positions(&worker.router, &client.session, Urgency::Later);
     client.consumers = Some(consumers)
         .filter(|it| !it.list.is_empty() || !it.inflight.is_empty() || it.retry_at.is_some());
     result
@@ -97,7 +97,7 @@ fn send_pending(
             return consumer.note_idle();
         };
         if turn.is_output_full() {
-            return turn.schedule_next();
+            return turn.schedule_next_poll();
         }
         let (number, message) = (
             item.number,
@@ -150,7 +150,7 @@ fn send_pending(
             Some(SendOutcome::Sent) => {
                 // If the connection ends, the queue or stream delivers the message again, so the session needs no copy.
                 let bytes = client.mqtt.replace_last_with_stub(annotator.stub());
-                inflight.push_back(Sent {
+                inflight.push_back(UnackedDelivery {
                     packet_id: client.mqtt.last_packet_id(),
                     consumer: consumer.number,
                     number,

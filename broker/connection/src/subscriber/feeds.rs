@@ -156,26 +156,33 @@ pub(super) fn are_streams_open(
     for consumer in consumers
         .list
         .iter_mut()
-        .filter(|it| it.opens_until().is_some())
+        .filter(|it| it.suback_deadline().is_some())
     {
         consumer.receive(feeds, turn.context, || router.next_number())?;
         if let Role::Reader(reader) = &mut consumer.role
             && reader
-                .opens_until
+                .suback_deadline
                 .take_if(|until| *until <= turn.now.monotonic)
                 .is_some()
         {
             consumer.reopen(feeds);
         }
     }
-    consumers.report(router, &client.session, Urgency::Now);
-    Ok(consumers.list.iter().all(|it| it.opens_until().is_none()))
+    consumers.report_acks_and_store_positions(router, &client.session, Urgency::Now);
+    Ok(consumers
+        .list
+        .iter()
+        .all(|it| it.suback_deadline().is_none()))
 }
 
 /// Opens and closes the client's consumers so that they match its subscriptions, the declared queues and streams, and
 /// the access rules. Stream readers without a stored position begin at `default_start`.
 #[cold]
-pub(crate) fn reconcile_consumers(client: &mut Client, worker: &Worker, default_start: Start) {
+pub(crate) fn sync_consumers_with_subscriptions(
+    client: &mut Client,
+    worker: &Worker,
+    default_start: Start,
+) {
     if !worker.feeds.has_definitions() && client.consumers.is_none() {
         return;
     }

@@ -38,7 +38,7 @@ impl NodeRefusals {
 
     /// Handles an acknowledgement with which another node refuses a message. Returns whether the message stays in the
     /// queue and the acknowledgement must be ignored.
-    pub fn keep_refused(
+    pub fn keep_refused_message_for_retry(
         &mut self,
         client: &Client,
         turn: &Turn<'_, '_>,
@@ -107,7 +107,7 @@ impl NodeRefusals {
                     self.0 = None;
                 }
                 Action::Probe => {
-                    output.write_message(&mut client.mqtt, turn, probe(), false);
+                    output.write_message(&mut client.mqtt, turn, disk_space_probe_message(), false);
                     retry.probe_sent(client.mqtt.last_packet_id());
                 }
                 Action::Resend { send, give_up } => {
@@ -142,7 +142,8 @@ fn drop_refused(
     let outcome = client
         .mqtt
         .receive_ack(turn.now, kind, packet_id, reason, turn.out);
-    // `receive_ack` can't fail: `keep_refused` has checked that the QoS and the kind of acknowledgement match.
+    // `receive_ack` can't fail: `keep_refused_message_for_retry` has checked that the QoS and the kind of
+    // acknowledgement match.
     if let Ok(outcome) = outcome {
         client.record_ack(turn, &outcome);
     }
@@ -151,7 +152,7 @@ fn drop_refused(
 /// If `client` is another cluster node, removes the unacknowledged probe from its session, so that the probe isn't
 /// retransmitted on the next connection. The probe is an empty message that the node refuses only if its disk is low on
 /// space.
-pub(crate) fn remove_probe(client: &mut Client) {
+pub(crate) fn remove_disk_space_probe(client: &mut Client) {
     if client.is_node() {
         client
             .mqtt
@@ -191,7 +192,7 @@ fn node_name(client: &Client, worker: &Worker) -> String {
     name.unwrap_or_else(|| client_id.into())
 }
 
-fn probe() -> Delivery {
+fn disk_space_probe_message() -> Delivery {
     let parts = MessageParts {
         publisher: SessionId::SERVER,
         qos: Qos::AtLeastOnce,

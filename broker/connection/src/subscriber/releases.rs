@@ -9,7 +9,7 @@ use crate::worker::Worker;
 /// Time for which QoS 2 messages wait for the client's PUBCOMP.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 /// Number of connections that may end without the client's PUBCOMP before the broker stops waiting for it.
-const MAX_UNANSWERED_CONNECTIONS: u8 = 3;
+const MAX_CONNECTIONS_WITHOUT_PUBCOMP: u8 = 3;
 
 /// Returns whether QoS 2 messages are currently held back until the client answers a PUBREL for a packet ID that it may
 /// not know, which some clients never do. Always `false` for cluster nodes, because they do answer.
@@ -19,8 +19,8 @@ pub(super) fn may_never_get_pubcomp(client: &Client) -> bool {
 
 /// Stops waiting for PUBCOMP if several connections of the client have ended without sending it. Call this before a
 /// session is resumed.
-pub(crate) fn stop_waiting_after_reconnects(client: &mut Client, worker: &Worker) {
-    if client.mqtt.unanswered_releases() > Some(MAX_UNANSWERED_CONNECTIONS) {
+pub(crate) fn give_up_on_pubcomp_after_client_reconnects(client: &mut Client, worker: &Worker) {
+    if client.mqtt.unanswered_releases() > Some(MAX_CONNECTIONS_WITHOUT_PUBCOMP) {
         stop_waiting_for_pubcomp(client, worker);
     }
 }

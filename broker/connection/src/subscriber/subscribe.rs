@@ -16,7 +16,7 @@ use crate::subscriber::{Subscriber, feeds};
 use crate::worker::turn::Turn;
 
 /// Minimum units of [work](crate::worker::budget) for adding or removing one subscription.
-const FILTER_WORK: usize = 2;
+const BUDGET_COST_PER_TOPIC_FILTER: usize = 2;
 
 impl Subscriber {
     /// Adds the requested subscriptions and sends SUBACK, in later turns if the worker's budget is spent.
@@ -74,9 +74,9 @@ impl Subscriber {
         back_pressure: &mut BackPressure,
         turn: &mut Turn<'_, '_>,
     ) -> Result<(), CloseReason> {
-        if let Some(changes) = back_pressure.filter_changes()
+        if let Some(changes) = back_pressure.pending_subscription_changes()
             && apply(client, turn, changes)?
-            && let Some(changes) = back_pressure.complete_filter_changes()
+            && let Some(changes) = back_pressure.take_finished_subscription_changes()
         {
             self.acknowledge(client, back_pressure, turn, &changes);
         }
@@ -108,7 +108,7 @@ impl Subscriber {
     ) {
         let (mqtt, packet_id, reasons) = (&client.mqtt, changes.packet_id, &changes.reasons);
         let RemainingFilters::Subscribe(subscribe) = &changes.remaining else {
-            hold_for_stored_subscriptions(client, turn);
+            withhold_output_until_subscriptions_are_durable(client, turn);
             return mqtt.send_unsuback(packet_id, reasons, turn.out);
         };
         turn.conditions.hold_for_barrier(subscribe.barrier);
@@ -117,7 +117,7 @@ impl Subscriber {
         if turn.worker.dispatch.borrow().should_yield() {
             back_pressure.yield_to_others();
         }
-        hold_for_stored_subscriptions(client, turn);
+        withhold_output_until_subscriptions_are_durable(client, turn);
         match subscribe.first_limit {
             Some(cause) => mqtt.refuse_subscriptions(packet_id, reasons, cause, turn.out),
             None => mqtt.send_suback(packet_id, reasons, turn.out),
@@ -134,7 +134,7 @@ fn apply(
     // The cost of a permission check can't be estimated: it depends on the number and shape of the rules, and on plugins.
     let has_rules = client.permissions.is_restricted();
     let clock = turn.worker.clock;
-    while !changes.is_complete() && turn.may_work(FILTER_WORK) {
+    while !changes.is_complete() && turn.may_work(BUDGET_COST_PER_TOPIC_FILTER) {
         let started_us = has_rules.then(|| clock.now_us().1);
         let reason = match &mut changes.remaining {
             RemainingFilters::Subscribe(subscribe) => {
@@ -147,7 +147,7 @@ fn apply(
                 .map(|subscription| remove_filter(client, turn, subscription)),
         };
         let measured_us = started_us.map_or(0, |started| clock.now_us().1.saturating_sub(started));
-        turn.spend(FILTER_WORK.max(measured_us as usize));
+        turn.spend(BUDGET_COST_PER_TOPIC_FILTER.max(measured_us as usize));
         if let Some(reason) = reason {
             changes.reasons.push(reason);
         }
@@ -157,17 +157,17 @@ fn apply(
 
 /// Returns the estimated cost, in units of the worker's budget, of adding or removing the topic filters in a SUBSCRIBE
 /// or UNSUBSCRIBE. The cost of looking up retained messages isn't included.
-pub(crate) fn filter_work(packet: &Packet<'_>) -> usize {
+pub(crate) fn budget_cost_of_topic_filters(packet: &Packet<'_>) -> usize {
     let filters = match packet {
         Packet::Subscribe(subscribe) => subscribe.filters.iter().count(),
         Packet::Unsubscribe(unsubscribe) => unsubscribe.filters.iter().count(),
         _ => 0,
     };
-    filters * FILTER_WORK
+    filters * BUDGET_COST_PER_TOPIC_FILTER
 }
 
 /// Withholds the turn's output until the client's subscriptions are durable, if its session is stored.
-fn hold_for_stored_subscriptions(client: &Client, turn: &mut Turn<'_, '_>) {
+fn withhold_output_until_subscriptions_are_durable(client: &Client, turn: &mut Turn<'_, '_>) {
     if client.session.is_stored() {
         let recorded = turn.worker.router.last_recorded();
         turn.conditions.hold_for_commit(recorded);

@@ -102,12 +102,12 @@ impl WorkBudget {
 
     /// Renews a spent budget after a poll of the sockets, and passes it to the waiting tasks. Never returns.
     pub async fn run(&self) {
-        self.run_unless(|| false).await;
+        self.run_refill_loop_pausing_while_busy(|| false).await;
     }
 
     /// Refills the budget and wakes waiting tasks like [`WorkBudget::run`], but doesn't refill it while `is_busy`
     /// returns `true`. `is_busy` is called after each poll of the sockets.
-    pub async fn run_unless(&self, is_busy: impl Fn() -> bool) {
+    pub async fn run_refill_loop_pausing_while_busy(&self, is_busy: impl Fn() -> bool) {
         loop {
             while !self.is_spent() && self.queue.borrow().is_empty() {
                 self.exhausted.notified().await;

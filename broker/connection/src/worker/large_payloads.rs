@@ -8,7 +8,7 @@ use dunlin_session::Message;
 pub(crate) const MIN_LARGE_PAYLOAD_BYTES: usize = 4096;
 
 /// Size from which a payload for TLS, WebSocket or QUIC isn't copied into the output buffer.
-pub(crate) const MIN_LAYERED_PAYLOAD_BYTES: usize = 256 * 1024;
+pub(crate) const MIN_UNCOPIED_TLS_WEBSOCKET_QUIC_PAYLOAD_BYTES: usize = 256 * 1024;
 
 /// Large payloads that are written from their messages instead of being copied into the output buffer.
 #[derive(Default)]

@@ -11,7 +11,7 @@ use std::time::Duration;
 use crate::worker::budget::WorkBudget;
 
 /// Plugin time that a client within `limits.plugin_time` may use in one poll without queueing behind other clients.
-const UNQUEUED_PLUGIN_TIME: Duration = Duration::from_micros(250);
+const PLUGIN_TIME_PER_POLL_BEFORE_QUEUEING: Duration = Duration::from_micros(250);
 
 /// The worker counts as having no spare time if clients within `limits.plugin_time` had work in this many consecutive
 /// iterations of its event loop.
@@ -44,7 +44,8 @@ impl PluginScheduler {
         if is_over_limit {
             return self.spare.admit(waker);
         }
-        let is_free = used < UNQUEUED_PLUGIN_TIME && !self.regular.is_waiting(waker);
+        let is_free =
+            used < PLUGIN_TIME_PER_POLL_BEFORE_QUEUEING && !self.regular.is_waiting(waker);
         is_free || self.regular.admit(waker)
     }
 
@@ -69,12 +70,12 @@ impl PluginScheduler {
     }
 
     /// Grants time slices to the waiting clients that are within `limits.plugin_time`. Never returns.
-    pub async fn serve_clients_within_limit(&self) {
+    pub async fn schedule_clients_within_plugin_time_limit(&self) {
         self.regular.run().await;
     }
 
     /// Grants time slices to the waiting clients that exceed `limits.plugin_time`. Never returns.
-    pub async fn serve_clients_over_limit(&self) {
+    pub async fn schedule_clients_over_plugin_time_limit(&self) {
         let is_busy = || {
             let is_busy = self.is_busy.take() || self.regular.waiting_tasks() > 0;
             let polls = self.busy_polls.take();
@@ -83,7 +84,7 @@ impl PluginScheduler {
             }
             is_busy
         };
-        self.spare.run_unless(is_busy).await;
+        self.spare.run_refill_loop_pausing_while_busy(is_busy).await;
     }
 }
 
@@ -103,7 +104,7 @@ mod tests {
         let run = async {
             let scheduler = Rc::new(PluginScheduler::default());
             let shared = scheduler.clone();
-            spawn_local(async move { shared.serve_clients_over_limit().await });
+            spawn_local(async move { shared.schedule_clients_over_plugin_time_limit().await });
             scheduler.spend(Duration::from_millis(1), true);
             let shared = scheduler.clone();
             let gateway = spawn_local(poll_fn(move |context| {

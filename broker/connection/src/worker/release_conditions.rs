@@ -7,7 +7,7 @@ use dunlin_router::ports::{Barrier, Commit, PendingAcks};
 
 /// Commits and confirmations that must exist before output may be sent. The default requires none.
 #[derive(Debug, Default)]
-pub(crate) struct ReleaseConditions {
+pub(crate) struct OutputSendConditions {
     /// Last change that the store must have committed before the output is sent.
     pub commit: Commit,
     /// Position in this node's sequence of subscription updates. Other nodes must have applied the updates up to here
@@ -30,7 +30,7 @@ pub(crate) struct AckedMessages {
     pub since_us: u64,
 }
 
-impl ReleaseConditions {
+impl OutputSendConditions {
     /// Returns whether the output may have to wait.
     pub fn is_pending(&self) -> bool {
         self.commit != Commit::default()
@@ -57,7 +57,10 @@ impl ReleaseConditions {
     }
 
     /// Withholds the output until other nodes have acknowledged the messages that the client published.
-    pub fn hold_for_acks(&mut self, pending_acks: Option<Arc<PendingAcks>>) {
+    pub fn withhold_output_until_nodes_acknowledge(
+        &mut self,
+        pending_acks: Option<Arc<PendingAcks>>,
+    ) {
         if pending_acks.is_some() {
             self.pending_acks = pending_acks;
         }

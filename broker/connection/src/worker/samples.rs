@@ -116,7 +116,7 @@ impl TopicSamples {
         } else {
             &mut self.busy
         };
-        if let Some(weight) = budget.admit(window_of(now), sample.weight, random) {
+        if let Some(weight) = budget.sample_weight_if_kept(window_of(now), sample.weight, random) {
             self.batch.push(TopicSample { weight, ..sample });
         }
     }
@@ -159,7 +159,7 @@ impl Budget {
     /// Decides at random whether to keep a sample that represents `weight` messages. Returns the number of messages
     /// that it represents from now on, or `None` to drop it. `window` is the number of the current sampling window
     /// (about one second).
-    fn admit(&mut self, window: u32, weight: u32, random: u32) -> Option<u32> {
+    fn sample_weight_if_kept(&mut self, window: u32, weight: u32, random: u32) -> Option<u32> {
         if window != self.window {
             let is_overloaded =
                 window == self.window.wrapping_add(1) && self.offered > SAMPLES_PER_WINDOW;

@@ -149,7 +149,7 @@ impl Traces {
     /// Passes the complete packets in `bytes`, which were received from or are sent to a client, to the active traces
     /// that match them. `mqtt` is the client's protocol state.
     #[cold]
-    pub(crate) fn trace(
+    pub(crate) fn send_packets_to_matching_traces(
         &self,
         at: WallTime,
         is_incoming: bool,
@@ -166,7 +166,7 @@ impl Traces {
                 one.may_match(client_id) && one.matches(as_publish(&packet).and(topic.as_deref()))
             });
             let note = if is_incoming {
-                notes.for_input(packet_id(&packet))
+                notes.take_note_for_received_packet(packet_id(&packet))
             } else {
                 notes.for_output(&packet, topic.as_deref())
             };

@@ -10,10 +10,10 @@ const MAX_NOTE_BYTES: usize = 1024;
 
 /// Notes for the packets of one turn. Disabled by default, and then without cost.
 #[derive(Default)]
-pub(crate) struct TraceNotes(Option<Box<Notes>>);
+pub(crate) struct TraceNotes(Option<Box<PacketExplanations>>);
 
 #[derive(Default)]
-struct Notes {
+struct PacketExplanations {
     /// Note for the packet that is being handled.
     current: Option<String>,
     /// Explanations for the packet trace, such as the reason for a refusal, by the ID of the received packet. Each is
@@ -68,7 +68,7 @@ impl TraceNotes {
 
     /// Takes the explanation, such as the reason for a refusal, that the packet trace shows for the packet that was
     /// just received. Keeps a copy to show with the acknowledgement of `packet_id`.
-    pub fn for_input(&mut self, packet_id: Option<PacketId>) -> Option<String> {
+    pub fn take_note_for_received_packet(&mut self, packet_id: Option<PacketId>) -> Option<String> {
         let notes = self.0.as_mut()?;
         let note = notes.current.take()?;
         if let Some(packet_id) = packet_id {

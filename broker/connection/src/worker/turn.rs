@@ -14,14 +14,14 @@ use tokio::task::yield_now;
 
 use crate::worker::Worker;
 use crate::worker::large_payloads::LargePayloads;
-use crate::worker::release_conditions::ReleaseConditions;
+use crate::worker::release_conditions::OutputSendConditions;
 use crate::worker::trace_notes::TraceNotes;
 
 /// Number of output bytes after which a connection yields to other connections.
 pub(crate) const MAX_TURN_BYTES: usize = 256 * 1024;
 /// Units of work that a turn may do without the worker's [budget](super::budget). They are enough for an ordinary
 /// SUBSCRIBE, which therefore doesn't wait behind clients with thousands of topic filters.
-const UNBUDGETED_WORK_UNITS: usize = 48;
+const WORK_UNITS_PER_POLL_EXEMPT_FROM_BUDGET: usize = 48;
 
 /// Maximum number of changes in one record, which limits how long other threads wait for the store.
 const MAX_COLLECTED_CHANGES: usize = 64;
@@ -44,14 +44,14 @@ pub(crate) struct Turn<'t, 'c> {
     /// when `out` is written to the socket.
     pub large_payloads: LargePayloads,
     /// Commits and confirmations that must exist before `out` may be sent.
-    pub conditions: ReleaseConditions,
+    pub conditions: OutputSendConditions,
     /// Messages received and sent in this poll of the connection. They are added to the metrics when the poll ends.
     pub messages: MessageCounts,
     /// Reasons for refusals in this turn, collected only while the client is traced.
     pub trace_notes: TraceNotes,
     /// CPU time that plugins have spent on the client in this turn.
     pub plugin_time: Duration,
-    /// Changes from [`Turn::collect`] that the store doesn't have yet.
+    /// Changes from [`Turn::buffer_store_change`] that the store doesn't have yet.
     collected: Vec<Change<'static>>,
     /// Units of expensive work done in this turn.
     work: usize,
@@ -77,7 +77,7 @@ impl<'t, 'c> Turn<'t, 'c> {
             large_packet: None,
             out,
             large_payloads: LargePayloads::default(),
-            conditions: ReleaseConditions::default(),
+            conditions: OutputSendConditions::default(),
             messages: MessageCounts::default(),
             trace_notes: TraceNotes::default(),
             plugin_time: Duration::ZERO,
@@ -94,7 +94,7 @@ impl<'t, 'c> Turn<'t, 'c> {
     /// Schedules another poll of a connection that has more to do. It runs after the other ready connections, and after
     /// the runtime has polled the sockets. If the task woke itself directly, it could starve the sockets, because the
     /// runtime rarely polls them while tasks are ready.
-    pub fn schedule_next(&mut self) {
+    pub fn schedule_next_poll(&mut self) {
         // The first poll of `yield_now` passes the waker to the runtime and returns pending.
         let _ = pin!(yield_now()).poll(self.context);
     }
@@ -103,21 +103,21 @@ impl<'t, 'c> Turn<'t, 'c> {
     /// the worker's [budget](super::budget). Report the work with [`Turn::spend`].
     pub fn may_work(&self, units: usize) -> bool {
         let (budget, waker) = (&self.worker.budget, self.context.waker());
-        self.work + units <= UNBUDGETED_WORK_UNITS && !budget.is_waiting(waker)
+        self.work + units <= WORK_UNITS_PER_POLL_EXEMPT_FROM_BUDGET && !budget.is_waiting(waker)
             || budget.admit(waker)
     }
 
     /// Counts expensive work. One unit takes about a microsecond.
     pub fn spend(&mut self, units: usize) {
         self.work += units;
-        if self.work > UNBUDGETED_WORK_UNITS {
+        if self.work > WORK_UNITS_PER_POLL_EXEMPT_FROM_BUDGET {
             self.worker.budget.spend(units);
         }
     }
 
     /// Records a change in the store. If it is urgent, the output of this turn waits until it is committed.
     pub fn record(&mut self, change: Change<'_>, urgency: Urgency) {
-        self.record_collected();
+        self.record_buffered_store_changes();
         let commit = self.worker.router.record(&[change], urgency);
         if urgency != Urgency::Later {
             self.conditions.hold_for_commit(commit);
@@ -125,17 +125,17 @@ impl<'t, 'c> Turn<'t, 'c> {
     }
 
     /// Buffers a change that no output waits for, so that the changes of several deliveries lock the store only once.
-    pub fn collect(&mut self, change: Change<'static>) {
+    pub fn buffer_store_change(&mut self, change: Change<'static>) {
         self.collected.push(change);
         if self.collected.len() == MAX_COLLECTED_CHANGES {
-            self.record_collected();
+            self.record_buffered_store_changes();
         }
     }
 
     /// Passes the session changes that [`Turn::buffer_store_change`] has buffered, such as acknowledged deliveries, to
     /// the store.
     #[inline]
-    pub fn record_collected(&mut self) {
+    pub fn record_buffered_store_changes(&mut self) {
         if !self.collected.is_empty() {
             self.worker.router.record(&self.collected, Urgency::Later);
             self.collected.clear();
@@ -146,7 +146,7 @@ impl<'t, 'c> Turn<'t, 'c> {
     /// messages forwarded so far. The retransmission isn't published again, but the original, possibly from an earlier
     /// connection, may not have reached all nodes yet.
     #[cold]
-    pub fn hold_for_all_nodes(&self) {
+    pub fn withhold_output_until_all_nodes_acknowledge(&self) {
         // Ask other nodes to acknowledge all messages forwarded so far. `finish` makes the output wait for these
         // acknowledgements, after later messages of this poll have added theirs.
         self.worker.dispatch.borrow_mut().expect_all_acks();
@@ -155,14 +155,15 @@ impl<'t, 'c> Turn<'t, 'c> {
     /// Adds the message counts to the metrics, and wakes the workers of the subscribers. In a cluster, the output waits
     /// until other nodes have acknowledged the messages that the client published.
     pub fn finish(&mut self) {
-        self.record_collected();
+        self.record_buffered_store_changes();
         let counters = &self.worker.counters;
         counters.add(Counter::PublishesReceived, self.messages.received);
         counters.add(Counter::PublishBytesReceived, self.messages.received_bytes);
         counters.add(Counter::PublishesSent, self.messages.sent);
         counters.add(Counter::PublishBytesSent, self.messages.sent_bytes);
         let mut dispatch = self.worker.dispatch.borrow_mut();
-        self.conditions.hold_for_acks(dispatch.take_pending_acks());
+        self.conditions
+            .withhold_output_until_nodes_acknowledge(dispatch.take_pending_acks());
         dispatch.flush();
     }
 }

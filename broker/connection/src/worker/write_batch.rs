@@ -21,7 +21,7 @@ const MAX_BATCH_BYTES: usize = 256 * 1024;
 /// A batch with at least this many writes is delayed until the ready tasks have run once more, so that subscribers
 /// woken by the batch's publishers can add their output. Otherwise, only some subscribers would be included, and
 /// clients would respond with more and smaller TCP segments.
-const MIN_LONG_BATCH_WRITES: usize = 16;
+const MIN_WRITES_TO_WAIT_FOR_WOKEN_SUBSCRIBERS: usize = 16;
 
 /// Connection that can have output in a [`WriteBatch`].
 pub(crate) trait BatchWriter {
@@ -103,7 +103,7 @@ impl WriteBatch {
         unconstrained(async {
             loop {
                 let writes = poll_fn(|context| self.poll_writes(context)).await;
-                if writes >= MIN_LONG_BATCH_WRITES {
+                if writes >= MIN_WRITES_TO_WAIT_FOR_WOKEN_SUBSCRIBERS {
                     run_ready_tasks().await;
                 }
                 self.write_all();
@@ -183,12 +183,15 @@ mod tests {
         };
         assert!(add(&batch, &mut None, &writes, b"a"));
         assert_eq!(count_writes_of_poll(), 1);
-        for _ in 0..MIN_LONG_BATCH_WRITES {
+        for _ in 0..MIN_WRITES_TO_WAIT_FOR_WOKEN_SUBSCRIBERS {
             assert!(add(&batch, &mut None, &writes, b"a"));
         }
         assert_eq!(count_writes_of_poll(), 0);
         assert!(add(&batch, &mut None, &writes, b"a"));
-        assert_eq!(count_writes_of_poll(), MIN_LONG_BATCH_WRITES + 1);
+        assert_eq!(
+            count_writes_of_poll(),
+            MIN_WRITES_TO_WAIT_FOR_WOKEN_SUBSCRIBERS + 1
+        );
     }
 
     #[test]

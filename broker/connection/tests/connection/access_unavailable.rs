@@ -188,7 +188,7 @@ impl Authorizer for CountingFile {
         Coverage::Mixed
     }
 
-    fn is_name_based(&self) -> bool {
+    fn decides_by_client_id_and_user_name_only(&self) -> bool {
         true
     }
 }

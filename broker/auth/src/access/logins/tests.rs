@@ -107,7 +107,13 @@ fn logins_of_other_nodes_and_older_releases_get_a_source() {
     let policy = policy("# deleted user ada:2\nada:H\n", &[("bob", 0)]);
     let status = |login, user| policy.login_status(login, Some(user), false);
     for login in [Login::Unknown, Login::PasswordFile(UserGeneration::new(0))] {
-        assert_eq!(status(policy.adopt_login(login, Some("ada")), "ada"), Valid);
+        assert_eq!(
+            status(
+                policy.localize_login_from_other_node(login, Some("ada")),
+                "ada"
+            ),
+            Valid
+        );
     }
     assert_eq!(status(policy.infer_login(Some("ada")), "ada"), Deleted);
     assert_eq!(status(policy.infer_login(Some("bob")), "bob"), Valid);

@@ -189,7 +189,7 @@ proptest! {
             Coverage::None => prop_assert!(!readable.iter().any(|&yes| yes), "{:?} {}", lines, text),
             Coverage::Mixed => {}
         }
-        // For a filter without wildcards, the coverage is either `All` or `None`.
+        // For a filter without wildcards, the result is either `All` or `None`.
         if !filter(&text).has_wildcards() {
             prop_assert_ne!(acl.coverage(&principal, filter(&text)), Coverage::Mixed);
         }

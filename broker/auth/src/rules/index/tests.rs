@@ -88,7 +88,7 @@ proptest! {
                     "{:?} {:?} {}", kind, client, topic
                 );
                 prop_assert_eq!(
-                    index.first_excluded(&rules, kind, client, topic).map(Rule::line),
+                    index.first_rule_matching_with_raw_client_name(&rules, kind, client, topic).map(Rule::line),
                     of_kind().find(|rule| rule.is_excluded_by_name(client, topic)).map(Rule::line),
                     "excluded: {:?} {:?} {}", kind, client, topic
                 );
@@ -148,6 +148,11 @@ fn a_name_that_makes_a_filter_too_deep_is_explained() {
     let rules = [Rule::pattern(AccessMode::READ, "a/%c").expect("a valid filter")];
     let client = ClientNames::new("/".repeat(MAX_LEVELS).into(), None);
     let topic = TopicName::new("b").expect("a valid name");
-    let excluded = RuleIndex::new(&rules).first_excluded(&rules, RuleKind::Read, &client, topic);
+    let excluded = RuleIndex::new(&rules).first_rule_matching_with_raw_client_name(
+        &rules,
+        RuleKind::Read,
+        &client,
+        topic,
+    );
     assert!(excluded.is_some());
 }

@@ -52,7 +52,7 @@ pub const DIRECTIVES: &[Directive] = table! {
             "access.allow_zero_length_clientid", Bool,
         ),
         "auth_opt_*" => Handler(refuse_option),
-        "auth_plugin" => Handler(load),
+        "auth_plugin" => Handler(translate_plugin),
         "auth_plugin_deny_special_chars" default "true" => Refused(PLUGINS_UNSUPPORTED),
         "auto_id_prefix" => Key("access.auto_id_prefix", Text),
     }
@@ -71,21 +71,21 @@ pub const DIRECTIVES: &[Directive] = table! {
     }
     Security {
         "psk_file" => Refused(PSK_UNSUPPORTED),
-        "plugin" => Handler(load),
+        "plugin" => Handler(translate_plugin),
         "plugin_opt_acl_file" => Handler(plugin_file_option),
         "plugin_opt_config_file" => Refused(DYNAMIC_SECURITY_UNSUPPORTED),
         "plugin_opt_password_file" => Handler(plugin_file_option),
         "plugin_opt_*" => Handler(refuse_option),
     }
     Global {
-        "global_plugin" => Handler(load_global),
+        "global_plugin" => Handler(refuse_global_plugin),
     }
     Listener {
         "listener_allow_anonymous" => Key("access.allow_anonymous", Bool),
         "listener_auto_id_prefix" => Key("access.auto_id_prefix", Text),
     }
     Global {
-        "plugin_load" => Handler(load_named),
+        "plugin_load" => Handler(translate_plugin_load),
     }
     Listener {
         "plugin_use" => Handler(plugin_use),
@@ -99,17 +99,17 @@ fn per_listener_settings(translation: &mut Translation, line: &Line) -> Result<(
 }
 
 /// Handles Mosquitto's directives `plugin file` and `auth_plugin file`.
-fn load(translation: &mut Translation, line: &Line) -> Result<(), String> {
+fn translate_plugin(translation: &mut Translation, line: &Line) -> Result<(), String> {
     load_built_in(translation, None, &line.argument)
 }
 
 /// Refuses Mosquitto's directive `global_plugin file`.
-fn load_global(_: &mut Translation, line: &Line) -> Result<(), String> {
+fn refuse_global_plugin(_: &mut Translation, line: &Line) -> Result<(), String> {
     Err(unsupported_message(FilePath::new(&line.argument)).into())
 }
 
 /// Handles Mosquitto's directive `plugin_load name file`.
-fn load_named(translation: &mut Translation, line: &Line) -> Result<(), String> {
+fn translate_plugin_load(translation: &mut Translation, line: &Line) -> Result<(), String> {
     let named = line.argument.split_once([' ', '\t']);
     let (name, file) = named.ok_or("needs a name and a file")?;
     load_built_in(translation, Some(name.into()), file.trim())

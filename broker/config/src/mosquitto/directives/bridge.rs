@@ -63,7 +63,7 @@ pub const DIRECTIVES: &[Directive] = table! {
         "restart_timeout" => Handler(restart_timeout),
         "round_robin" => Key("round_robin", Bool),
         "start_type" => Key("start", Choice(START_TYPES)),
-        "threshold" => Handler(threshold),
+        "threshold" => Handler(translate_lazy_bridge_threshold),
         "topic" => Handler(topic),
         "try_private" => Key("try_private", Bool),
         "bridge_alpn" => Handler(alpn),
@@ -220,7 +220,10 @@ fn idle_timeout(translation: &mut Translation, line: &Line) -> Result<(), String
 }
 
 /// Handles Mosquitto's directive `threshold count`.
-fn threshold(translation: &mut Translation, line: &Line) -> Result<(), String> {
+fn translate_lazy_bridge_threshold(
+    translation: &mut Translation,
+    line: &Line,
+) -> Result<(), String> {
     let messages = parse_with_minimum(translation, line, 1)?;
     translation.set_bridge("lazy_messages", Value::Integer(messages), line)
 }

@@ -56,7 +56,7 @@ pub const DIRECTIVES: &[Directive] = table! {
             "$CONTROL is not supported; use the HTTP API at admin.address",
         ),
         "global_max_clients" default "-1" => Key("limits.sessions", Limit),
-        "global_max_connections" => Handler(connections),
+        "global_max_connections" => Handler(translate_global_max_connections),
         "packet_buffer_size" default "4096" => Ignored("buffers grow as needed"),
         "retain_expiry_interval" => Refused(RETAIN_EXPIRY_UNSUPPORTED),
     }
@@ -137,7 +137,10 @@ fn nodelay(_: &mut Translation, line: &Line) -> Result<(), String> {
 
 /// Handles Mosquitto's directive `global_max_connections count`. If `count` is not positive, which
 /// means unlimited in Mosquitto, Dunlin's default limit applies.
-fn connections(translation: &mut Translation, line: &Line) -> Result<(), String> {
+fn translate_global_max_connections(
+    translation: &mut Translation,
+    line: &Line,
+) -> Result<(), String> {
     let count = parse_integer(line.first_word())?;
     if count > 0 {
         translation.set("limits.connections", Value::Integer(count), line);

@@ -125,7 +125,7 @@ fn bind_address(translation: &mut Translation, line: &Line) -> Result<(), String
     }
     translation
         .default_listener()
-        .open_host(&line.argument, line);
+        .enable_default_listener_on_host(&line.argument, line);
     Ok(())
 }
 

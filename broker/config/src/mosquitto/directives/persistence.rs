@@ -26,7 +26,7 @@ pub const DIRECTIVES: &[Directive] = table! {
         "autosave_interval" default "1800" => Ignored(AUTOSAVE_IGNORED),
         "autosave_on_changes" default "false" => Ignored(AUTOSAVE_IGNORED),
         "persistence" => Handler(store),
-        "persistence_file" => Handler(file),
+        "persistence_file" => Handler(translate_persistence_file),
         "persistence_location" => Key("data_dir", ArgumentKind::Path),
         "store_clean_interval" => Ignored("it has had no effect since Mosquitto 1.5"),
         "retained_persistence" => Handler(store),
@@ -47,7 +47,7 @@ fn store(translation: &mut Translation, line: &Line) -> Result<(), String> {
 
 /// Handles Mosquitto's directive `persistence_file name`. Mosquitto brokers that share a
 /// `persistence_location` use different file names.
-fn file(translation: &mut Translation, line: &Line) -> Result<(), String> {
+fn translate_persistence_file(translation: &mut Translation, line: &Line) -> Result<(), String> {
     if line.argument.is_empty() {
         return Err(MISSING_VALUE.into());
     }

@@ -55,9 +55,13 @@ impl Rights {
         self.0.is_empty()
     }
 
-    /// Returns the topics that both sets allow. Adds a note to `lost` for topics that both sets allow only for certain
-    /// client IDs.
-    pub fn intersection(&self, other: &Rights, lost: &mut BTreeSet<String>) -> Rights {
+    /// Returns the topics that both sets allow. Adds a note to `lost_access_warnings` for topics that both sets allow
+    /// only for certain client IDs.
+    pub fn intersection(
+        &self,
+        other: &Rights,
+        lost_access_warnings: &mut BTreeSet<String>,
+    ) -> Rights {
         let mut both = Rights::default();
         let mut conditional = Vec::new();
         for left in &self.0 {
@@ -72,7 +76,7 @@ impl Rights {
         for (left, right) in conditional {
             let is_kept = |it: &Right| covers(&it.filter, left) || covers(&it.filter, right);
             if !both.0.iter().any(is_kept) {
-                lost.insert(format!(
+                lost_access_warnings.insert(format!(
                     "can no longer read topics that match both {left} and {right} for certain client IDs"
                 ));
             }
@@ -98,7 +102,7 @@ impl Rights {
     }
 
     /// Returns filters for the allowed topics that match `filter`.
-    fn within(&self, filter: &str) -> impl Iterator<Item = String> {
+    fn allowed_filters_within(&self, filter: &str) -> impl Iterator<Item = String> {
         self.0.iter().filter_map(move |right| {
             if right.except.contains(filter) || !may_overlap(&right.filter, filter) {
                 return None;
@@ -113,7 +117,11 @@ impl Rights {
 
 /// Returns the lines of an ACL file. Adds a note to `lost` for each permission that gets lost, because deny lines
 /// override all allow lines.
-pub fn to_acl(read: &Rights, write: &Rights, lost: &mut BTreeSet<String>) -> String {
+pub fn to_acl(
+    read: &Rights,
+    write: &Rights,
+    lost_access_warnings: &mut BTreeSet<String>,
+) -> String {
     // Whether each filter applies to reading and to writing.
     let mut denied = BTreeMap::<&str, [bool; 2]>::new();
     let mut allowed = denied.clone();
@@ -126,7 +134,7 @@ pub fn to_acl(read: &Rights, write: &Rights, lost: &mut BTreeSet<String>) -> Str
         for filter in filters {
             denied.entry(filter).or_default()[direction] = true;
             let note = |part| format!("can no longer {action} {part}, because {filter} is denied");
-            lost.extend(rights.within(filter).map(note));
+            lost.extend(rights.allowed_filters_within(filter).map(note));
         }
     }
     let line = |(filter, directions): (&str, [bool; 2]), [both, read, write]: [&str; 3]| {

@@ -54,8 +54,8 @@ pub fn convert(subject: &Subject<'_>) -> (String, BTreeSet<String>) {
     };
     let defaults = subject.defaults;
     let subscribe = conversion.subscribe_rules();
-    let receive = conversion.rights(RECEIVE, defaults.publish_client_receive);
-    let write = conversion.rights(SEND, defaults.publish_client_send);
+    let receive = conversion.collect_allowed_topics(RECEIVE, defaults.publish_client_receive);
+    let write = conversion.collect_allowed_topics(SEND, defaults.publish_client_send);
     let subscribable = conversion.subscribable_topics(&subscribe);
     let read = subscribable.intersection(&receive, &mut conversion.notes);
     let mut lines = rights::to_acl(&read, &write, &mut conversion.notes);
@@ -73,7 +73,7 @@ pub fn fits_into_line(text: &str) -> bool {
 
 impl Conversion<'_> {
     /// Returns the topics that the rules of one type allow.
-    fn rights(&mut self, acltype: &str, by_default: bool) -> Rights {
+    fn collect_allowed_topics(&mut self, acltype: &str, by_default: bool) -> Rights {
         let roles = self.subject.roles;
         let acls = roles.iter().flat_map(|role| role.acls_of(acltype));
         let mut rules: Vec<_> = acls.filter_map(|acl| self.rule(acl)).collect();

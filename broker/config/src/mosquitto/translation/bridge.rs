@@ -55,10 +55,10 @@ impl BridgeDraft {
     }
 
     fn text_node(&self, text: &str) -> Node {
-        self.node_with(Value::Text(text.into()))
+        self.config_node_at_bridge_origin(Value::Text(text.into()))
     }
 
-    fn node_with(&self, value: Value) -> Node {
+    fn config_node_at_bridge_origin(&self, value: Value) -> Node {
         Node {
             value,
             origin: self.origin.clone(),
@@ -76,7 +76,7 @@ impl BridgeDraft {
             ("topics", std::mem::take(&mut self.topics)),
         ] {
             if !nodes.is_empty() {
-                self.set(key, self.node_with(Value::List(nodes)));
+                self.set(key, self.config_node_at_bridge_origin(Value::List(nodes)));
             }
         }
         if let Some(clean) = self.clean.take() {
@@ -93,7 +93,10 @@ impl BridgeDraft {
         }
         if self.system_authorities || !self.authorities.is_empty() {
             let authorities = std::mem::take(&mut self.authorities);
-            self.set("tls.authorities", self.node_with(Value::List(authorities)));
+            self.set(
+                "tls.authorities",
+                self.config_node_at_bridge_origin(Value::List(authorities)),
+            );
         } else if let Some(tls) = self.node.get("tls") {
             let text = "needs bridge_cafile or bridge_capath, the authorities that sign the remote \
                         broker's certificate; without them the connection would not be encrypted";

@@ -35,7 +35,10 @@ pub fn finish(mut translation: Translation, ports: &[u16]) -> RawConfig {
     }
     let implicit = translation.listeners.is_empty() && !translation.default_listener.is_opened;
     translation.set_default("access.allow_anonymous", Value::Bool(implicit));
-    for (index, mut draft) in listeners(&mut translation, ports).into_iter().enumerate() {
+    for (index, mut draft) in take_listeners_to_open(&mut translation, ports)
+        .into_iter()
+        .enumerate()
+    {
         if let Some(node) = &translation.retain_available {
             draft.set("retain_available", node.clone());
         }
@@ -66,7 +69,7 @@ pub fn finish(mut translation: Translation, ports: &[u16]) -> RawConfig {
 }
 
 /// Returns the listeners to open, including the default one if it is used.
-fn listeners(translation: &mut Translation, ports: &[u16]) -> Vec<ListenerDraft> {
+fn take_listeners_to_open(translation: &mut Translation, ports: &[u16]) -> Vec<ListenerDraft> {
     let mut listeners = std::mem::take(&mut translation.listeners);
     let default = &translation.default_listener;
     if listeners.is_empty() && !default.is_opened {

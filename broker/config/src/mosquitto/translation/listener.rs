@@ -98,7 +98,7 @@ impl ListenerDraft {
     }
 
     /// Opens the default listener on this IP address or host name.
-    pub fn open_host(&mut self, host: &str, line: &Line) {
+    pub fn enable_default_listener_on_host(&mut self, host: &str, line: &Line) {
         (self.host, self.is_opened, self.origin) = (host.into(), true, line.origin());
     }
 
@@ -152,7 +152,7 @@ impl ListenerDraft {
                 .remove(&PathStep::parse_path("access.use_subject_as_username"));
         }
         if self.node.get("proxy_protocol").is_some() {
-            self.move_client_certificates_to_proxy();
+            self.convert_require_certificate_to_proxy_tls();
         }
         let has = |key| self.node.get_path(&format!("tls.{key}")).is_some();
         let required = has("require_client_certificate");
@@ -178,7 +178,7 @@ impl ListenerDraft {
 
     /// Moves `require_certificate` to `proxy_tls` if the listener has no server certificate:
     /// clients then send their certificates to the proxy.
-    fn move_client_certificates_to_proxy(&mut self) {
+    fn convert_require_certificate_to_proxy_tls(&mut self) {
         let key = PathStep::parse_path("tls.require_client_certificate");
         if self.node.get_path("tls.certificate").is_none()
             && let Some(required) = self.node.remove(&key)

@@ -24,7 +24,7 @@ fn from(text: &str) -> IpAddr {
 fn different_wrong_passwords_cause_a_ban_but_repeated_ones_do_not() {
     let bans = bans();
     let (nat, guesser) = (from("192.0.2.1"), from("192.0.2.2"));
-    let reason = |address| bans.reason(|| BanTarget::Address(address), at(0).wall);
+    let reason = |address| bans.active_ban_reason(|| BanTarget::Address(address), at(0).wall);
     for _ in 0..100 {
         bans.login_failed(nat, Some("pump"), Some(b"old"), at(0));
     }
@@ -38,7 +38,7 @@ fn different_wrong_passwords_cause_a_ban_but_repeated_ones_do_not() {
     // The ban expires after 60 seconds.
     assert_eq!(bans.list(at(59).wall).len(), 1);
     assert_eq!(
-        bans.reason(|| BanTarget::Address(guesser), at(60).wall),
+        bans.active_ban_reason(|| BanTarget::Address(guesser), at(60).wall),
         None
     );
     assert_eq!(bans.list(at(60).wall).len(), 0);
@@ -72,7 +72,7 @@ fn failed_logins_expire() {
 fn repeated_abnormal_disconnects_ban_the_client_at_its_address() {
     let bans = bans();
     let (first, second) = (from("192.0.2.1"), from("192.0.2.2"));
-    let reason = |target: BanTarget| bans.reason(|| target, at(1000).wall);
+    let reason = |target: BanTarget| bans.active_ban_reason(|| target, at(1000).wall);
     let close_abnormally = |second| bans.connection_broken("pump", Some(first), at(second));
     (0..10).for_each(|minute| close_abnormally(minute * 61));
     assert_eq!(bans.list(at(1000).wall), []);

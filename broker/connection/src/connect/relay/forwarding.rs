@@ -167,7 +167,7 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Upstream<'_, R, W> {
             client_id,
         }) = &registration
         {
-            let request = relays.wait(client_id.clone(), is_retry);
+            let request = relays.register_for_session_move(client_id.clone(), is_retry);
             is_retry = true;
             let Ok(reply) = self.forward_until(request).await? else {
                 continue;
