@@ -10,7 +10,7 @@ pub enum SettingsError {
     /// A value is missing, out of range, or contradicts another one.
     #[error("{0}")]
     Invalid(&'static str),
-    #[error("dead_letter_topic {0}")]
+    #[error("dead_letter_topic is invalid: it {0}")]
     DeadLetterTopic(&'static str),
     #[error("topic {0:?}: {1}")]
     Topic(String, TopicError),

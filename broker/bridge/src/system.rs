@@ -40,8 +40,9 @@ pub trait SystemSettings: AnySettings + Send + Sync {
     /// The settings or files are invalid. The error message contains neither the name of the remote system nor secrets.
     fn prepare(&self, map: Arc<dyn Mapper>) -> Result<RemoteSystem, SettingsError>;
 
-    /// Applies the parts of `next` that can change without a restart, such as the plugin of a connector, to the running
-    /// remote system that was created from `self`. `next` must compare equal to `self`.
+    /// Applies settings that can change without a restart, such as the plugin of a connector, from `next` to the
+    /// running remote system that was created from `self`. `==` ignores these settings, and must be true for `self` and
+    /// `next`: any other difference needs a restart.
     fn update(&self, _next: &dyn SystemSettings) {}
 }
 

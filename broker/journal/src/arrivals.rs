@@ -18,19 +18,22 @@ use dunlin_time::{ClockReading, WallTime};
 /// Maximum length of [`Arrivals::spans`] and [`Arrivals::recent`]. Beyond it, similar entries are merged.
 pub(crate) const MAX_TIME_RANGES_PER_SESSION: usize = 32;
 
-/// Difference up to which two clocks agree, in milliseconds.
+/// Maximum difference in milliseconds between two clock times that still count as the same time.
 const CLOCK_SKEW_TOLERANCE_MS: u32 = 1000;
 
 /// Times at which the messages of a session have arrived.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Arrivals {
-    /// Time at which the session came to this store. It applies to messages that are in no span.
+    /// Time at which the session came to this store. Used as the arrival time of a message whose acceptance time (the
+    /// timestamp in the message) lies in none of the ranges in `spans`.
     pub(crate) since: WallTime,
     /// Time of the last reading of the clock.
     pub(crate) read_at: WallTime,
     /// Messages that have arrived after `read_at`.
     pub(crate) recent: Vec<AcceptanceRange>,
-    /// Spans of the messages that have arrived before `read_at`, sorted by `shift_ms`.
+    /// Conversions from acceptance time (the timestamp in a message) to arrival time (on this store's clock), for
+    /// messages that arrived before `read_at`. Each covers a range of acceptance times. Sorted by the difference
+    /// between the times.
     pub(crate) spans: Vec<Span>,
 }
 
@@ -41,17 +44,21 @@ pub(crate) struct AcceptanceRange {
     pub last_ms: u64,
 }
 
-/// Messages whose acceptance times differ from their arrivals by the same amount.
+/// Conversion of a range of acceptance times to arrival times, by adding a constant. The acceptance time is the
+/// timestamp that a message got from some node's system clock, which may be wrong. The arrival time is when the message
+/// reached this store, on the store's own clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Span {
     pub accepted: AcceptanceRange,
-    /// Milliseconds to add to an acceptance time.
+    /// Milliseconds to add to the timestamp in a message (its acceptance time, from a possibly wrong system clock) to
+    /// get its arrival time on the store's clock.
     pub shift_ms: i64,
     /// Time by which all of these messages had arrived.
     pub until: WallTime,
 }
 
-/// Check for messages that exceed a maximum age. It only applies to messages that were recorded before it was created.
+/// Tests whether a message exceeds a maximum age. Valid only for messages that the store had already recorded when this
+/// `AgeLimit` was created.
 #[derive(Debug, Default)]
 pub struct AgeLimit {
     arrivals: Arrivals,
@@ -59,8 +66,8 @@ pub struct AgeLimit {
 }
 
 impl Arrivals {
-    /// Starts to record arrival times. The acceptance times of existing messages are interpreted with the system clock
-    /// reading in `now`.
+    /// Starts to record when messages arrive in this store. Existing messages have no recorded arrival, so their age is
+    /// taken to be the system time in `now` minus the timestamp in the message (its acceptance time).
     pub fn new(now: ClockReading) -> Self {
         let existing = Span {
             accepted: AcceptanceRange {
@@ -78,7 +85,7 @@ impl Arrivals {
         }
     }
 
-    /// Returns the check for messages that are older than `max_age`.
+    /// Returns an [`AgeLimit`], which tests whether a message is older than `max_age` at the time `now`.
     pub fn limit(mut self, max_age: Duration, now: ClockReading) -> AgeLimit {
         self.note_clock(now);
         AgeLimit {
@@ -96,7 +103,8 @@ impl Arrivals {
         self.since = now;
     }
 
-    /// Makes the messages that had arrived by `start` older by `downtime`.
+    /// Adds a period in which the broker wasn't running to the age of messages, because the store's clock stood still
+    /// during it. The period began at `start` and lasted `downtime`. Only affects messages that had arrived by `start`.
     pub fn add_downtime(&mut self, start: WallTime, downtime: Duration) {
         let shift_ms = start.before(downtime).ms_since(start);
         for span in self.spans.iter_mut().filter(|span| span.until <= start) {
@@ -128,7 +136,8 @@ impl Arrivals {
         }
     }
 
-    /// Turns the recent messages into spans, with arrival times between the last reading of the clock and `now`.
+    /// Assigns arrival times to the messages that have arrived between the last reading of the clock and `now`. Each
+    /// range of their timestamps becomes a [`Span`], which converts these timestamps to arrival times.
     pub(crate) fn note_clock(&mut self, now: ClockReading) {
         let own_shift_ms = now.wall.ms_since(WallTime(now.system_ms));
         for accepted in self.recent.drain(..) {
@@ -154,8 +163,8 @@ impl Arrivals {
 
     fn merge_spans_with_similar_clock_shift(&mut self) {
         self.spans.sort_by_key(|span| span.shift_ms);
-        // Shifts are grouped into fixed intervals. If each were compared with its neighbour, small differences could
-        // add up.
+        // Spans are merged if their clock differences (`shift_ms`) fall into the same fixed interval. Merging each span
+        // with any close neighbour instead could chain many small differences into a large error.
         let class = |span: &Span| span.shift_ms.div_euclid(CLOCK_SKEW_TOLERANCE_MS.into());
         self.spans.dedup_by(|next, span| {
             let is_similar = class(next) == class(span);
@@ -178,7 +187,9 @@ impl Arrivals {
         }
     }
 
-    /// Returns the latest time at which a message with this acceptance time has arrived.
+    /// Converts the timestamp in a message (its acceptance time) to the time at which the message arrived in this
+    /// store. If a clock was set back, several arrival times are possible. Returns the latest, so that no message is
+    /// removed too early.
     fn latest_possible_arrival_for_timestamp(&self, accepted_ms: u64) -> WallTime {
         debug_assert!(self.recent.is_empty(), "recent messages have no time yet");
         let spans = self
@@ -216,7 +227,8 @@ impl AcceptanceRange {
 }
 
 impl Span {
-    /// Adds the messages of another span. None of the messages gets older.
+    /// Extends this span to also cover the messages of `other`. Uses the larger time shift for all of them, so that no
+    /// message gets an earlier arrival time and is removed too early.
     fn join(&mut self, other: Span) {
         self.accepted.join(other.accepted);
         self.shift_ms = self.shift_ms.max(other.shift_ms);

@@ -14,7 +14,8 @@ use crate::{Page, PageList, QueueEntry};
 /// Only the store has a backlog. The router counts its messages, and gets them when they move into the queue.
 #[derive(Clone, Debug, Default)]
 pub struct Backlog {
-    /// The older messages, oldest first.
+    /// The messages that were already written to files, oldest first. All of them are older than the messages in
+    /// `tail`.
     pub pages: PageList,
     /// The newer messages, which are not in a page yet.
     pub tail: VecDeque<QueueEntry>,

@@ -23,16 +23,19 @@ pub struct BacklogFiles {
     expiries: BTreeMap<u64, u64>,
     /// Files of each [`FilePin`]. Bounded by the number of queues and streams that are moving.
     pins: Vec<Weak<OnceLock<BTreeSet<u64>>>>,
-    /// Pages of ended sessions that still count as used.
+    /// Pages of ended sessions that have yet to be subtracted from the usage of their files. A long backlog is
+    /// subtracted in steps by [`BacklogFiles::continue_removal`], and its files can't be deleted before then.
     ended: Vec<PageList>,
 }
 
-/// Guard that keeps files from being removed, even if their pages are replaced. A new pin keeps all files.
+/// Guard that keeps backlog files from being deleted until it is dropped, even if no backlog uses them any more. It
+/// protects all files at first, and only the given ones after [`FilePin::protect_only_these_files`].
 #[derive(Debug, Default)]
 pub(crate) struct FilePin(Arc<OnceLock<BTreeSet<u64>>>);
 
 impl FilePin {
-    /// Limits the pin to `files`, which must be files that had pages when the pin was created.
+    /// Makes this guard protect only `files` from deletion, instead of all backlog files. They must be files that had
+    /// pages when the guard was created.
     pub fn protect_only_these_files(&self, files: BTreeSet<u64>) {
         self.0.get_or_init(|| files);
     }
@@ -68,7 +71,8 @@ impl BacklogFiles {
         self.used_from(0)
     }
 
-    /// Returns the files with pages from the number `first` on, and the number of bytes that these pages use.
+    /// Returns the number of each file that contains pages, with the bytes that its pages use. Starts at the file
+    /// number `first`.
     pub fn used_from(&self, first: u64) -> impl Iterator<Item = (u64, u64)> {
         let used = self
             .by_number
@@ -87,7 +91,8 @@ impl BacklogFiles {
         self.used_bytes
     }
 
-    /// Returns the files without pages and pins.
+    /// Returns the numbers of the files that contain no page of any backlog, and that no `FilePin` guard protects from
+    /// deletion.
     pub fn unused(&self) -> impl Iterator<Item = u64> {
         let pins = Vec::from_iter(self.pins.iter().filter_map(Weak::upgrade));
         let is_free = move |file: &u64| {
@@ -110,7 +115,8 @@ impl BacklogFiles {
         older.filter(is_free).collect()
     }
 
-    /// Returns whether pages of ended sessions still count as used.
+    /// Returns whether [`BacklogFiles::continue_removal`] has work left: pages of ended sessions that have yet to be
+    /// subtracted from the usage of their files.
     pub fn is_removing(&self) -> bool {
         !self.ended.is_empty()
     }
@@ -137,8 +143,8 @@ impl BacklogFiles {
         self.ended.push(pages);
     }
 
-    /// Pins all files until the pin is [narrowed](FilePin::protect_only_these_files). A file that is already unused may
-    /// still be removed.
+    /// Returns a guard that protects all backlog files from deletion. [`FilePin::protect_only_these_files`] can later
+    /// limit it to the files that are needed. A file that is already unused may still be deleted.
     pub(crate) fn pin(&mut self) -> FilePin {
         let pin = FilePin::default();
         self.pins.retain(|pin| pin.strong_count() > 0);

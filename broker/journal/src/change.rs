@@ -94,8 +94,11 @@ pub enum Change<'a> {
         session: SessionId,
         packet_id: PacketId,
     },
-    /// The client sent PUBCOMP. The packet ID of the QoS 2 message that it received is free again. Also removes an
-    /// acknowledged message whose [`EntryKey`] is ambiguous, because it was queued for several shared subscriptions.
+    /// Removes the outgoing message with this packet ID from the session's queue, and frees the ID. Usually the client
+    /// has sent PUBCOMP.
+    ///
+    /// Also used instead of [`Change::Dequeued`] if only the packet ID identifies the entry: a message that was queued
+    /// for several shared subscriptions has the same [`EntryKey`] in each entry.
     PubcompReceived {
         session: SessionId,
         packet_id: PacketId,
@@ -103,7 +106,8 @@ pub enum Change<'a> {
     /// A message was removed from the queue of a session because it was sent with QoS 0, acknowledged, refused or
     /// dropped.
     Dequeued { session: SessionId, entry: EntryKey },
-    /// A page of a [`Backlog`](crate::Backlog) was written to a file, or pages were dropped.
+    /// The list of pages in a [`Backlog`](crate::Backlog) has changed: the pages in `replaced` are removed, and `page`,
+    /// which was just written to a file, takes their place. If `page` is `None`, pages are only removed.
     PageStored {
         session: SessionId,
         /// Positions of the pages that the new one replaces. If the range is empty, the page is inserted at its start.
@@ -121,12 +125,14 @@ pub enum Change<'a> {
         /// The messages of `entries`. They aren't written to the log, so the list is empty when the change is read.
         messages: Vec<Message>,
     },
-    /// Messages have moved from the tail of a backlog without pages to the end of the session's queue.
+    /// Messages have moved from a session's [`Backlog`](crate::Backlog) (the overflow of a long queue) to the end of
+    /// its queue, directly from the backlog's tail, which holds the newest messages in memory. No file is read.
     TailLoaded {
         session: SessionId,
         messages: Vec<MessageId>,
     },
-    /// A declared queue, a stream or a reader of a stream has made progress.
+    /// The consumption state of a declared queue, a stream or a stream reader has changed, such as its offsets, a
+    /// reader's position, or the number of failed deliveries of a message.
     Progressed {
         session: SessionId,
         change: ProgressChange,
@@ -143,7 +149,8 @@ pub enum Change<'a> {
     },
     /// The current time. After a restart, the broker's clock continues from the last recorded time.
     Clock(ClockReading),
-    /// Offsets have been assigned in a stream with this name. Older formats leave this change out.
+    /// Records that a stream with this name has existed, so that a later stream with the same name doesn't reuse its
+    /// offsets. Older formats leave this change out.
     StreamNamed(StreamName),
     /// The complete state of a session, written to the log again so that the old log segment that contains it can be
     /// removed.
@@ -182,7 +189,7 @@ pub struct QueuedDelivery {
 }
 
 impl QueuedDelivery {
-    /// Creates the value for a message that is delivered to `session`.
+    /// Creates the record that `delivery` was added to the queue of `session`.
     pub fn new(session: SessionId, delivery: &Delivery) -> Self {
         QueuedDelivery {
             session,
@@ -190,7 +197,8 @@ impl QueuedDelivery {
         }
     }
 
-    /// Creates the value for a message that is added to the [`Backlog`](crate::Backlog) of `session`.
+    /// Creates the record that `delivery` was added to the [`Backlog`](crate::Backlog) of `session`, which is the part
+    /// of a long queue that goes to disk.
     pub fn deferred(session: SessionId, delivery: &Delivery) -> Self {
         let mut queued = Self::new(session, delivery);
         queued.entry.state = DeliveryState::Deferred;

@@ -40,15 +40,15 @@ impl StoreState {
             .filter_map(|id| self.sessions.get(id))
             .filter(|record| record.segment == segment)
             .map(|record| record.bytes);
-        // The newest messages are counted first. They are most likely to be live, so the search for an excess ends
-        // sooner.
+        // Stops as soon as the data that is still needed exceeds `max_bytes`. The newest messages are counted first,
+        // because they are the most likely to be still queued or retained, so the sum reaches the limit sooner.
         let mut sizes = sessions.chain(messages.rev());
         sizes.try_fold(max_bytes, u64::checked_sub).is_some()
     }
 
-    /// Takes the next item written to `segment`: the time, a message, a session or a name. If this is still its newest
-    /// copy, encodes it into `out`, so that the caller can append it to the log again. The caller must then call
-    /// [`StoreState::record_move`].
+    /// Takes the next item written to `segment`: the last clock reading, a message, a session or a stream name. If no
+    /// newer segment has a copy of the item, encodes it into `out`, so that the caller can append it to the log again.
+    /// The caller must then call [`StoreState::record_move`].
     pub fn rewrite_next(&mut self, segment: u64, out: &mut Vec<u8>) -> CompactionItem {
         let format = self.format;
         if let Some((reading, _)) = self.clock.filter(|(_, written_to)| *written_to == segment) {
@@ -86,7 +86,9 @@ impl StoreState {
                 .as_ref()
                 .is_some_and(|backlog| backlog.pages.is_long())
             {
-                // The session stays in the list. Its item becomes obsolete once the caller has written the session.
+                // The caller encodes this long session itself, so its ID goes back into the segment's list of sessions
+                // to rewrite. Once the caller has written the session to a newer segment, the next call finds the ID
+                // obsolete.
                 contents.sessions.push(id);
                 return CompactionItem::LongSession(id);
             }

@@ -15,17 +15,20 @@ use crate::{Backlog, Page, PageList};
 
 /// Receiver of changes to the bytes that tenants have in declared queues and streams.
 pub trait TenantMeter: Debug + Send + Sync {
-    /// Notes that the bytes of a tenant in the session with this client ID have changed.
+    /// Notes that the total size of `tenant`'s messages has changed by `delta_bytes` in the declared queue or stream
+    /// whose session has this client ID.
     fn add(&self, client_id: &str, tenant: &str, delta_bytes: i64);
 }
 
-/// Index of the session of a declared queue, its dead letters or a stream.
+/// In-memory lookup structure for the messages of one declared queue, dead-letter queue or stream. Finds the page that
+/// contains a message by position or time, and counts the bytes of each tenant.
 #[derive(Debug)]
 pub struct FeedIndex {
     client_id: Box<str>,
     /// One entry for each page of the backlog.
     pages: VecDeque<IndexedPage>,
-    /// Position of each entry in the tail.
+    /// Position (ascending sequence number) of each message in the backlog's tail, which holds the newest messages
+    /// until they are written to a page.
     tail: VecDeque<u64>,
     /// Position that the next message gets.
     end: u64,
@@ -120,7 +123,8 @@ impl FeedIndex {
         start..self.page_end(page)
     }
 
-    /// Returns the positions of the entries in the tail.
+    /// Returns the position (ascending sequence number) of each message in the backlog's tail, which holds the newest
+    /// messages until they are written to a page.
     pub fn tail(&self) -> &VecDeque<u64> {
         &self.tail
     }
@@ -210,7 +214,8 @@ impl FeedIndex {
         self.meter = Some(meter);
     }
 
-    /// Subtracts the sizes of all tenants from the meter, because the session is removed.
+    /// Called when the session is removed. A queue or stream can hold messages of several tenants, so this subtracts
+    /// each tenant's bytes from the storage usage that the [`TenantMeter`] tracks.
     pub(crate) fn close(self) {
         let Some(meter) = self.meter else {
             return;

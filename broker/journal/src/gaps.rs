@@ -10,26 +10,31 @@
 
 use std::ops::Range;
 
-/// Times that a correct clock can show, in microseconds since 1970: the years from 2001 to 2160. Higher offsets are
-/// left for the gaps that wrong clocks cause, up to 2^53, where JavaScript loses precision.
+/// Times that a correct clock can show, in microseconds since 1970: the years from 2001 to 2160. After a possible loss
+/// of messages, a stream continues with the current time as its next offset if the time is in this range. Offsets above
+/// the range, up to 2^53 where JavaScript loses precision, are left for streams that must continue with a wrong clock.
 const PLAUSIBLE_TIMES_US: Range<u64> = 1_000_000_000_000_000..6_000_000_000_000_000;
 
-/// Minimum length of a gap if the clock is wrong. A stream with 100,000 messages per second needs four months to use
-/// that many offsets.
+/// Minimum number of offsets that a stream skips after a possible loss of messages, if the clock is wrong and so can't
+/// supply the next offset. A stream with 100,000 messages per second needs four months to use that many offsets.
 const MIN_OFFSET_JUMP_WITH_WRONG_CLOCK: u64 = 1 << 40;
 
-/// Number of bits in the variable part of a gap's length if the clock is wrong.
+/// Number of bits of the pseudo-random amount that is added to [`MIN_OFFSET_JUMP_WITH_WRONG_CLOCK`], when a stream
+/// skips offsets after a possible loss of messages and the clock is too wrong to supply the next offset.
 const RANDOM_OFFSET_JUMP_BITS: u32 = 43;
 
-/// Number of gaps that are kept in front of the oldest message, to count the messages that a late reader has missed.
+/// Maximum number of gaps in a stream's offsets that are remembered although they precede the oldest stored message.
+/// They are needed to count how many messages a reader with an older offset has missed.
 const MAX_PASSED_GAPS: usize = 16;
 
-/// Converts between the numbers of a stream's messages and their offsets. Number and offset are equal up to the first
-/// gap.
+/// Converts between the consecutive numbers that the store gives a stream's messages and the offsets that readers see.
+/// Offsets jump ahead (a gap) where messages may have been lost, so that no offset is used twice. Number and offset are
+/// equal up to the first gap.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Gaps(pub(crate) Vec<Gap>);
 
-/// The first message behind a gap. Both fields rise from one gap to the next.
+/// A jump in the offsets of a stream, described by the number and the offset of the first message after the jump. Both
+/// fields increase from one gap to the next.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Gap {
     pub number: u64,
@@ -41,14 +46,15 @@ impl Gaps {
         self.0.is_empty()
     }
 
-    /// Returns the offset of the message with a number.
+    /// Converts the store's consecutive `number` of a message to the offset that readers of the stream see.
     pub fn offset_of(&self, number: u64) -> u64 {
         let gap = self.last_of_first_n_gaps(self.count_gaps_before(number));
         gap.offset.saturating_add(number - gap.number)
     }
 
-    /// Returns the offset after that of the last message before the number `end`. The result lies in a gap if there is
-    /// one directly before `end`.
+    /// Converts the exclusive `end` of a range of the store's consecutive message numbers to an exclusive end in the
+    /// offsets that readers see: the offset of message `end - 1`, plus one. If the offsets jump right after that
+    /// message, no message has the returned offset.
     pub fn end_offset(&self, end: u64) -> u64 {
         let last = end.checked_sub(1);
         last.map_or(0, |last| self.offset_of(last).saturating_add(1))
@@ -63,8 +69,9 @@ impl Gaps {
         next.map_or(number, |next| number.min(next.number))
     }
 
-    /// Adds a gap after the `stored` numbers, which skips the offsets of later messages that may have been lost.
-    /// `now_ms` is the system time.
+    /// Makes the offsets that readers see jump ahead after the last stored message, because later messages may have
+    /// been lost and their offsets must not be reused. `stored` is the range of the store's consecutive message
+    /// numbers, and `now_ms` is the system time.
     pub fn skip_lost(&mut self, stored: Range<u64>, now_ms: u64) {
         let number = stored.end;
         let offset = unused_offset(self.offset_of(number), now_ms);
@@ -90,7 +97,8 @@ impl Gaps {
         self.0.partition_point(|gap| gap.number <= number)
     }
 
-    /// Returns the last of the first `count` gaps, or else the beginning of the stream.
+    /// Returns the gap at index `count - 1`. If `count` is 0, returns a gap with number 0 and offset 0, which stands
+    /// for the beginning of the stream.
     fn last_of_first_n_gaps(&self, count: usize) -> Gap {
         self.0[..count].last().copied().unwrap_or_default()
     }
@@ -103,8 +111,9 @@ pub fn unused_offset(end: u64, now_ms: u64) -> u64 {
     if PLAUSIBLE_TIMES_US.contains(&now_us) && now_us > end {
         return now_us;
     }
-    // The clock is wrong now, or was wrong when an earlier gap was added. A fixed step would give two restores of one
-    // backup the same offsets. Fibonacci hashing puts their offsets far apart, however similar their times are.
+    // The time can't serve as the next offset: the clock is wrong now, or was wrong at an earlier jump. So the offset
+    // jumps by a pseudo-random distance. With a fixed distance, two restores of one backup would use the same offsets
+    // for different messages. Fibonacci hashing puts their offsets far apart, however similar their times are.
     let hash = now_ms.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     end.saturating_add(
         MIN_OFFSET_JUMP_WITH_WRONG_CLOCK + (hash >> (u64::BITS - RANDOM_OFFSET_JUMP_BITS)),

@@ -74,8 +74,9 @@ impl<'s> History<'s> {
         }
     }
 
-    /// Returns an offset before which all messages are older than `time_ms`. One page and the tail from that offset on
-    /// may still contain older messages.
+    /// Returns the offset at which to start a search for the first message at or after `time_ms`. All messages before
+    /// the offset are older. The caller must still skip older messages in the page that starts at the offset, and among
+    /// the messages in memory.
     pub fn offset_before(&self, time_ms: u64) -> u64 {
         let last_older = self.index.pages_before(time_ms).checked_sub(1);
         match (&self.record.backlog, last_older) {
@@ -90,7 +91,8 @@ impl<'s> History<'s> {
         position.wrapping_sub(self.index_position_minus_stream_offset(backlog))
     }
 
-    /// Returns the wrapping difference between the positions and the offsets in a backlog with pages.
+    /// Returns the constant to subtract (wrapping) from a message's position, its sequence number in the in-memory
+    /// index, to get its offset in the stream. The backlog must have pages.
     fn index_position_minus_stream_offset(&self, backlog: &Backlog) -> u64 {
         let position = self.index.page_end(0) - u64::from(backlog.pages[0].messages);
         position.wrapping_sub(self.offsets.first + self.record.queue.len() as u64)

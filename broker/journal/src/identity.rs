@@ -24,11 +24,13 @@ pub struct ClientIdentity {
     pub listener_key: String,
     /// Authenticated user name.
     pub user: Option<String>,
-    /// Encoded source of the login, which tells whether the user was deleted since. 0 if unknown.
+    /// Encoded `Login`: how the client was authenticated, such as by password file or certificate, and the generation
+    /// of the user's entry. Comparing it with the current entry shows whether the user was deleted since. 0 if unknown.
     pub login: u32,
     /// Whether the client is known to have connected from another machine.
     pub is_remote: bool,
-    /// `None` if no access rule needed details, or if they were too large to be stored.
+    /// The client's address, and the attributes and rules from its authentication. `None` if no access rule needed
+    /// them, or if they were too large to be stored.
     pub details: Option<IdentityDetails>,
 }
 
@@ -124,12 +126,14 @@ impl IdentityDetails {
     }
 }
 
-/// Returns the encoded identity in the topic filter of a subscription, if it contains one.
+/// Old log formats store a client's identity as a pseudo-subscription. If `filter` is the topic filter of such a
+/// subscription, returns the encoded identity in it.
 pub(crate) fn from_pseudo_subscription_filter(filter: &str) -> Option<&str> {
     filter.strip_prefix(FILTER_PREFIX)
 }
 
-/// Returns the topic filter that contains an encoded identity.
+/// Builds the topic filter of the pseudo-subscription in which old log formats store a client's encoded `identity`,
+/// because they have no field for it.
 pub(crate) fn to_pseudo_subscription_filter(identity: &str) -> String {
     format!("{FILTER_PREFIX}{identity}")
 }

@@ -36,7 +36,8 @@ pub(crate) fn check<'s>(
     }
 }
 
-/// Asserts that a change which this process has made moves only messages that its backlog has.
+/// Asserts that a change made by this process fits the state of its session. In particular, messages that the change
+/// writes to a page or loads into the queue must be in the session's backlog.
 pub(crate) fn assert_consistent<'s>(
     change: &Change<'_>,
     find: impl Fn(&SessionId) -> Option<&'s SessionRecord>,
@@ -67,7 +68,9 @@ pub(crate) fn assert_consistent<'s>(
             }
         }
         Change::TailLoaded { session, messages } => {
-            // The order isn't checked for a declared queue, which skips messages that its consumers can't receive yet.
+            // A session must normally load its pages before the newer messages in the backlog's tail. Declared queues
+            // are exempt, because they pass over messages that their consumers can't receive yet. Only declared queues
+            // and streams record `arrivals`.
             let in_order = find(session).filter(|record| record.arrivals().is_none());
             let pages = in_order.map_or(0, page_count);
             assert_eq!(pages, 0, "the tail overtakes a page");

@@ -54,7 +54,8 @@ pub struct LoadedPage {
 impl Page {
     /// Value of [`Page::expires`] if some message doesn't expire.
     pub const NEVER: WallTime = WallTime(u64::MAX);
-    /// Limit for [`Page::length`], far above that of any written page. It bounds the work for an invalid record.
+    /// Maximum size of a page's encoded list of messages ([`Page::length`]), far above that of any written page. It
+    /// keeps a corrupt length in a log record from causing a huge read or loop.
     pub(crate) const MAX_LIST_BYTES: u32 = 64 << 20;
     /// Approximate size of the reference to a page in the log.
     pub(crate) const RECORD_BYTES: u64 = 32;
@@ -100,8 +101,10 @@ impl Page {
             .map_or(&[], |details| &details.tenants)
     }
 
-    /// Divides the page without changing its file. The first result has the taken messages and the damaged ones, and
-    /// the second has the others. `content` is the result of [`Page::read`].
+    /// Divides the page into two pages that refer to the same unchanged file. The first has the messages that the
+    /// caller selects in `is_taken`, plus the damaged ones, so that they leave the backlog when the caller loads or
+    /// drops that page. The second has the remaining messages, if there are any. `content` is the result of
+    /// [`Page::read`].
     pub fn split(&self, content: &[Option<PageEntry>], is_taken: &[bool]) -> (Page, Option<Page>) {
         debug_assert!(content.len() == self.messages as usize && is_taken.len() == content.len());
         let stays = |at: usize| !is_taken[at] && content[at].is_some();

@@ -104,7 +104,8 @@ impl PageList {
         Some(page)
     }
 
-    /// Returns the chunks. One that is shared with a clone has the same pages as when it was cloned.
+    /// Returns the reference-counted chunks in which the list stores its pages. Chunks are copied on write, so while a
+    /// clone of the list exists, a chunk with the same address as in the clone has the same pages.
     pub(crate) fn chunks(&self) -> impl DoubleEndedIterator<Item = &Arc<VecDeque<Page>>> {
         self.chunks.iter().map(|chunk| &chunk.pages)
     }
@@ -147,7 +148,8 @@ impl PageList {
         }
     }
 
-    /// Inserts a chunk, and returns the place of its first page.
+    /// Inserts `pages` as a new chunk at the index `chunk`. `start` is the running number of its first page. Returns
+    /// the location of that page as (index of the chunk, index within the chunk).
     fn add_chunk(&mut self, chunk: usize, start: i64, pages: VecDeque<Page>) -> (usize, usize) {
         // Most backlogs have only one chunk.
         if self.chunks.is_empty() {

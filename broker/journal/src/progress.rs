@@ -7,12 +7,14 @@ use dunlin_session::MessageId;
 use crate::arrivals::Arrivals;
 use crate::gaps::Gaps;
 
-/// State that only the sessions of declared queues, streams and their readers have.
+/// Consumption state that only the sessions of declared queues, streams and stream readers have: message offsets and
+/// ages, the positions of readers, and counts of failed deliveries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
     /// Offsets of the session's messages, if they are read by offset.
     pub offsets: Option<Offsets>,
-    /// Gaps that convert `offsets` to the offsets that the readers of a stream see.
+    /// Places where the offsets that readers of a stream see jump ahead, because messages may have been lost. Needed to
+    /// convert the consecutive numbers in `offsets` to the readers' offsets.
     pub gaps: Gaps,
     /// Ages of the messages of a declared queue or stream.
     pub arrivals: Option<Arrivals>,
@@ -22,8 +24,9 @@ pub struct Progress {
     pub failures: BTreeMap<MessageId, u32>,
 }
 
-/// Numbers of a session's messages. They have no gaps, and a message keeps its number while older ones are removed.
-/// [`Gaps`] converts them for the readers of a stream.
+/// Range of the consecutive numbers that the store gives a session's messages. A message keeps its number while older
+/// ones are removed. Readers of a stream see different offsets, which can jump ahead; [`Gaps`] converts between the
+/// two.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Offsets {
     /// Time at which the numbering began, in milliseconds since 1970. It distinguishes a stream from a deleted one of
@@ -51,12 +54,13 @@ pub enum Cursor {
     Time(u64),
     /// The message with this offset. An `epoch` of 0 stands for the current one.
     Offset { epoch: u64, offset: u64 },
-    /// The last message of each topic, unless it precedes `offset`.
+    /// The reader starts with the newest message of each topic, leaving out those before `offset`. `epoch` is the
+    /// creation time of the stream to which the offset belongs.
     LastValues { epoch: u64, offset: u64 },
 }
 
 impl Cursor {
-    /// The next new message.
+    /// Cursor at the end of the stream: the reader only gets messages that are published from now on.
     pub const LATEST: Cursor = Cursor::Offset {
         epoch: 0,
         offset: u64::MAX,
@@ -66,15 +70,20 @@ impl Cursor {
 /// Change to the [`Progress`] of a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ProgressChange {
-    /// The session's messages have offsets from `first` on.
+    /// Numbers the session's messages consecutively, so that they can be read by offset. The oldest gets `first`.
+    /// `epoch` is the time at which the numbering began, which distinguishes a stream from a deleted one of the same
+    /// name.
     Numbered { epoch: u64, first: u64 },
-    /// Sets the gaps in the offsets of a stream. Even an empty list is recorded, because it shows the node that opens
-    /// an outdated replica that the cluster can read gaps. Older formats leave this change out.
+    /// Sets the gaps in the offsets of a stream. Older formats leave this change out.
+    ///
+    /// Even an empty list is recorded, as proof that all nodes of the cluster support gaps. A node that later opens an
+    /// outdated replica then knows that it may add one.
     GapsSet(Gaps),
     /// Sets the arrival times of the session's messages, and makes the store record those of later messages. Older
     /// formats leave this change out.
     ArrivalsSet(Box<Arrivals>),
-    /// A subscription has a new position. It is deleted with the subscription.
+    /// Sets the position up to which the subscription with this `filter` has read its stream. The stored position is
+    /// deleted when the client unsubscribes.
     Positioned {
         filter: Box<str>,
         position: StreamPosition,
@@ -119,7 +128,9 @@ impl Progress {
             .chain(failed)
     }
 
-    /// Returns the state for a copy of the session in another store, where its messages get other IDs.
+    /// Returns the progress with which a copy of the session starts in another store, before its messages are added.
+    /// The range of offsets is empty, and the counts of failed deliveries are dropped, because the messages get other
+    /// IDs.
     #[must_use]
     pub fn for_copy(&self) -> Self {
         Progress {

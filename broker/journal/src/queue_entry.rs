@@ -75,7 +75,8 @@ impl QueueEntry {
 /// Identifies a message in the queue of a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EntryKey {
-    /// ID of the queued message. `None` matches no message in the queue.
+    /// ID of the message in the store. `None` if the key was made from a message that was never stored; such a key
+    /// matches no entry of the queue.
     pub message: Option<MessageId>,
     /// Whether the message was queued for a shared subscription. A session may receive the same message through a
     /// normal and a shared subscription.

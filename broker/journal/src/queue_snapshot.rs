@@ -12,7 +12,7 @@ pub struct QueueSnapshot {
     pub first_offset: u64,
     /// The messages, oldest first.
     pub parts: Vec<QueuePart>,
-    /// Index of the first part that belongs to the backlog.
+    /// Index in `parts` at which the messages of the session's in-memory queue end, and those of its backlog begin.
     pub backlog_start: usize,
     _pin: FilePin,
 }

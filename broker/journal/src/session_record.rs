@@ -32,7 +32,8 @@ pub struct SessionRecord {
     pub has_lost_packet_ids: bool,
     /// Messages to deliver to the client, from oldest to newest.
     pub queue: VecDeque<QueueEntry>,
-    /// Number of entries at the front of `queue` that are known not to be pending.
+    /// Number of entries at the front of `queue` that are known to have been sent already. The search for the next
+    /// unsent entry starts here. More entries than this may have been sent.
     pub(crate) sent: u32,
     /// Messages that follow those in `queue`. Never empty.
     pub backlog: Option<Box<Backlog>>,
@@ -263,8 +264,9 @@ impl SessionRecord {
         Vec::new()
     }
 
-    /// Removes messages from the queue. The search goes inwards from both ends, because consumed messages are at the
-    /// back if they have overtaken older messages whose key is blocked.
+    /// Removes the messages with the `sorted` IDs from the queue, and returns the IDs that were found. Searches inwards
+    /// from both ends: consumed messages are usually at the front, but are at the back if they have overtaken older
+    /// messages that wait for an earlier message with the same ordering key.
     fn remove_consumed_messages(&mut self, sorted: &[MessageId]) -> Vec<MessageId> {
         self.sent = 0;
         let is_wanted = |id| sorted.binary_search(&id).is_ok();
@@ -296,8 +298,9 @@ impl SessionRecord {
         removed
     }
 
-    /// Updates the offsets for messages that were added or removed. The messages of a stream only leave from the front:
-    /// damaged ones stay in their pages.
+    /// Updates a stream's range of offsets by the net change in its number of messages: growth extends the end, and
+    /// shrinkage advances the start. This is correct because a stream loses messages only at the front. Even damaged
+    /// messages in the middle keep their place.
     #[inline]
     pub(crate) fn adjust_stream_offset_range(&mut self, added: u64, removed: u64) {
         if let Some(offsets) = self

@@ -32,9 +32,10 @@ pub struct StoreState {
     pub messages: BTreeMap<MessageId, StoredMessage>,
     /// Maps a topic to its retained message.
     pub retained: HashMap<Box<str>, MessageId, RandomState>,
-    /// Sessions whose backlog has a tail.
+    /// Sessions whose backlog has a tail: messages that are still in memory and wait to be written to a page file.
     pub with_tail: BTreeSet<SessionId>,
-    /// Sessions that have [`Arrivals`](crate::Arrivals).
+    /// Sessions that record the arrival times of their messages ([`Arrivals`](crate::Arrivals)), which declared queues
+    /// and streams do.
     pub with_arrivals: BTreeSet<SessionId>,
     /// Names of current and earlier streams, each with the log segment that contains it.
     pub stream_names: BTreeMap<StreamName, u64>,
@@ -43,7 +44,8 @@ pub struct StoreState {
     pub node_queues: NodeQueues,
     /// Number of entries that were added to tails so far.
     pub deferred_total: u64,
-    /// Approximate memory that the tails of all backlogs need, in bytes.
+    /// Approximate memory in bytes of all backlog messages that are not written to page files yet (the tails of the
+    /// backlogs).
     tail_bytes: u64,
     /// Sum of the references to all messages.
     references: u64,
@@ -53,8 +55,8 @@ pub struct StoreState {
     last_message: u64,
     /// The last recorded time, and the log segment that contains it.
     pub(crate) clock: Option<(ClockReading, u64)>,
-    /// Format version of new records. After a log was read, it is the oldest version that has all kinds of change in
-    /// it.
+    /// Format version of new records. After a log was read, this is the oldest version that supports every kind of
+    /// change found in that log.
     pub format: FormatVersion,
     /// Approximate size of all live data in the log.
     pub live_bytes: u64,
@@ -120,7 +122,8 @@ impl StoreState {
         self.apply(changes, segment);
     }
 
-    /// Applies some of the queue entries that [`StoreState::apply_large`] didn't get.
+    /// Adds the message from the last [`StoreState::apply_large`] to the queues of the next group of its recipients.
+    /// Set `is_last` for the final group.
     pub fn apply_queued(&mut self, queued: &[QueuedDelivery], is_last: bool) {
         let Some(id) = self.queueing else {
             return;
@@ -139,7 +142,8 @@ impl StoreState {
         self.queueing.is_some()
     }
 
-    /// Changes the queue of a session. The caller must write a snapshot of the session before any other change.
+    /// Changes the queue of a session in memory, without a log record. After this call, the caller must write a
+    /// snapshot of the session to the log before it writes any other change.
     pub fn change_queue(
         &mut self,
         session: SessionId,
@@ -438,7 +442,8 @@ impl StoreState {
                 .sessions
                 .get_mut(id)
                 .and_then(SessionRecord::arrivals_mut);
-            // Old readings are ignored. Compaction writes an old reading to the log again, after later messages.
+            // Ignores a clock reading that is older than the session's last one. This happens because compaction writes
+            // an old reading to the log again, after later messages.
             if let Some(arrivals) = arrivals.filter(|arrivals| arrivals.read_at < reading.wall) {
                 arrivals.note_clock(reading);
             }

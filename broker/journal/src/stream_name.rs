@@ -1,6 +1,7 @@
 //! Names of the streams that have existed, whose offsets a new stream must not use again.
 
-/// Hash of the name of a stream. A collision only makes a new stream start at a high offset.
+/// Hash of the name of a stream. A new stream whose name was used before starts at a high offset, to avoid the offsets
+/// of its predecessor. A hash collision is harmless: it only makes a stream with an unused name start there, too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StreamName(pub u64);
 

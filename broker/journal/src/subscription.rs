@@ -29,7 +29,8 @@ impl SubscriptionFlags {
         )
     }
 
-    /// Makes the subscription deliver messages that were published with a lower QoS with its own QoS.
+    /// Makes the subscription deliver every message with the subscription's QoS, even if the message was published with
+    /// a lower QoS.
     pub fn with_qos_upgrade(self) -> Self {
         SubscriptionFlags(self.0 | 32)
     }

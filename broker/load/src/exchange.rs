@@ -31,7 +31,7 @@ pub struct Exchange<'a> {
     topics: Vec<String>,
     payload: Vec<u8>,
     started: Instant,
-    /// Number of messages sent so far in an open loop, which sends at a fixed rate.
+    /// Number of messages sent so far at a fixed rate (open loop), which is also the index of the next message to send.
     sent_at_fixed_rate: u64,
     /// Index of the publisher that sends the next message, if publishers take turns.
     next_publisher: u32,
@@ -91,8 +91,8 @@ impl<'a> Exchange<'a> {
         }
     }
 
-    /// Stops sending and waits until all messages are delivered and acknowledged. QoS 0 messages may also count as
-    /// lost.
+    /// Stops sending and waits until all messages are delivered and acknowledged. With QoS 0, the wait also ends if
+    /// deliveries stall, and the missing messages are then counted as lost.
     pub fn drain(&mut self, fleet: &mut Fleet) -> Result<(), Error> {
         self.is_sending = false;
         let mut stall_detector = StallDetector::new(&self.ledger);

@@ -16,8 +16,8 @@ pub enum Pace {
     /// Closed loop with this number of unfinished messages per publisher. A publisher sends the next message when one
     /// of its messages is acknowledged and delivered to all receivers.
     Window(u32),
-    /// Closed loop with this number of messages of all publishers together that are not yet delivered and acknowledged.
-    /// Publishers take turns.
+    /// Closed loop with one window for all publishers: at most this many messages in total wait for delivery or
+    /// acknowledgement. When one finishes, the next publisher in round-robin order sends a message.
     Together(u32),
     /// Open loop with this number of messages per second of all publishers together, which take turns. Latency is
     /// measured from the scheduled time of a message, so that it includes stalls of the broker.
@@ -25,8 +25,8 @@ pub enum Pace {
 }
 
 impl Pace {
-    /// Returns how many unacknowledged messages of one publisher the broker must accept. An open loop has no fixed
-    /// number, so this returns 1 for it.
+    /// Returns the smallest Receive Maximum that the broker must announce for this pace, which is the window of a
+    /// closed loop. Sending at a fixed rate has no window and sets no requirement, so this returns 1 for it.
     pub(crate) fn required_receive_maximum(self) -> u32 {
         match self {
             Pace::Window(window) | Pace::Together(window) => window,

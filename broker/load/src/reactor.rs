@@ -114,7 +114,8 @@ impl Reactor {
         self.runtime.block_on(future)
     }
 
-    /// Runs the tasks of all connections for `duration`.
+    /// Blocks the thread for `duration`. Unlike `std::thread::sleep`, keeps the background tasks of the connections
+    /// running in the meantime.
     pub fn sleep(&self, duration: Duration) {
         self.block_on(async { tokio::time::sleep(duration).await });
     }

@@ -71,8 +71,8 @@ pub struct Traffic {
     /// Closed loop: number of messages per publisher that are not yet delivered and acknowledged.
     #[arg(long, group = "pace", default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=60_000))]
     window: u32,
-    /// Closed loop: number of messages of all publishers together that are not yet delivered and acknowledged.
-    /// Publishers take turns.
+    /// Closed loop: maximum number of messages, of all publishers together, that wait for delivery or acknowledgement.
+    /// Publishers send in round-robin order.
     #[arg(long, group = "pace", value_name = "WINDOW", value_parser = clap::value_parser!(u32).range(1..=60_000))]
     together: Option<u32>,
     /// Open loop: messages per second of all publishers together.

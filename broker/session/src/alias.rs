@@ -49,7 +49,8 @@ impl IncomingAliases {
 }
 
 /// Topic aliases for messages to the peer. A topic gets an unused alias with its first message. If all aliases are in
-/// use, the topic takes over the least recently used alias, usually with its second message.
+/// use, a topic must occur twice within a short time before it takes over the least recently used alias, so that
+/// one-off topics don't evict frequent ones.
 #[derive(Debug)]
 pub struct OutgoingAliases {
     slots: Vec<Slot>,
@@ -97,8 +98,9 @@ impl OutgoingAliases {
         std::str::from_utf8(&slot.topic).ok()
     }
 
-    /// Returns the topic alias for a message on this topic. If the topic has none, assigns one. Returns `None` if all
-    /// aliases are in use and the topic has not occurred recently.
+    /// Returns the topic alias for a message on this topic, and assigns one if the topic has none. If all aliases are
+    /// in use, a topic that has occurred recently takes over the least recently used alias, and any other topic gets
+    /// `None`.
     pub fn for_topic(&mut self, topic: &[u8]) -> Option<OutgoingAlias> {
         self.uses = self.uses.wrapping_add(1);
         let hash = hash(topic);

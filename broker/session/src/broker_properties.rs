@@ -9,11 +9,15 @@ use crate::Message;
 /// PUBLISH it names a bridge that the message has passed, once per bridge.
 pub const BRIDGE_PROPERTY: &str = "dunlin-bridge";
 
-/// User Property with the source of a retained message. It occurs with the client ID, then with the user name or an
-/// empty string, and then with [`NO_ACCESS_RULES_MARK`] or an empty string. Messages of Dunlin 0.2 lack the third one.
+/// Name of the User Properties that identify the publisher of a retained message. A message has three properties with
+/// this name, whose values are, in order:
+///
+/// 1. The client ID.
+/// 2. The user name, or an empty string.
+/// 3. [`NO_ACCESS_RULES_MARK`] if no access rules applied to the publisher, or an empty string. Absent in Dunlin 0.2.
 const SOURCE_PROPERTY: &str = "dunlin-source";
-/// Value of the third [`SOURCE_PROPERTY`] if the publisher could publish to all topics, because its listener had no
-/// access rules.
+/// Marks a retained message whose publisher could publish to all topics, because its listener had no access rules.
+/// Stored in the third [`SOURCE_PROPERTY`], after those with the client ID and the user name.
 const NO_ACCESS_RULES_MARK: &str = "*";
 
 /// First bytes of the encoded User Property [`BRIDGE_PROPERTY`]: identifier 0x26 and name. The value follows them.
@@ -48,8 +52,8 @@ impl Message {
     /// `is_checked` tells whether access rules have allowed the message.
     pub fn encode_source(client_id: &str, username: Option<&str>, is_checked: bool) -> Vec<u8> {
         let mut properties = PropertiesBuf::new();
-        // The third property is always written. Otherwise, a publisher could send a property with the same name, which
-        // would take its place.
+        // The mark, which follows the client ID and the user name, is written even if it is empty. Otherwise, a
+        // publisher could forge it by sending a User Property with the same name.
         let mark = if is_checked { "" } else { NO_ACCESS_RULES_MARK };
         for name in [client_id, username.unwrap_or_default(), mark] {
             // `push` can't fail, because a client ID or user name from a CONNECT packet is always short enough.
@@ -66,7 +70,8 @@ impl Message {
         Some((client_id, Some(username).filter(|name| !name.is_empty())))
     }
 
-    /// Returns whether the message names a publisher whose listener had no access rules.
+    /// Returns whether the broker has marked the message, in a `dunlin-source` User Property, as published on a
+    /// listener without access rules, so that the publisher's permission for the topic was never checked.
     pub fn has_unchecked_source(&self) -> bool {
         let properties = self.properties().user_properties();
         let mut values = properties.take_while(|(name, _)| *name == SOURCE_PROPERTY);

@@ -222,7 +222,8 @@ impl Inbound {
             + deferred.map_or(0, |deferred| deferred.pubacks.len())
     }
 
-    /// Returns whether packet IDs that were restored from a store may still be in use.
+    /// Returns whether the packet IDs of incoming QoS 2 messages were restored from a store, and some ID from before
+    /// this connection still waits for its PUBREL.
     pub(crate) fn has_unreleased_restored_ids(&self) -> bool {
         self.received
             .as_ref()

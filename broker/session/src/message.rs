@@ -32,7 +32,8 @@ struct Header {
     /// others contain the time. 0 if unknown.
     arrival: AtomicU64,
     publisher: SessionId,
-    /// Payload above [`MAX_INLINE_PAYLOAD_BYTES`], or from [`Message::from_packet`].
+    /// The payload, if it has its own allocation instead of being stored inline. This is the case if it is larger than
+    /// [`MAX_INLINE_PAYLOAD_BYTES`], or if [`Message::from_packet`] shares it with the received packet.
     shared_payload: Option<Box<Bytes>>,
     /// Position of the payload. It follows the topic, the properties if there are any, the time of expiry if there is
     /// one, and the provenance.
@@ -219,7 +220,8 @@ impl Message {
         self.0.header.header.stamp.load(Ordering::Relaxed)
     }
 
-    /// Sets the stamp of a retained message. Call it at most once, before the message is shared.
+    /// Sets the stamp of a retained message: the number by which the nodes of a cluster decide which retained message
+    /// of a topic is the newest. Call it at most once, before the message is shared.
     pub fn set_stamp(&self, stamp: u64) {
         let stored = &self.0.header.header.stamp;
         stored.store(stamp, Ordering::Relaxed);
@@ -362,8 +364,8 @@ impl Message {
         HEADER_BYTES + self.0.slice.len()
     }
 
-    /// Returns the memory use of any message, including bursts and those with properties, an expiry or a shared
-    /// payload.
+    /// Returns the memory use in bytes in the uncommon cases: a message with properties, an expiry or a separately
+    /// allocated payload, or a burst (several PUBLISH packets packed into one `Message`).
     #[inline(never)]
     fn memory_bytes_slow_path(&self) -> usize {
         self.memory_bytes_of_burst()

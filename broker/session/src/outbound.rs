@@ -32,14 +32,14 @@ pub struct Outbound {
     window: u16,
     /// Number of packet IDs, counted down from the highest, that the peer may still hold. See `unknown_ids.rs`.
     unknown_ids: u16,
-    /// Number of connections on which the first PUBREL for an unknown packet ID was sent. 0 once the peer has answered
-    /// it.
+    /// After a loss of session state, the sender tests with a PUBREL for packet ID 1 whether the peer answers such
+    /// packets. This counts the connections on which that PUBREL was sent. 0 once the peer has answered.
     first_releases: u8,
     /// Memory use of the inflight messages in bytes.
     bytes: u32,
-    /// Memory use of inflight messages, in bytes, above which no more messages are sent. If the content of an inflight
-    /// message is freed early, its size is subtracted here until the message is acknowledged, so the value can be
-    /// negative.
+    /// Limit for `bytes`, above which no more messages are sent. If the content of an inflight message is freed early,
+    /// its size must still count until it is acknowledged. The limit is lowered by that size in the meantime, and can
+    /// become negative.
     maximum_bytes: i32,
 }
 
@@ -82,8 +82,8 @@ impl Outbound {
             .map_or(0, |it| it.saturating_add(1));
     }
 
-    /// Counts the inflight messages as sent, like [`Outbound::resume`], because another server has sent them on this
-    /// connection.
+    /// Counts the inflight messages as already sent on this connection, without retransmitting them. Used when a new
+    /// `Server` value continues an open connection on which its predecessor has sent these messages.
     pub(crate) fn mark_inflight_as_already_sent(&mut self) {
         let count = u16::try_from(self.inflight.messages.len()).unwrap_or(u16::MAX);
         self.sent = count.min(self.window);
@@ -424,8 +424,9 @@ impl Outbound {
         self.window = window;
     }
 
-    /// Returns the packet ID of the oldest inflight message. Returns `None` if a message is already in flight on this
-    /// connection, or if the peer has confirmed the oldest one.
+    /// Returns the packet ID of the oldest unacknowledged message of an earlier connection, for retransmitting messages
+    /// one at a time. Returns `None` while a message that was sent on this connection is unacknowledged, or if the
+    /// oldest message has got its PUBREC and needs no retransmission.
     pub(crate) fn next_retransmission(&self) -> Option<PacketId> {
         let oldest = self.inflight.messages.front()?;
         (self.sent == 0 && oldest.delivery.is_some()).then(|| oldest.packet_id())

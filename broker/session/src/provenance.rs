@@ -78,14 +78,16 @@ impl<'a> Provenance<'a> {
 /// Content of the properties [`PROVENANCE_PROPERTY`] of a PUBLISH.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProvenanceProperties<'a> {
-    /// QoS with which the message was published, which may differ from that of the PUBLISH.
+    /// QoS with which the original publisher sent the message. The PUBLISH that carries these properties to a
+    /// subscriber may have a different QoS.
     pub qos: Qos,
     /// `None` if the message was stored or forwarded by a release before 0.3.0.
     pub provenance: Option<Provenance<'a>>,
 }
 
 impl<'a> ProvenanceProperties<'a> {
-    /// Number of User Properties that contain the values.
+    /// Number of User Properties that encode a `ProvenanceProperties`: one for the QoS and message ID, one for the
+    /// client ID, and one for the user name.
     const PROPERTY_COUNT: usize = 3;
 
     /// Returns the encoded properties, followed by `others`.
@@ -105,8 +107,9 @@ impl<'a> ProvenanceProperties<'a> {
         [properties.as_properties().as_bytes(), others].concat()
     }
 
-    /// Reads the first User Properties of a PUBLISH, and returns them with all other properties. Later properties with
-    /// the same name come from the publisher, and mean nothing.
+    /// Decodes the message's original QoS, time, ID and publisher from the first three User Properties of a PUBLISH,
+    /// and returns them together with the remaining properties. Returns `None` unless all three are a valid
+    /// [`PROVENANCE_PROPERTY`]. Later properties with that name come from the publisher, and aren't interpreted.
     pub fn split(properties: Properties<'a>) -> Option<(Self, PropertiesBuf)> {
         let mut values = properties.user_properties();
         let mut next = || {

@@ -52,7 +52,8 @@ pub struct Server {
     pub(crate) session_expiry: u32,
     /// Whether the client declares that it is a bridge.
     pub(crate) is_bridge: bool,
-    /// Whether messages start with the properties [`PROVENANCE_PROPERTY`](crate::PROVENANCE_PROPERTY).
+    /// Whether each PUBLISH to this client starts with [`PROVENANCE_PROPERTY`](crate::PROVENANCE_PROPERTY) User
+    /// Properties, which contain the message's original QoS, time, ID and publisher.
     pub(crate) shares_provenance: bool,
     /// Whether acknowledgements may have a Reason String [MQTT-3.1.2-29].
     pub(crate) wants_problem_information: bool,
@@ -81,7 +82,8 @@ impl Server {
         self.is_bridge
     }
 
-    /// Returns whether the client has asked for the provenance of messages, and may get it.
+    /// Returns whether the client has asked for, and is allowed to get, the provenance of each message: User Properties
+    /// with its original QoS, time, ID and publisher.
     pub fn shares_provenance(&self) -> bool {
         self.shares_provenance
     }
@@ -224,7 +226,8 @@ impl Server {
         self.outbound.remove_deliveries(is_removed)
     }
 
-    /// Removes an unacknowledged QoS 1 message at the end of the connection, because it isn't a part of the session.
+    /// Removes an unacknowledged QoS 1 message when the connection ends, so that the session doesn't retransmit it.
+    /// Used for messages of a declared queue, which delivers them again itself.
     pub fn abandon(&mut self, packet_id: PacketId) {
         let removed = self.outbound.puback(packet_id);
         debug_assert!(removed.is_ok(), "only messages with QoS 1 are abandoned");

@@ -22,7 +22,8 @@ pub struct ServerOptions {
     pub maximum_packet_size: u32,
     /// Maximum number of topic aliases that a client may set.
     pub topic_alias_maximum: u16,
-    /// Maximum number of topic aliases that the server sets for messages to a client. `None` for `topic_alias_maximum`.
+    /// Maximum number of topic aliases that the server sets for messages to a client. If `None`, the value of
+    /// `topic_alias_maximum` applies.
     pub outgoing_alias_maximum: Option<u16>,
     /// Maximum QoS of publications and subscriptions.
     pub maximum_qos: Qos,

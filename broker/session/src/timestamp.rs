@@ -13,13 +13,15 @@ use crate::Identifiers;
 /// Subscription Identifier with which a bridge, webhook or connector requests timestamps on its messages.
 pub const REQUEST_IDENTIFIER: NonZeroU32 = NonZeroU32::new(2).unwrap();
 
-/// Number of bits of the time in each identifier. The two bits above them tell the parts apart.
+/// A timestamp is split across two Subscription Identifiers, and each holds this many of its bits. The two bits above
+/// them mark an identifier as the high or the low half.
 const TIMESTAMP_BITS_PER_IDENTIFIER: u32 = 26;
 const PART_MASK: u32 = (1 << TIMESTAMP_BITS_PER_IDENTIFIER) - 1;
 const LOW_PART_TAG: NonZeroU32 = NonZeroU32::new(1 << TIMESTAMP_BITS_PER_IDENTIFIER).unwrap();
 const HIGH_PART_TAG: NonZeroU32 = NonZeroU32::new(2 << TIMESTAMP_BITS_PER_IDENTIFIER).unwrap();
 
-/// Encodes a time in milliseconds since 1970.
+/// Encodes a message's timestamp, in milliseconds since 1970, as two Subscription Identifiers. Releases before 0.3.0
+/// have no other field in which a stored delivery can carry a timestamp.
 pub fn encode(timestamp_ms: u64) -> Identifiers {
     let part = |bits: u64| bits as u32 & PART_MASK;
     let parts = [
@@ -29,7 +31,8 @@ pub fn encode(timestamp_ms: u64) -> Identifiers {
     Identifiers::Many(ThinArc::from_header_and_slice((), &parts))
 }
 
-/// Returns the time in the Subscription Identifiers of a PUBLISH, or `None` if it has none.
+/// Returns the message timestamp, in milliseconds since 1970, that [`encode`] has packed into the Subscription
+/// Identifiers of a PUBLISH. Returns `None` if the identifiers contain no timestamp.
 pub fn decode(subscription_ids_with_timestamp: impl IntoIterator<Item = u32>) -> Option<u64> {
     let mut identifiers = subscription_ids_with_timestamp.into_iter();
     let mut part = |tag: NonZeroU32| {

@@ -123,8 +123,9 @@ impl<'a> TopicFilter<'a> {
         }
     }
 
-    /// Returns an equivalent filter in which `#` can match zero levels: `#` becomes `+/#`, and `/#` becomes `/+/#`. In
-    /// these two filters, `#` always matches at least one level, because no topic name is empty.
+    /// Rewrites `#` as `+/#` and `/#` as `/+/#`, and returns other filters unchanged. The rewritten filters match the
+    /// same topics, because no topic name is empty. Code that compares filters can then assume that a trailing `#`
+    /// always matches its parent level as well, as `a/#` matches `a`.
     fn with_bare_hash_expanded(self) -> &'a str {
         match self.0 {
             MULTI_LEVEL => "+/#",

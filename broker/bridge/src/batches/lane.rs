@@ -54,10 +54,12 @@ pub(super) struct Lane<P: BatchProtocol> {
     retry_at: Monotonic,
     /// Whether the last request failed and will be sent again.
     is_failing: bool,
-    /// Error of the last request, if it will be sent again and one of its messages can be the cause.
+    /// Error of the last request, if that request will be retried and one of its messages may have caused the error.
+    /// `None` if the remote system was unreachable.
     blocking_error: Option<String>,
-    /// Set while the lane splits a failed batch to find the message that an operator wants to skip. Contains the number
-    /// of batches that were queued behind the failed one.
+    /// Set while a failed batch is split into smaller requests, to find the message that an operator wants to skip.
+    /// Contains the number of batches that were queued behind the failed batch: when only these are left, all parts of
+    /// the failed batch were delivered, and the search ends.
     search: Option<usize>,
 }
 
@@ -247,8 +249,9 @@ impl<P: BatchProtocol> Lane<P> {
         }
     }
 
-    /// Handles a failure of the first batch that one of its messages may have caused. If an operator has asked to skip
-    /// that message, splits the batch or skips its only message. Otherwise schedules a retry.
+    /// Handles a failed request for the oldest queued batch, when a message in the batch may have caused the error. If
+    /// an operator has asked to skip the failing message, splits the batch to find that message, or skips the batch's
+    /// only message. Otherwise schedules a retry.
     fn on_failed(
         &mut self,
         shared: &mut SharedState<P>,

@@ -49,7 +49,7 @@ pub enum Outcome {
     Delivered,
     /// The remote system may accept the batch later.
     Retry {
-        /// Reason for the log.
+        /// Description of why the request failed, which is written to the log.
         error: String,
         /// Delay requested by the remote system. Otherwise, delays increase with each failure.
         after: Option<Duration>,
@@ -59,7 +59,7 @@ pub enum Outcome {
     Unreachable(String),
     /// The remote system rejects the batch permanently.
     Rejected {
-        /// Reason for the log.
+        /// Description of why the remote system rejects the batch, which is written to the log.
         error: String,
         /// Whether the remote system may accept parts of the batch, because a single message or the size caused the
         /// error. The batch is then split. Otherwise, its messages are skipped.

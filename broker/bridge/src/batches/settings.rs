@@ -57,7 +57,8 @@ pub struct BatchSettings {
     pub session_expiry: u32,
     /// Keep Alive of the connection to the local broker in seconds, at least 5. Default 60.
     pub keep_alive: u16,
-    /// Limit in bytes for the messages queued outside the session. Above it, QoS 0 messages are dropped. Default 8 MiB.
+    /// Limit in bytes for the messages that were received from the local broker and wait in memory for delivery to the
+    /// remote system. Above the limit, QoS 0 messages are dropped. Default 8 MiB.
     pub pending_bytes: usize,
     /// Maximum size in bytes of packets from the local broker, which skips larger messages. At least 256, default 16
     /// MiB.

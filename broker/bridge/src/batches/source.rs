@@ -172,8 +172,9 @@ impl BatchSource {
     /// Acknowledges finished messages without waiting for earlier ones, so that a slow topic doesn't keep the messages
     /// of other topics unacknowledged and exhaust the Receive Maximum.
     pub fn send_acknowledgements_out_of_order(&mut self) {
-        // Waits until all dead letters are stored, because their skipped messages are still unacknowledged. After a
-        // crash, such a message would otherwise be redelivered without the later messages of its topic.
+        // A skipped message stays unacknowledged until its dead letter is stored, so nothing is acknowledged out of
+        // order before then. Otherwise later messages of its topic would be acknowledged first, and after a crash the
+        // local broker would redeliver only the skipped message, which would then arrive after newer ones.
         if !self.has_dead_letters()
             && let Some(local) = self.local.connection()
         {
@@ -183,8 +184,9 @@ impl BatchSource {
         }
     }
 
-    /// Makes the local broker refuse QoS 0 messages if the remote system `is_remote_failing` and the broker may send no
-    /// more QoS 1 and 2 messages. Until then, QoS 0 messages are queued here, up to `pending_bytes`.
+    /// Makes the local broker refuse QoS 0 messages for this session while two conditions hold: `is_remote_failing` is
+    /// set, and the session's Receive Maximum is used up by unacknowledged QoS 1 and 2 messages. At other times, QoS 0
+    /// messages are queued in this source, up to `pending_bytes`.
     pub fn update_qos_0_admission(&mut self, is_remote_failing: bool) {
         let unacknowledged = self.intake.acknowledgements().unacknowledged();
         let is_stuck = is_remote_failing && unacknowledged >= self.settings.window().into();

@@ -84,7 +84,8 @@ impl<P: BatchProtocol> BatchTask<P> {
         }
     }
 
-    /// Moves the waiting messages for one request into an idle lane.
+    /// Assigns waiting messages for one request to the idle lane at `lane_index`. A [`Lane`] sends one request at a
+    /// time, and there is one lane for each concurrent request to the remote system.
     fn assign_messages_to_idle_lane(&mut self, now: Now, lane_index: usize) {
         let SharedState {
             source, protocol, ..
@@ -131,9 +132,12 @@ impl<P: BatchProtocol> BatchTask<P> {
         self.release_topics_if_lane_is_idle(lane_index);
     }
 
-    /// Returns the index of the lane whose blocking message operators see and can skip. Prefers a lane that is already
-    /// searching for the message to skip, then failing lanes in which a message can be the cause, then the lane with
-    /// the oldest message.
+    /// Returns the index of the [`Lane`] (sender of one of the concurrent requests) whose failing message is shown to
+    /// operators and can be skipped. Among the failing lanes, the order of preference is:
+    ///
+    /// 1. A lane that is already splitting its batch to find the message to skip.
+    /// 2. A lane whose error may be caused by a message, as opposed to an unreachable remote system.
+    /// 3. The lane with the oldest message.
     fn lane_with_failing_request(&self) -> Option<usize> {
         let lanes = self.lanes.iter().enumerate();
         let blocked =

@@ -275,7 +275,7 @@ impl Connection {
                 Err(error) => {
                     tracing::warn!(
                         ?error,
-                        "cannot subscribe to some topics of a bridge or webhook, so their messages are not forwarded: use fewer or shorter topic filters"
+                        "cannot subscribe to some topics of a bridge or webhook, so their messages are not forwarded: either the SUBSCRIBE packet exceeds the broker's maximum packet size or too many requests are unanswered, so use fewer or shorter topic filters"
                     );
                 }
             }

@@ -115,8 +115,9 @@ impl Link {
     pub fn set_connected(&mut self, connection: Connection) {
         self.backoff.reset();
         self.was_connected = true;
-        // If the new connection waits for no PUBCOMP, the packet IDs of a previous process are already free, for
-        // example because the session is new.
+        // The broker may still hold QoS 2 packet IDs from before Dunlin's last restart, which a new connection frees
+        // with PUBREL packets. If no PUBCOMP for them is outstanding, no ID is left to free, for example because the
+        // broker has started a new session.
         self.has_released_ids |= connection.has_released_ids();
         self.stage = Stage::Connected(Box::new(connection));
     }

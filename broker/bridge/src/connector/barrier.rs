@@ -8,22 +8,27 @@
 use crate::client::connection::Connection;
 use crate::system::local_broker::{LocalBroker, PendingCommit};
 
-/// Durability of the acknowledgements that were sent to the local broker.
+/// Holds back a connector's next batch until the local broker has durably stored the acknowledgements (PUBACK, PUBREC)
+/// for the previous batch. The variants are the steps from `Closed` (the batch waits) to `Open`.
 pub(super) enum Barrier {
-    /// The local broker may not have received all acknowledgements.
+    /// The next batch must wait, because the local broker may not have received all acknowledgements for the previous
+    /// batch yet.
     Closed,
     /// The PINGREQ with this number was sent after the last acknowledgement. Its PINGRESP will show that the local
     /// broker has received all acknowledgements.
     Pinged(u64),
-    /// The local broker has recorded all acknowledgements. The future completes when they are durable.
+    /// The local broker has recorded the acknowledgements for the previous batch, but they may not be durable yet. The
+    /// contained future completes when they are durable.
     Recorded(PendingCommit),
-    /// All acknowledgements are durable and replicated.
+    /// The next batch may be delivered, because the acknowledgements for all earlier batches are durable and
+    /// replicated.
     Open,
 }
 
 impl Barrier {
-    /// Sends a PINGREQ after the acknowledgements, and changes to `Recorded` when the local broker has answered it.
-    /// Changes back to `Closed` if there is no connection.
+    /// Checks that the local broker has received the acknowledgements for the previous batch: sends a PINGREQ after
+    /// them, and changes to `Recorded` (received, but not yet durable) when the PINGRESP arrives. If there is no
+    /// connection, starts over from `Closed` (not known to be received).
     pub fn confirm_acknowledgements_with_ping(
         &mut self,
         local: Option<&mut Connection>,
@@ -39,8 +44,8 @@ impl Barrier {
         }
     }
 
-    /// Requests the commit of recorded acknowledgements, and opens the barrier when it is complete. Never completes in
-    /// other states. Cancel safe.
+    /// Asks the local broker to make the acknowledgements for the previous batch durable, waits until they are, and
+    /// changes to `Open`, which allows the next batch. Never completes unless the state is `Recorded`. Cancel safe.
     pub async fn commit(&mut self) {
         let Barrier::Recorded(commit) = self else {
             return std::future::pending().await;

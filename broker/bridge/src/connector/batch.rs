@@ -17,8 +17,9 @@ const TRAPS_BEFORE_SPLIT: u32 = 2;
 /// Number of plugin traps after which a single message is skipped, if the plugin has processed other messages since the
 /// first trap.
 const TRAPS_BEFORE_SKIP: u32 = 2;
-/// Number of plugin traps after which a single message becomes a dead letter even if the plugin has processed no other
-/// message. The retry delay grows with each trap, so that a plugin that traps on all messages loses only few.
+/// Number of plugin traps after which a single message becomes a dead letter without proof that the message is at
+/// fault. The proof would be that the plugin processes other messages. The retry delay grows with each trap, so a
+/// plugin that traps on every message turns only few of them into dead letters.
 const TRAPS_BEFORE_FORCED_SKIP: u32 = 8;
 
 /// Messages that are acknowledged together to the local broker.
@@ -115,7 +116,8 @@ impl Batch {
         self.messages[range].iter().zip(outcomes)
     }
 
-    /// Describes the messages of the next attempt, after the last one has failed with `error`.
+    /// Returns a description, for operators, of the messages that block the connector after a delivery has failed with
+    /// `error`: the first message to retry, and the number of messages to retry. `None` if the batch is finished.
     pub fn message_blocking_delivery(&self, error: &str) -> Option<BlockingMessage> {
         let unsettled = self.unsettled();
         let first = &self.messages[*unsettled.first()?];
@@ -183,10 +185,11 @@ impl Batch {
         Ok(())
     }
 
-    /// Records that the plugin instance has trapped in a delivery attempt. Returns whether the next attempt contains
-    /// different messages, because the batch was split or its only message is rejected. Unless the connector
-    /// `keeps_dead_letters`, a message is only rejected if the plugin processes other messages, because a plugin may
-    /// trap on all messages during an outage.
+    /// Records that the plugin instance has trapped in a delivery attempt. Returns `true` if the next attempt contains
+    /// different messages, because the batch was split or its only message was rejected.
+    ///
+    /// A plugin may trap on every message during an outage. A message is therefore rejected only after the plugin has
+    /// processed another one. If the connector `keeps_dead_letters`, [`TRAPS_BEFORE_FORCED_SKIP`] traps also suffice.
     pub fn on_trap(&mut self, error: &str, keeps_dead_letters: bool) -> bool {
         let Some(part) = self.parts.front_mut() else {
             return false;
@@ -202,8 +205,8 @@ impl Batch {
                 return false;
             }
             self.reject_last(alone, format!("the plugin fails on this message: {error}"));
-            // The plugin may now trap on all messages, so it must process another message before the next one can be
-            // skipped early.
+            // Resets the evidence that the plugin works for other messages, because an outage may have begun since. The
+            // plugin must process a message again before another one is rejected after just `TRAPS_BEFORE_SKIP` traps.
             self.has_evidence = false;
         } else if self.was_split || traps >= TRAPS_BEFORE_SPLIT {
             self.split(&unsettled);
@@ -220,15 +223,15 @@ impl Batch {
         range.filter(|at| self.outcomes[*at].is_none()).collect()
     }
 
-    /// Marks the message at `index` as rejected, and removes the first part of the batch, in which it was the last
-    /// message without an outcome.
+    /// Marks the message at `index` as rejected. It must be the last message without an outcome in the current [`Part`]
+    /// (the range of messages for one `deliver` call), so that part is complete and is removed.
     fn reject_last(&mut self, index: usize, reason: String) {
         self.outcomes[index] = Some(MessageOutcome::Rejected(reason));
         self.parts.pop_front();
     }
 
-    /// Splits the first part of the batch in two, each with half of the messages that have no outcome yet
-    /// (`unsettled`).
+    /// Splits the current [`Part`] (the range of messages for one `deliver` call) into two calls. Each gets half of the
+    /// `unsettled` messages, which have no outcome yet.
     fn split(&mut self, unsettled: &[usize]) {
         let (range, middle) = (self.parts[0].range.clone(), unsettled[unsettled.len() / 2]);
         self.parts[0] = Part::new(middle..range.end);

@@ -252,7 +252,7 @@ impl Publisher {
                     connector,
                     topic,
                     reason,
-                    "local broker refused a message of the connector, retrying: check the queues of its subscribers, the disk and filter plugins"
+                    "local broker refused a message of the connector, retrying: check whether a subscriber of this topic has a full queue, the disk is full, or a filter plugin fails"
                 );
                 let error = format!("local broker: refused a message on {topic:?}: {reason}");
                 self.context.status.set_error(error);

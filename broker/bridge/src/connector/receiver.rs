@@ -121,8 +121,9 @@ impl Receiver {
                 self.runner.on_success();
                 self.step = Step::Poll;
             }
-            // Doesn't call `on_success` until the messages are committed. If the commit keeps failing, the backoff then
-            // grows, and the messages are published again less and less often.
+            // Doesn't reset the retry delay with `on_success` until the plugin has committed the messages to the remote
+            // system. After a failed commit, the same messages may be polled and published again, and a growing delay
+            // makes these duplicates less frequent.
             Some(Ok(messages)) => {
                 self.publisher.add(now, messages);
                 (self.step, self.poll_at) = (Step::Publish, now);

@@ -23,7 +23,8 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Health of a plugin instance according to its last calls. The variants are ordered from worst to best.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Health {
-    /// A call other than `open` has failed. A successful `open` is no proof of recovery.
+    /// A call that transfers messages has failed. Reopening the plugin instance doesn't end this state, because `open`
+    /// can succeed while the other calls still fail.
     CallFailed,
     /// No `open` has succeeded yet, or the last one has failed.
     Closed,
@@ -116,13 +117,14 @@ impl<T: Send + 'static> Runner<T> {
         self.reset_delay();
     }
 
-    /// Records that the message which made calls fail was skipped. The next successful `open` then counts as a
-    /// recovery.
+    /// Records that the message on which the plugin's `deliver` calls failed was skipped. With that cause gone, the
+    /// plugin is reported as working again as soon as `open` succeeds, without waiting for another delivery.
     pub fn on_skipped(&mut self) {
         self.health = Health::Closed;
     }
 
-    /// Returns whether the instance can be called now. Starts to open it if that is due.
+    /// Returns whether the plugin instance is open, idle and past its retry delay, so that it can be called now. If the
+    /// instance is closed and the retry delay has passed, starts to open it in the background.
     pub fn ensure_plugin_is_callable(&mut self, now: Monotonic) -> bool {
         if self.is_busy() || now < self.retry_at {
             return false;

@@ -27,15 +27,18 @@ pub(super) struct Sender {
     search: Option<FailingMessageSearch>,
 }
 
-/// Search for the message that an operator wants to skip, by delivering halves of the failed messages.
+/// Binary search for the message that makes a delivery fail, after an operator has asked to skip that message. The
+/// failed messages are split into two deliveries, again and again, until a single message fails.
 ///
 /// Only an operator can start the search, because it can cause duplicates: the halves get new delivery IDs, so the
 /// plugin can't recognize messages that an earlier, unanswered attempt has already stored.
 #[derive(Clone, Copy)]
 struct FailingMessageSearch {
-    /// Number of parts of the batch that follow the failed part. The search ends when only these are left.
+    /// Number of deliveries that were queued behind the failed one when the search for the failing message began. When
+    /// only these are left, all of the failed messages were delivered after all, and the search ends.
     later_parts: usize,
-    /// Whether the instance was opened during the search, which shows that the remote system is reachable.
+    /// Whether the plugin instance was reopened since the search for the failing message began. A successful `open`
+    /// shows that the remote system is reachable, so that later failures can be blamed on a message.
     has_new_instance: bool,
 }
 
@@ -85,8 +88,9 @@ impl Sender {
             .confirm_acknowledgements_with_ping(local, &*self.context.broker);
     }
 
-    /// Makes the next call if it is due and this node `may_call` the plugin. Starts no new batch if the connector
-    /// `is_stopping`. Returns when the next batch is due, if nothing else delays it.
+    /// Calls the plugin to open it or to deliver a batch, if that is due and this node `may_call` the plugin. Starts no
+    /// new batch if the connector `is_stopping`. Returns the time at which the next batch is due if the sender is only
+    /// waiting for that time, and `None` otherwise.
     pub fn advance(
         &mut self,
         now: Now,
@@ -196,7 +200,8 @@ impl Sender {
         }
     }
 
-    /// Handles a failed delivery. Returns the message that a search has found and rejected.
+    /// Handles a failed delivery. If an operator has asked to skip the failing message and the failure is now narrowed
+    /// down to a single message, marks that message as rejected and returns it.
     fn on_failure(&mut self, now: Monotonic, error: &CallError) -> Option<BlockingMessage> {
         let (batch, text) = (self.batch.as_mut()?, error.text());
         let blocking = batch.message_blocking_delivery(text);
@@ -210,8 +215,8 @@ impl Sender {
         self.runner.on_failure(now, text, blocking.as_ref());
         self.blocking = blocking.filter(|_| !has_other_messages);
         let search = self.search.as_mut()?;
-        // The search retries with different messages. Use a new instance, because the old one may expect a retry to
-        // contain the same messages.
+        // To find the failing message, the next attempt may contain only half of the messages. Use a new plugin
+        // instance, because the old one may expect a retry to contain the same messages.
         self.runner.restart();
         if std::mem::replace(&mut search.has_new_instance, true) {
             batch.split_or_reject(text)
@@ -220,12 +225,14 @@ impl Sender {
         }
     }
 
-    /// Returns the first message of the last delivery, if that has failed.
+    /// If the last delivery has failed, returns its first message, which blocks all later messages while it is retried.
     pub fn message_blocking_delivery(&self) -> Option<&BlockingMessage> {
         self.blocking.as_ref()
     }
 
-    /// Starts the search for the message that an operator wants to skip. Returns `false` if no delivery has failed.
+    /// Handles an operator's request to skip the message that makes a delivery fail. A delivery contains many messages,
+    /// so this starts a search for the failing one. Returns `false` if no delivery is failing, so there is nothing to
+    /// skip.
     pub fn start_search_for_message_to_skip(&mut self) -> bool {
         if let (None, Some(_), Some(batch)) = (self.search, &self.blocking, &self.batch) {
             let has_new_instance = !self.runner.is_calling();

@@ -10,7 +10,8 @@ use crate::batches::settings::BatchSettings;
 /// Settings of a connector.
 #[derive(PartialEq)]
 pub struct ConnectorSettings {
-    /// Settings of the session and of the batches in both directions. Without topics, nothing is sent.
+    /// Settings of the connector's session on the local broker, and of its batches in both directions. If
+    /// `batches.topics` is empty, the connector sends nothing to the remote system.
     pub batches: BatchSettings,
     /// Topic filters on which the connector may publish. Without any, nothing is received.
     pub incoming_topics: Vec<String>,
@@ -18,8 +19,9 @@ pub struct ConnectorSettings {
     pub plugin: PluginSlot,
 }
 
-/// The plugin of a connector. All slots are equal, because [`SystemSettings::update`] replaces the plugin without a
-/// restart of the connector.
+/// Holder of a connector's current plugin. Any two `PluginSlot`s compare equal with `==`, so that a different plugin
+/// doesn't count as a change of settings that restarts the connector. [`SystemSettings::update`] replaces the plugin in
+/// the running connector instead.
 ///
 /// [`SystemSettings::update`]: crate::SystemSettings::update
 pub struct PluginSlot(pub(super) watch::Sender<Arc<dyn ConnectorPlugin>>);

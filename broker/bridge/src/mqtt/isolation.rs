@@ -70,8 +70,8 @@ enum Step {
     /// The next message must be sent alone, and waits until the answer to the PINGREQ with this number shows that the
     /// connection works.
     Pinging(u64),
-    /// The next message must be sent alone, and waits until the broker has acknowledged the bridge's status message
-    /// ([`StatusProbe`]), which shows that the broker accepts messages at all.
+    /// The bridge has published its status message ([`StatusProbe`]) and waits for the acknowledgement, which shows
+    /// that the broker accepts messages at all. The next queued message is then tested with nothing else in flight.
     AwaitingStatusProbe,
     Sent(SingleMessageTrial),
 }
@@ -88,11 +88,13 @@ struct SingleMessageTrial {
     confirmation: AcceptanceSignal,
 }
 
-/// Packet that shows that the broker has accepted a message that was sent alone.
+/// Packet that the bridge waits for after it has sent a suspected message with no other message in flight. The packet
+/// shows that the broker has accepted the message instead of closing the connection.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum AcceptanceSignal {
     Acknowledgement,
-    /// The PINGRESP to a PINGREQ that will be sent at this time.
+    /// The message has QoS 0 and gets no acknowledgement. The bridge will send a PINGREQ at this time, and take the
+    /// PINGRESP as the confirmation.
     PingAt(Monotonic),
     /// The answer to the PINGREQ with this number.
     Ping(u64),
@@ -109,7 +111,8 @@ pub(super) struct RejectedMessageFinder {
     /// Time at which the current `step` or the connection began. The timeout for the broker's answer counts from here.
     step_since: Monotonic,
     connected_at: Monotonic,
-    /// Time until which the connection must stay open before the next message is sent alone.
+    /// Time until which the bridge waits on a new connection before it resends a message that is suspected of ending
+    /// connections. The wait rules out that the broker closes every connection after a while, whatever is sent.
     quiet_until: Option<Monotonic>,
     /// Time at which the broker acknowledged the last message that was sent alone. `None` if another message was sent
     /// since.
@@ -120,16 +123,18 @@ pub(super) struct RejectedMessageFinder {
     /// Message that was sent alone when the last connection ended, with the error. The failure only counts against the
     /// message if the next connection attempt succeeds.
     failed: Option<(SingleMessageTrial, FailedTrial, String)>,
-    /// Sequence number of a message that has been tested alone, and the decision whether it is skipped or counts as
-    /// delivered.
+    /// Sequence number and verdict of a message that was tested for making the broker close the connection. The message
+    /// is skipped if the broker has rejected it. A QoS 0 message that passed the test counts as delivered, so that it
+    /// isn't sent twice.
     decided: Option<(u64, Admission)>,
     /// Features that the broker was found to reject, until [`RejectedMessageFinder::take_features_rejected_by_broker`]
     /// returns them.
     rejected: Features,
     answer_timeout: Duration,
     trial_timeout: Duration,
-    /// Whether a message that was sent alone on this connection got no answer in time. Messages are then sent normally
-    /// until the next connection, so that the search can't block them.
+    /// Whether the search for a message that the broker rejects is suspended on this connection, because the broker
+    /// didn't answer in time. Until the next connection, messages are sent normally instead of one at a time, so that
+    /// the missing answer can't block them.
     is_suspended: bool,
 }
 
@@ -220,8 +225,8 @@ impl RejectedMessageFinder {
         }
     }
 
-    /// Cancels the test of a message that [`RejectedMessageFinder::decide_whether_to_send`] has allowed, but that could
-    /// not be sent.
+    /// Stops waiting for the broker's answer to a message that [`RejectedMessageFinder::decide_whether_to_send`] has
+    /// chosen to test for rejection, because the message could not be sent after all.
     pub fn on_not_sent(&mut self) {
         self.step = Step::Idle;
     }
@@ -313,8 +318,8 @@ impl RejectedMessageFinder {
         self.qos_2.rejects_pubrel()
     }
 
-    /// Returns the time at which the bridge stops sending messages alone on this connection, unless the broker answers
-    /// before.
+    /// Returns the deadline for the broker's answer while the bridge sends messages one at a time to find a rejected
+    /// one. After the deadline, the bridge sends messages normally for the rest of this connection.
     fn timeout_at(&self, to: &Connection) -> Option<Monotonic> {
         let is_blocking = to.client.is_paused() || !matches!(self.step, Step::Idle);
         let has_other_timer = self.quiet_until.is_some() || self.qos_2.is_waiting();

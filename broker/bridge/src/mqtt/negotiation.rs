@@ -11,12 +11,13 @@ use super::features::Features;
 
 /// Delay between connection attempts in the first search for a CONNECT that the remote broker accepts.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
-/// Delay between connection attempts when the search for an accepted CONNECT is repeated. Long enough for brokers that
-/// limit the rate of connections.
+/// Delay between connection attempts in the second and later rounds of omitting optional parts of CONNECT, to find a
+/// form that the broker accepts. Long enough for brokers that limit the rate of connections.
 const REPEATED_EXPERIMENT_PAUSE: Duration = Duration::from_secs(2);
-/// Number of refused connections after which the bridge tries again to connect without optional parts of CONNECT. Most
-/// refusals have other causes, such as a wrong password, and additional attempts can get a client banned. The number is
-/// prime, so that these attempts rotate through all addresses of the remote broker.
+/// A broker may refuse CONNECT because of an optional part, such as the will, so the bridge also tries without these
+/// parts. It repeats that experiment only once per this number of refusals, because most refusals have other causes,
+/// such as a wrong password, and additional attempts can get a client banned. The number is prime, so that the
+/// experiments rotate through all addresses of the remote broker.
 const REFUSALS_BETWEEN_CONNECT_EXPERIMENTS: u32 = 7;
 
 /// State of the search for a CONNECT that the remote broker accepts.
@@ -28,7 +29,8 @@ pub(super) struct Negotiation {
     untried: Vec<Features>,
     /// Set of CONNECT features without which one connection attempt has succeeded. A second success must confirm it.
     candidate: Option<Features>,
-    /// Number of refusals of the complete CONNECT since the last connection.
+    /// Number of times since the last connection that the broker has refused a CONNECT with all configured optional
+    /// parts. Attempts that omit parts as an experiment don't count.
     refusals: u32,
 }
 
@@ -43,8 +45,8 @@ impl Negotiation {
         self.omitted != Features::NONE || self.candidate.is_some()
     }
 
-    /// Handles a refusal that the `optional` parts of CONNECT may have caused. Returns the delay before the next
-    /// attempt, or `None` if no search is going on.
+    /// Handles a refused CONNECT, which the broker may have refused because of its `optional` parts. Returns the delay
+    /// before another attempt that omits some of these parts, or `None` if no such attempt is left or due.
     pub fn on_refused(&mut self, optional: Features) -> Option<Duration> {
         if self.omitted == Features::NONE {
             self.untried = if let Some(candidate) = self.candidate {
@@ -65,16 +67,18 @@ impl Negotiation {
         Some(self.delay_before_next_attempt())
     }
 
-    /// Ends the search, because an attempt has failed for another reason.
+    /// Stops trying CONNECT without its optional parts, because an attempt has failed for a reason that these parts
+    /// can't have caused, such as a network error.
     pub fn cancel(&mut self) {
         (self.omitted, self.candidate) = (Features::NONE, None);
     }
 
-    /// Handles an accepted connection. Returns the features that the broker rejects.
+    /// Handles an accepted CONNECT. Returns the optional parts that had to be omitted from it, which the broker
+    /// evidently rejects. The set is empty if nothing was omitted.
     ///
     /// # Errors
-    /// The reduced CONNECT may have succeeded by coincidence, so the test must be repeated. Close the connection, and
-    /// connect again after this delay.
+    /// This is the first success of a CONNECT with omitted parts, which may be a coincidence. To confirm the result,
+    /// close the connection, and connect again after the returned delay.
     pub fn rejected_features_or_retest_delay(&mut self) -> Result<Features, Duration> {
         if self.omitted != Features::NONE && self.candidate.is_none() {
             self.candidate = Some(std::mem::take(&mut self.omitted));

@@ -26,7 +26,8 @@ pub(super) struct OutboundMessage {
     pub refusal: Option<ReasonCode>,
     /// Number of connections that have ended while the message was in flight.
     pub lost_connections: u8,
-    /// Number of messages that the destination broker had accepted when it first refused this one.
+    /// Value of the counter of messages accepted by the destination broker, at the time when the broker first refused
+    /// this message. If the counter has grown since, the broker works in general and refuses only this message.
     pub accepted_before: Option<u64>,
     /// Whether the message is a notification about the connection status of the bridge.
     pub is_status: bool,
@@ -100,7 +101,8 @@ impl OutboundMessage {
         size_of::<OutboundMessage>() + self.message.memory_bytes()
     }
 
-    /// Whether the message must still be counted in the traffic statistics and acknowledged to its source.
+    /// Whether the outcome of the message has yet to be counted in the traffic statistics and acknowledged to the
+    /// source broker. `false` for status notifications, and for messages that were already counted as dropped.
     pub fn needs_outcome_recorded(&self) -> bool {
         !self.is_status && !self.is_discarded
     }
@@ -110,8 +112,8 @@ impl OutboundMessage {
         self.message.qos().min(to.maximum_qos)
     }
 
-    /// Returns the optional MQTT features that the message uses on the connection `to`, including those that the broker
-    /// has rejected.
+    /// Returns the optional MQTT features (RETAIN, QoS 2, loop detection properties) that the message would use on the
+    /// connection `to` if none were turned off. The caller must subtract the features that the broker has rejected.
     pub fn optional_mqtt_features_on(&self, to: &Connection) -> Features {
         let first = self.message.properties().iter().next();
         let has_marks = to.version.has_properties() && first.as_ref().is_some_and(is_loop_mark);

@@ -99,7 +99,9 @@ impl Pipe {
         self.intake.acknowledgements()
     }
 
-    /// Returns the queue of received messages, which also holds the dead letters of this direction.
+    /// Returns the receiving side of this pipe (one direction of the bridge). It queues the messages from the source
+    /// broker, and the dead letters for skipped messages, whose acknowledgement to the source waits for the dead
+    /// letter.
     pub fn intake(&mut self) -> &mut Intake {
         &mut self.intake
     }

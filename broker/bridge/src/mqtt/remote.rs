@@ -140,7 +140,7 @@ impl RemoteBroker {
                     feature = feature.name(),
                     fallback = feature.describe_behavior_without_feature(),
                     setting = feature.config_line_that_disables_feature(),
-                    "remote broker rejects a feature, bridge continues without it and tries it again later: to turn the feature off permanently, use the setting named in this log entry"
+                    "remote broker rejects an optional MQTT feature such as RETAIN or QoS 2, bridge keeps forwarding without it as the field `fallback` describes, and tries it again later: to turn the feature off permanently, configure the value of the field `setting`"
                 );
             }
         }

@@ -12,7 +12,8 @@ use crate::client::connection::Connection;
 pub(super) struct SendRules<'i> {
     /// Maximum packet size in bytes.
     pub largest: Option<u32>,
-    /// Features that all messages omit.
+    /// Optional MQTT features, such as RETAIN or QoS 2, that are turned off for all messages because the remote broker
+    /// has rejected them.
     pub fallbacks: Features,
     pub isolation: Option<&'i mut RejectedMessageFinder>,
 }

@@ -91,8 +91,9 @@ pub struct BridgeSettings {
     /// Maximum size in bytes of packets to the remote broker, in addition to the broker's own limit. Larger messages
     /// are skipped. `None` and 0 mean no additional limit. Mosquitto: `bridge_max_packet_size`.
     pub max_outgoing_packet_bytes: Option<u32>,
-    /// Maximum size in bytes of packets from the remote broker. With MQTT 5, it skips larger messages. With MQTT 3, the
-    /// bridge closes the connection when it receives a larger packet. Default 16 MiB.
+    /// Maximum size in bytes of packets from the remote broker. With MQTT 5, the remote broker knows this limit and
+    /// doesn't send larger messages. With MQTT 3, the bridge closes the connection when it receives a larger packet.
+    /// Default 16 MiB.
     pub max_incoming_packet_bytes: u32,
     /// Maximum number of unacknowledged QoS 1 and 2 messages from each broker, which the bridge keeps in memory. 1 to
     /// 64,511, default 100. MQTT 3 brokers don't know this limit and may send more. With [`StartMode::Lazy`], the limit

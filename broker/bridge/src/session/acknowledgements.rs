@@ -29,14 +29,15 @@ struct Unacknowledged {
     number: u64,
     /// Sequence numbers of the messages that a mapper plugin has added after this one.
     added: Range<u64>,
-    /// Number of messages, out of this one and the added ones, that are neither delivered nor dropped.
+    /// Number of messages that must still be delivered or dropped before this message is acknowledged. Counts the
+    /// message itself and the extra messages that a mapper plugin has produced from it.
     unfinished: u64,
     fingerprint: u64,
     qos: Qos,
     /// Handle for sending the acknowledgement later. `None` if the connection that delivered the message was lost.
     deferred_ack: Option<DeferredAck>,
-    /// Whether the message was delivered or dropped while the source broker was disconnected and couldn't get the
-    /// acknowledgement.
+    /// Whether the bridge finished (delivered or dropped) the message while the source broker was disconnected. The
+    /// PUBACK or PUBREC couldn't be sent then, and is sent when the source broker retransmits the message.
     finished_while_disconnected: bool,
 }
 
@@ -194,8 +195,8 @@ impl Unacknowledged {
         self.number == number || self.added.contains(&number)
     }
 
-    /// Counts this message, or one that the mapper plugin has added after it, as delivered or dropped. Returns whether
-    /// all of them are finished.
+    /// Counts one message as delivered or dropped: either this received message, or an extra message that the mapper
+    /// plugin has produced from it. Returns `true` if none is left, so that the received message can be acknowledged.
     fn finish_one(&mut self) -> bool {
         // Saturates, because a message is counted as finished a second time if its source broker resends it.
         self.unfinished = self.unfinished.saturating_sub(1);

@@ -46,8 +46,9 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Maximum memory use of the dead letters of one direction. The last one may exceed it.
 const MAX_BYTES: usize = 32 << 20;
-/// Number of dead letters below which skipped QoS 1 and 2 messages are queued even if [`MAX_BYTES`] is exceeded. With
-/// the default Receive Maximum, the bridge has this many messages in memory anyway, and may skip them all at once.
+/// Number of dead letters for QoS 1 and 2 messages that the dead-letter queue always has room for, even above
+/// [`MAX_BYTES`]. It equals the default Receive Maximum: the bridge holds that many messages in memory anyway, and if
+/// the destination rejects all of them at once, each needs a dead letter.
 const MIN_CAPACITY_LETTERS: usize = 100;
 /// Maximum number of characters of a reason, which can contain text from the remote system.
 const MAX_REASON_CHARS: usize = 1024;

@@ -234,8 +234,10 @@ impl Intake {
         }
     }
 
-    /// Prepares for retained messages that are requested from the source broker again. `undelivered_numbers` contains
-    /// the sequence numbers of the messages that have left this queue, but haven't reached the destination.
+    /// Call this before requesting the source broker's retained messages again. Limits the detection of duplicate
+    /// retained messages to those that are still being forwarded, so that all others are forwarded again. Still being
+    /// forwarded are the messages in this queue, and those with the sequence numbers in `undelivered_numbers`, which
+    /// have left the queue but haven't reached the destination.
     pub fn prepare_for_resent_retained_messages(
         &mut self,
         undelivered_numbers: impl Iterator<Item = u64>,
@@ -276,7 +278,8 @@ impl Intake {
         self.dead_letters.add(now, message, reason);
     }
 
-    /// Returns the skipped messages that the local broker has not accepted yet.
+    /// Returns the queue of dead letters: copies of skipped messages that still have to be published on the dead-letter
+    /// topic of the local broker.
     pub fn dead_letters(&mut self) -> &mut DeadLetters {
         &mut self.dead_letters
     }

@@ -31,11 +31,12 @@ const RESTART_DELAY: RestartDelay = RestartDelay {
     cap: Some(Duration::from_secs(5)),
 };
 
-/// Session of a remote system on the local broker. The connection stays open while the remote system is unreachable, and
-/// is opened again after failures.
+/// Session that a bridge, webhook or connector has on the local broker. The connection stays open while the remote
+/// system is unreachable, and is opened again after failures.
 ///
-/// The local broker sends no more messages than the Receive Maximum allows, and keeps the others in the session's queue.
-/// This limits the memory use of the remote system, which can therefore always read from the local broker.
+/// The local broker sends no more messages than the Receive Maximum allows, and keeps the others in the session's
+/// queue. This limits the memory use of the task that forwards the messages, so that task never has to stop reading
+/// from the local broker.
 pub(crate) struct LocalSession {
     id: SystemId,
     status: Arc<SystemStatus>,

@@ -1,7 +1,7 @@
 //! Decides whether a mapper plugin fails because of one message, or fails in general.
 //!
 //! After a batch has failed twice, its messages are mapped one at a time. A message is skipped if it keeps failing
-//! although the plugin accepts a control message in between. So a plugin that is out of order causes no loss.
+//! although the plugin accepts a test message in between. So a plugin that is out of order causes no loss.
 
 use std::time::Duration;
 
@@ -19,7 +19,8 @@ const RECENT_SKIP_PERIOD: Duration = Duration::from_secs(60);
 /// Number of times in a row that the mapper plugin must fail on a message, while accepting a different test message in
 /// between, before the failing message is skipped.
 const FAILURES_BEFORE_SKIPPING_MESSAGE: u32 = 3;
-/// Number of failures after which a message becomes a dead letter if the plugin has never accepted any message.
+/// Number of failures after which a message becomes a dead letter if the mapper plugin has never accepted any message,
+/// so that there is no known good message with which to test whether the plugin works at all.
 const MAX_FAILURES_IF_PLUGIN_NEVER_SUCCEEDED: u32 = 10;
 /// Interval at which the stored test message, which checks whether the mapper plugin works at all, is replaced by a
 /// newer one.
@@ -36,11 +37,12 @@ pub(super) struct MapperFailures {
     failures: u32,
     /// Error of the last failure.
     fault: String,
-    /// Number of failures in a row after which the plugin has accepted a different test message, which shows that the
-    /// failing message is the cause.
+    /// Counts how many times in a row the plugin has failed on the oldest message and then accepted a different
+    /// message, which was passed to it as a test. Each time is evidence that the oldest message is at fault, and not
+    /// the plugin.
     confirmed_failures: u32,
-    /// Copy of a message that the plugin has accepted, and the time of the copy. After a failure, it tests whether the
-    /// plugin works at all.
+    /// Copy of a message that the plugin has accepted, and the time at which it was stored here. When the plugin fails
+    /// on another message, it is called with this copy, to test whether the plugin works at all.
     test_message: Option<(TransitMessage, Monotonic)>,
     last_skip: Option<Monotonic>,
 }
@@ -51,7 +53,7 @@ impl MapperFailures {
         self.retry_at
     }
 
-    /// Returns the error if the plugin has failed on the oldest message alone.
+    /// Returns the plugin's error if the plugin was called with a batch of just the oldest message, and failed.
     pub fn message_fault(&self) -> Option<&str> {
         (self.failures > 0).then_some(&self.fault)
     }
@@ -61,8 +63,9 @@ impl MapperFailures {
         message.origin.number <= self.alone_through
     }
 
-    /// Returns a copy of the smallest message in a batch, if the stored test message, which checks whether the plugin
-    /// works at all, is missing or due for replacement. Pass it to [`MapperFailures::on_success`].
+    /// Chooses a new test message, with which the plugin is called after a later failure to see whether it works at
+    /// all. Returns a copy of the smallest message in `batch`, or `None` if the stored test message is still recent. If
+    /// the plugin accepts the batch, pass the copy to [`MapperFailures::on_success`], which stores it.
     pub fn choose_new_test_message(
         &self,
         now: Monotonic,
@@ -93,8 +96,9 @@ impl MapperFailures {
         }
     }
 
-    /// Returns a message that shows whether the plugin works at all. Alternates between the last accepted message and
-    /// the queued ones, because the plugin may have accepted none yet, or may have been replaced.
+    /// Returns a different message to call the plugin with after a failure. If the plugin accepts it, the plugin works,
+    /// and the failing message is at fault. Alternates between a message that the plugin has accepted earlier and the
+    /// `queued` ones, because there may be no earlier message, or a new version of the plugin may fail on it.
     pub fn message_to_test_plugin_with<'m>(
         &self,
         mut queued: impl ExactSizeIterator<Item = &'m TransitMessage>,
@@ -109,9 +113,9 @@ impl MapperFailures {
         queued.nth(at).map(TransitMessage::detached_copy)
     }
 
-    /// Handles the failure of a single message. `accepted` is the test message from
-    /// [`MapperFailures::message_to_test_plugin_with`], if the plugin has accepted it afterwards. Returns whether to
-    /// skip the message.
+    /// Handles the plugin's failure on a single message, and returns whether to skip that message. After the failure,
+    /// the caller tests the plugin with a different message from [`MapperFailures::message_to_test_plugin_with`].
+    /// `accepted` is that test message if the plugin has accepted it, which shows that the plugin itself works.
     pub fn on_message_failed(
         &mut self,
         now: Monotonic,

@@ -38,8 +38,9 @@ impl Qos0Admission {
         }
     }
 
-    /// Sets whether the local broker queues QoS 0 messages, and counts and returns those that it has refused. Call this
-    /// repeatedly, because the broker may create a new queue when the remote system reconnects.
+    /// Sets whether the local broker queues QoS 0 messages for the session. Returns the number of QoS 0 messages that
+    /// the broker has refused since the last call, and adds that number to `traffic`. Call this repeatedly, because the
+    /// broker may create a new queue when the session reconnects.
     pub fn set_accepting_and_count_refused(
         &mut self,
         accepts: bool,

@@ -38,8 +38,8 @@ impl RecentRetained {
             .insert(self.hasher.hash_one(topic), (number, payload));
     }
 
-    /// Returns whether a message answers the bridge's request for retained messages, and duplicates one that the bridge
-    /// is already forwarding.
+    /// Returns whether `publish` is a duplicate that must not be forwarded: the local broker sent it because the bridge
+    /// has requested all retained messages, but the bridge is already forwarding the same payload on this topic.
     pub fn is_already_being_forwarded(&mut self, topic: &str, publish: &Publish<'_>) -> bool {
         // A message with DUP may have been accepted before, and must then be acknowledged like the original.
         if !publish.retain || publish.dup || !is_requested(publish) {
@@ -49,7 +49,9 @@ impl RecentRetained {
         latest.is_some_and(|(_, payload)| payload == self.hasher.hash_one(publish.payload))
     }
 
-    /// Forgets all messages except those with these sequence numbers. The destination may have lost the others.
+    /// Forgets the recorded retained messages, except those that are still being forwarded, whose sequence numbers are
+    /// `numbers`. The destination may have lost messages that were already delivered, so new copies of those must not
+    /// be dropped as duplicates.
     pub fn keep_only(&mut self, numbers: impl Iterator<Item = u64>) {
         let numbers: HashSet<u64, RandomState> = numbers.collect();
         self.by_topic

@@ -75,7 +75,8 @@ impl SkipRequests {
     pub async fn next(&self) {
         loop {
             self.added.notified().await;
-            // The outcome of an earlier request may already have answered this one.
+            // `answer` replies to all waiting skip requests at once, so the request that caused this notification may
+            // already be answered and gone.
             if !self.waiting.lock().is_empty() {
                 return;
             }

@@ -28,7 +28,7 @@ pub enum LogEvent<'e> {
     },
     /// The connection to the local broker failed or was lost.
     LocalDisconnected {
-        /// Reason for the log.
+        /// Description of why the connection failed or was lost.
         error: &'e str,
     },
     /// The local broker has refused a subscription.
@@ -47,18 +47,19 @@ pub enum LogEvent<'e> {
     DeliveryFailed {
         /// Address of the remote system, without secrets.
         server: &'e str,
-        /// Reason for the log.
+        /// Description of why the remote system has not accepted the batch.
         error: &'e str,
         /// Time until the next attempt.
         pause: Duration,
-        /// First message of the batch, unless the failure can't depend on messages.
+        /// First message of the failed batch, which holds up all later messages while the batch is retried. `None` if
+        /// no message can be the cause, for example because the remote system is unreachable.
         blocking: Option<&'e BlockingMessage>,
     },
     /// A message is skipped, because its destination rejects it permanently or it can't be processed.
     MessageSkipped {
         /// Topic of the message.
         topic: &'e str,
-        /// Reason for the log.
+        /// Description of why the message is skipped.
         reason: &'e str,
         /// Topic on which the message is published instead, if any.
         dead_letter_topic: Option<&'e str>,
@@ -67,7 +68,7 @@ pub enum LogEvent<'e> {
     DeadLetterDropped {
         /// Topic of the skipped message.
         topic: &'e str,
-        /// Reason for the log.
+        /// Description of why the dead letter cannot be published.
         reason: &'e str,
     },
     /// QoS 0 messages were dropped, because they are only kept in memory and too many are waiting.
@@ -82,7 +83,7 @@ pub enum LogEvent<'e> {
     },
     /// The plugin that maps messages has failed, and is called again later.
     MapperFailed {
-        /// Reason for the log.
+        /// Description of how the plugin has failed.
         fault: &'e str,
     },
     /// The remote system has closed its connections, because it was told to stop or has given up.
@@ -111,10 +112,10 @@ macro_rules! kind {
                         $kind = name,
                         topic,
                         reason,
-                        "broker refused a subscription of the {KIND}, so messages on this topic are not delivered: check the reason and the access rules"
+                        "local broker refused a subscription of the {KIND}, so messages on this topic are not forwarded to the remote system: check the reason and the local access rules"
                     ),
                     LogEvent::Delivering { server } => {
-                        info!($kind = name, server, "{KIND} delivers messages");
+                        info!($kind = name, server, "{KIND} is now delivering messages: the remote system accepted a batch, for the first time or after a failure");
                     }
                     LogEvent::DeliveryFailed { server, error, pause, blocking } => warn!(
                         $kind = name,
@@ -128,7 +129,7 @@ macro_rules! kind {
                         "{KIND} request failed, retrying"
                     ),
                     LogEvent::MessageSkipped { topic, reason, dead_letter_topic } => {
-                        warn!($kind = name, topic, reason, dead_letter_topic, "{KIND} skipped a message");
+                        warn!($kind = name, topic, reason, dead_letter_topic, "{KIND} skipped a message that cannot be delivered and won't retry it: the message goes to dead_letter_topic if one is set, and is lost otherwise");
                     }
                     LogEvent::DeadLetterDropped { topic, reason } => {
                         warn!($kind = name, topic, reason, "{KIND} cannot publish a dead letter, dropping it");
@@ -136,10 +137,10 @@ macro_rules! kind {
                     LogEvent::Qos0Dropped { messages } => warn!(
                         $kind = name,
                         messages,
-                        "{KIND} dropped QoS 0 messages that were not stored on disk, because too many are waiting"
+                        "{KIND} dropped QoS 0 messages, because too many are waiting in memory for delivery: check whether the destination is slow or unreachable"
                     ),
                     LogEvent::LinesSuppressed { lines } => {
-                        warn!($kind = name, lines, "{KIND} skipped more messages, too many to log individually");
+                        warn!($kind = name, lines, "{KIND} skipped too many undeliverable messages to log each one: the field `lines` counts the omitted log lines, and the messages are not retried");
                     }
                     LogEvent::MapperFailed { fault } => warn!(
                         $kind = name,

@@ -16,8 +16,8 @@ use super::status::SystemStatus;
 
 /// Maximum time that a stopping remote system waits for answers to the messages in flight.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
-/// Minimum time between two updates of the blocking message in the status. Looking it up after every event would be too
-/// slow.
+/// Minimum time between two lookups of the message that keeps failing and holds up all later ones, which the status
+/// shows to operators. Looking it up after every event would be too slow.
 const STUCK_MESSAGE_LOOKUP_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Reason why a remote system has stopped without being told to. It is not restarted before its configuration is loaded

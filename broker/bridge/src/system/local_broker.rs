@@ -26,8 +26,9 @@ pub trait LocalBroker: Send + Sync {
         Vec::new()
     }
 
-    /// Sets whether the broker queues QoS 0 messages for the session. Returns the number of messages refused since the
-    /// last call. Without this control, QoS 0 messages that can't be delivered use the queue space of other messages.
+    /// Sets whether the local broker queues new QoS 0 messages for the session or refuses them. Returns the number of
+    /// QoS 0 messages that the broker has refused since the last call. The default implementation does nothing, so
+    /// undeliverable QoS 0 messages then take up queue space that QoS 1 and 2 messages need.
     fn accept_qos_0(&self, _accepts: bool) -> u32 {
         0
     }

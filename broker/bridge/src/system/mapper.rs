@@ -93,9 +93,11 @@ pub struct TransitMessage {
 /// Identifies a message at its source broker, so that it can be acknowledged there.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct MessageOrigin {
-    /// Sequence number among the messages of one direction of the bridge. 0 for messages that the bridge has created.
-    /// Also 0 for messages that a mapper plugin has added, unless the acknowledgement of a received message waits for
-    /// them.
+    /// Sequence number among the messages of one direction of the bridge, or 0 if the bridge itself has created the
+    /// message.
+    ///
+    /// An extra message that a mapper plugin has produced from a QoS 1 or 2 message gets its own number, because the
+    /// original is acknowledged only after the extra message is finished. Other messages from the plugin have 0.
     pub number: u64,
     /// Packet ID on the connection to the source broker, for messages with QoS 1 or 2.
     pub packet_id: Option<PacketId>,

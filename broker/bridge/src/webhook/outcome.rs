@@ -23,8 +23,9 @@ pub(crate) fn interpret(
     let divisible = match status {
         200..=299 => return Outcome::Delivered,
         400 | 413 | 422 => true,
-        // These statuses concern the URL or the headers. All messages of a request share those, so splitting the batch
-        // wouldn't help.
+        // These statuses concern the URL or the headers, so they reject messages permanently if templates build those
+        // from the message. The batch isn't divisible (`false`): all messages of one request have the same URL and
+        // headers, so each half would fail, too.
         403 | 404 | 410 | 412 | 414 | 431 if url_or_headers_depend_on_message => false,
         // With a URL or headers from the message, 409 (Conflict) means that the resource already exists, which is
         // permanent. In other cases, the server is still processing a request with this Idempotency-Key, so the request

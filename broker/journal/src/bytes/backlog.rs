@@ -42,7 +42,8 @@ impl Change<'_> {
         }
     }
 
-    /// Reads the details of a page, and the change with that page.
+    /// Reads a `PAGE_DETAILS` prefix and the change that follows it, which stores or loads a page. Returns that change,
+    /// with the details (selected messages and bytes per tenant) attached to its page.
     pub(super) fn read_with_details(reader: &mut RecordReader<'_>) -> Result<Self, RecordError> {
         let selection = reader.bytes()?.to_vec();
         let mut tenants = Vec::new();
@@ -117,7 +118,8 @@ impl Change<'_> {
     }
 }
 
-/// Writes the details of the page in the next change, if it has any and the format has room for them.
+/// Writes the optional details of `page` (selected messages and bytes per tenant) as a prefix of the change that
+/// contains the page. Writes nothing if the page has no details or `format` doesn't support them.
 pub(super) fn put_details(out: &mut Vec<u8>, format: FormatVersion, page: &Page) {
     let Some(details) = &page.details else {
         return;

@@ -30,7 +30,8 @@ impl FormatVersion {
     pub const OLDEST: FormatVersion = FormatVersion(1);
     /// The newest record format that this release can read and write.
     pub const NEWEST: FormatVersion = FormatVersion(5);
-    /// The format from which the log of a store may mark its segments as having one writer.
+    /// The oldest format version in which the header of a log segment may state that a single writer has written the
+    /// whole segment. This mark lets a repair reuse more of an outdated copy of the log.
     pub const ONE_WRITER_SEGMENTS: FormatVersion = FormatVersion(5);
 
     /// Returns the newest record format that all nodes can read. `version` is the cluster version, which every node
@@ -70,7 +71,8 @@ impl FormatVersion {
         self.supports(kind::PAGE_DETAILS)
     }
 
-    /// Returns whether this format version has a kind of change for the identity of a client.
+    /// Returns whether this format version supports [`Change::Identified`](crate::Change::Identified), which records
+    /// the listener and user with which a session's client has connected.
     pub(crate) fn has_identities(self) -> bool {
         self.supports(kind::IDENTIFIED)
     }

@@ -36,16 +36,18 @@ kinds! {
         MESSAGE_SNAPSHOT = 17
         SESSION_SNAPSHOT = 18
         CLOCK = 19
-        /// Stamp of the message in the next change. It orders the retained messages of a topic across the nodes of
-        /// a cluster.
+        /// Prefix of an encoded change that contains a message. Holds the message's stamp: a number that orders the
+        /// retained messages of a topic across the nodes of a cluster.
         STAMP = 20
     }
     since 4 {
-        /// Provenance of the message in the next change, which may also have a stamp.
+        /// Prefix of an encoded change that contains a message. Holds the message's provenance: its time, ID and
+        /// publisher. A `STAMP` prefix may follow before the change itself.
         PROVENANCE = 21
         IDENTIFIED = 22
         PACKET_IDS_LOST = 23
-        /// Like `ENQUEUED`, for the entries that go into backlogs.
+        /// A message that is already in the log was added to the backlogs (the parts of long queues that go to disk) of
+        /// some sessions. Has the same fields as `ENQUEUED`.
         DEFERRED = 24
         PAGE_STORED = 25
         PAGE_LOADED = 26
@@ -59,7 +61,8 @@ kinds! {
         GAPS_SET = 32
         ARRIVALS_SET = 33
         STREAM_NAMED = 34
-        /// Details of the page in the next change.
+        /// Prefix of an encoded `PAGE_STORED` or `PAGE_LOADED` change. Holds optional details of that change's page:
+        /// which messages it selects, and the bytes per tenant.
         PAGE_DETAILS = 35
     }
 }

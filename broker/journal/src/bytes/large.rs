@@ -41,7 +41,8 @@ impl EncodedDeliveries {
             "the list replaces an empty one"
         );
         change.write(format, out);
-        // Both changes end with their list, which is only the number 0 if it is empty.
+        // The encodings of `Published` and `Enqueued` end with the list `queued`. That list is empty here, so it is a
+        // single byte, the length 0. Removes this byte to write the real list in its place.
         out.pop();
         put_number(out, self.direct.count as u64);
         out.extend_from_slice(&self.direct.bytes);

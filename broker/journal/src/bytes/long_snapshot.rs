@@ -14,7 +14,8 @@ use crate::{Change, Page, PageList, SessionRecord};
 pub struct EncodedPages {
     session: SessionId,
     format: FormatVersion,
-    /// Clone of the list. It keeps the chunks unchanged and allocated, so that their addresses stay valid keys.
+    /// Clone of the session's page list. It keeps the list's reference-counted chunks of pages allocated and unchanged,
+    /// so that their addresses stay valid as keys of `by_address`.
     _list: PageList,
     by_address: HashMap<*const VecDeque<Page>, Vec<u8>>,
 }
@@ -30,8 +31,9 @@ impl EncodedPages {
         }
     }
 
-    /// Returns the pieces of a record that has the effect of [`Change::SessionSnapshot`]. Only encodes the chunks of
-    /// pages that have changed since this value was created.
+    /// Returns byte buffers whose concatenation is a log record with the effect of [`Change::SessionSnapshot`]. Reuses
+    /// the bytes that [`EncodedPages::new`] has encoded for each chunk (group of pages) of the backlog, and only
+    /// encodes the chunks that have changed since.
     pub fn snapshot(&mut self, record: &SessionRecord, format: FormatVersion) -> Vec<Vec<u8>> {
         let session = self.session;
         if format != self.format {
@@ -53,8 +55,8 @@ impl EncodedPages {
     }
 }
 
-/// Encodes changes that insert the pages at the front of the backlog. The encoding thus doesn't depend on the position
-/// of the chunk in its list.
+/// Encodes a chunk (group of consecutive pages) of a backlog as changes that each insert one page at index 0, last page
+/// first. The bytes thus contain no real page indexes, and stay valid if earlier pages are added or removed.
 fn encode_chunk(session: SessionId, format: FormatVersion, pages: &VecDeque<Page>) -> Vec<u8> {
     let mut out = Vec::new();
     for page in pages.iter().rev() {

@@ -27,7 +27,7 @@ const CHECKSUM_BYTES: usize = 4;
 pub struct PageFileWriter {
     /// The encoded messages.
     messages: Vec<u8>,
-    /// The encoded lists.
+    /// The encoded message list of each page, with the offset, length and delivery options of each of its messages.
     lists: Vec<u8>,
     /// Maps each message to its index in `slots`.
     known: HashMap<MessageSource, u32, RandomState>,
@@ -150,7 +150,8 @@ impl Page {
                 }));
             }
         }
-        // Other damage can look like a single flipped bit, so a corrected list is only used if all of its messages have
+        // `is_corrected` means that the page's list of messages had a wrong checksum, which flipping one bit has fixed.
+        // Other damage can look like a single flipped bit, so such a list is only used if all of its messages have
         // valid checksums.
         if is_corrected
             && (entries.len() != self.messages as usize || entries.iter().any(Option::is_none))

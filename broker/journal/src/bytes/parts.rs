@@ -157,7 +157,9 @@ pub(super) fn read_message_id(reader: &mut RecordReader<'_>) -> Result<MessageId
 /// Maximum capacity reserved for a list before its elements are read, because its encoded length may be invalid.
 const MAX_PREALLOCATED_LIST_ELEMENTS: u64 = 1024;
 
-/// Writes the list at the end of a change that queues a message. Entries for backlogs follow as a change of their own.
+/// Writes the sessions for which a message is queued, as the last field of a `Published` or `Enqueued` change. Sessions
+/// that get the message in their backlog (the part of a long queue that goes to disk) are left out of this field, and
+/// written after it as a separate `DEFERRED` change.
 pub(super) fn put_queued(out: &mut Vec<u8>, message: Option<MessageId>, queued: &[QueuedDelivery]) {
     let deferred = || queued.iter().filter(|delivery| delivery.is_deferred());
     let count = deferred().count();

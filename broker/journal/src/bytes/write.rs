@@ -286,7 +286,8 @@ fn put_prefixes(out: &mut Vec<u8>, format: FormatVersion, message: &Message) {
     }
 }
 
-/// Writes the state of a session. `identity` is written in the form of a subscription.
+/// Writes the state of a session. `identity` is the client's encoded identity if the format is too old to have a field
+/// for it. It is then stored as a pseudo-subscription with a reserved topic filter.
 fn put_record(out: &mut Vec<u8>, record: &SessionRecord, identity: Option<&str>) {
     put_bytes(out, record.client_id.as_bytes());
     put_expiry_and_will(out, record.expiry, record.will.as_deref());
@@ -298,7 +299,8 @@ fn put_record(out: &mut Vec<u8>, record: &SessionRecord, identity: Option<&str>)
     );
     let identities = u64::from(identity.is_some());
     put_number(out, identities + record.subscriptions.len() as u64);
-    // The identity comes first, because subscriptions are sorted.
+    // Subscriptions are written sorted by filter. The client's identity is stored as a pseudo-subscription whose filter
+    // sorts before all valid filters, so it must be written first.
     if let Some(identity) = identity {
         put_identity(out, identity);
     }

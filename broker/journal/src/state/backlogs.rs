@@ -94,8 +94,9 @@ impl StoreState {
         }
     }
 
-    /// Returns the loaded pages with messages that a queue needs, but whose content the log lacks. Pass them to
-    /// [`StoreState::fill_page`] before [`StoreState::finish_recovery`].
+    /// Returns the pages that recovery must read from their files. The log records that these pages were moved into a
+    /// queue that still needs their messages, but doesn't contain the messages themselves. Pass each page with its
+    /// content to [`StoreState::fill_page`] before [`StoreState::finish_recovery`].
     pub fn unread_pages(&self) -> Vec<LoadedPage> {
         let is_unread = |id| {
             let stored = self.messages.get(&id);
@@ -202,7 +203,8 @@ impl StoreState {
         (entries, messages): (Vec<QueueEntry>, Vec<Message>),
         segment: u64,
     ) {
-        // While a log is read, the session can be unknown here. Its snapshot follows, and may refer to these messages.
+        // Records the page and its messages even if the session is unknown. During recovery, that happens if compaction
+        // has moved the session to a snapshot later in the log, and this snapshot may refer to the page's messages.
         let contents = self.segments.entry(segment).or_default();
         contents.loaded_pages.push(loaded.clone());
         self.files
@@ -307,8 +309,9 @@ impl StoreState {
         messages
     }
 
-    /// Removes entries from the tail of a backlog. Returns them, and the last of their positions if the session has an
-    /// index. Their messages keep their references.
+    /// Removes the entries for `messages` from the tail of a session's backlog (the part that isn't written to pages
+    /// yet). Returns the entries and, if the session has a [`FeedIndex`](crate::FeedIndex), the highest position that
+    /// they had in it. Doesn't decrease the reference counts of the messages.
     fn take_tail(
         &mut self,
         session: SessionId,
@@ -380,7 +383,8 @@ impl StoreState {
         }
     }
 
-    /// Counts new entries of a message in tails.
+    /// Records that a message was added `count` times to the tails of backlogs (the parts that aren't written to pages
+    /// yet), and updates the total memory use of the tails.
     pub(super) fn count_tail_entries(&mut self, id: MessageId, count: u32) {
         if let Some(stored) = self.messages.get_mut(&id) {
             let before = tail_bytes(stored.message.as_ref(), stored.in_tails);

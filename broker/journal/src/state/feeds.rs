@@ -8,14 +8,15 @@ use dunlin_session::{MessageId, SessionId};
 use super::stored_message::StoredMessage;
 use crate::{FeedIndex, SessionRecord, TenantMeter};
 
-/// Distance between the first positions of two indexes. The positions of a session's new index are thus above those of
-/// its earlier indexes, with room for inserting messages in front.
+/// Each new [`FeedIndex`] numbers its messages starting at the next multiple of this value. If a session's index is
+/// rebuilt, the new message positions are thus above all earlier ones, with room for inserting messages in front.
 const MESSAGE_POSITIONS_PER_FEED_INDEX: u64 = 1 << 36;
 
-/// Indexes of all sessions that have [`Arrivals`](crate::Arrivals).
+/// The [`FeedIndex`] (in-memory lookup structure for messages) of each declared queue and stream, by session.
 #[derive(Debug, Default)]
 pub struct FeedIndexes {
-    /// Only an open store has indexes, because other users of a state change its sessions directly.
+    /// Whether indexes are built and kept up to date. Set only for the state of a running store. Other code that uses a
+    /// `StoreState` changes its sessions directly, which would make the indexes wrong.
     pub(super) is_enabled: bool,
     by_session: BTreeMap<SessionId, FeedIndex>,
     created: u64,
@@ -43,7 +44,8 @@ impl FeedIndexes {
         self.by_session.get_mut(&session)
     }
 
-    /// Creates the index of a session, unless it has one.
+    /// Builds the [`FeedIndex`] for looking up the messages of a declared queue or stream, unless its session already
+    /// has one or indexes are disabled.
     pub(super) fn add(
         &mut self,
         session: SessionId,
@@ -68,8 +70,8 @@ impl FeedIndexes {
         }
     }
 
-    /// Updates the bytes of tenants in the index of a session. `sign` is 1 if the messages are added to memory, and -1
-    /// if they are removed.
+    /// Updates the bytes per tenant in the session's [`FeedIndex`], if it has one, by the sizes of the messages `ids`.
+    /// `sign` is 1 if the messages are added to memory, and -1 if they are removed.
     pub(super) fn adjust_tenant_bytes(
         &mut self,
         session: SessionId,

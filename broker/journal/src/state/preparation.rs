@@ -56,8 +56,9 @@ impl StoreState {
         None
     }
 
-    /// Returns the change that removes a session's previous identity, if `change` replaces it. Releases that read
-    /// identities as subscriptions would otherwise keep all of them.
+    /// Old log formats store a client's identity as a pseudo-subscription. If `change` sets a new identity in such a
+    /// format, returns the change that unsubscribes the previous one. Older Dunlin versions treat these entries as
+    /// ordinary subscriptions, and would otherwise accumulate them.
     fn change_to_remove_old_client_identity<'a>(&self, change: &Change<'_>) -> Option<Change<'a>> {
         let Change::Identified { session, .. } = *change else {
             return None;

@@ -9,8 +9,10 @@ pub struct StoredMessage {
     pub message: Option<Message>,
     /// Number of queue entries that refer to the message, plus one if it is retained.
     pub(crate) references: u32,
-    /// Number of queue entries in the tails of backlogs that refer to the message.
+    /// Number of entries that refer to the message in the tails of backlogs, which are the parts that aren't written to
+    /// page files yet.
     pub(super) in_tails: u32,
-    /// Log segment that contains the message, or the record that has loaded it from a page.
+    /// Number of the log segment that contains the message. For a message that was loaded from a page file, the segment
+    /// that contains the `PageLoaded` change.
     pub(crate) segment: u64,
 }

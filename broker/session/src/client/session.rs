@@ -26,7 +26,8 @@ use crate::{
 pub struct Client {
     pub(super) version: Version,
     pub(super) outbound: Outbound,
-    /// Maximum number of unacknowledged messages to use after the pause, if sending is paused.
+    /// `Some` while sending is paused. Holds the maximum number of unacknowledged messages, which is restored when
+    /// sending resumes.
     pub(super) paused_window: Option<u16>,
     pub(super) inbound: Inbound,
     pub(super) incoming_aliases: Option<Box<IncomingAliases>>,
@@ -156,7 +157,8 @@ impl Client {
         self.outbound.next_retransmission()
     }
 
-    /// Retransmits a single message during a pause.
+    /// Retransmits the oldest unacknowledged message of an earlier connection, and no other. Only has an effect while
+    /// normal sending is [paused](Client::is_paused).
     pub fn retransmit_next(&mut self, now: Now, out: &mut Vec<u8>) {
         if self.is_paused() {
             self.resend_within(1, now, out);
@@ -164,7 +166,8 @@ impl Client {
         }
     }
 
-    /// Replaces a message that waits for its retransmission by one with QoS 1 or 2, which keeps the packet ID.
+    /// Replaces the content of the unacknowledged message with this packet ID before it is retransmitted. The
+    /// retransmission uses the same packet ID, so `message` must have QoS 1 or 2.
     pub fn replace_waiting(&mut self, packet_id: PacketId, message: Message) {
         self.outbound.replace_waiting(packet_id, message);
     }

@@ -120,7 +120,9 @@ impl InflightMessages {
         {
             return Some(expected_index);
         }
-        // `reserve` can skip almost all IDs for each message, so there may be more cycles of IDs than messages.
+        // The loop below does one binary search for each time that the packet IDs have wrapped around between `first`
+        // and `last`. `reserve` can skip almost all IDs for each message, so there may be more wraparounds than
+        // messages, and a linear search is then faster.
         if last - first > 2 * PACKET_ID_COUNT {
             return self.find_by_linear_search(sequence);
         }
@@ -136,8 +138,8 @@ impl InflightMessages {
         None
     }
 
-    /// Returns the next sequence number whose packet ID is free. Call it only if fewer messages are in flight than
-    /// there are IDs.
+    /// Returns the next sequence number whose packet ID no inflight message uses. The packet ID is derived from the
+    /// sequence number modulo 65,535. Call it only if fewer messages are in flight than there are IDs.
     #[inline]
     fn next_sequence_with_unused_packet_id(&self) -> u64 {
         let oldest = self

@@ -16,21 +16,23 @@ use super::Outbound;
 const MAX_RELEASED_IDS_PER_STEP: usize = 32;
 
 impl Outbound {
-    /// Assumes that the peer may hold any packet ID. Has no effect if this is already assumed for some IDs.
+    /// Assumes that the peer may be waiting for a PUBREL for any QoS 2 packet ID, because session state was lost. Each
+    /// ID is then cleared with a PUBREL before it is used for QoS 2. Has no effect if IDs are still being cleared after
+    /// an earlier call.
     pub fn assume_unknown_ids(&mut self) {
         if self.unknown_ids == 0 {
             self.unknown_ids = u16::MAX;
         }
     }
 
-    /// If the peer has not answered the first PUBREL for an unknown packet ID, returns on how many connections it was
-    /// sent.
+    /// After a loss of session state, the sender tests with a PUBREL for packet ID 1 whether the peer answers such
+    /// packets. While the PUBCOMP is missing, returns the number of connections on which that PUBREL was sent.
     pub(crate) fn unanswered_releases(&self) -> Option<u8> {
         self.find_first_release().map(|_| self.first_releases)
     }
 
-    /// Uses all packet IDs again without releasing them. Only has an effect if there are
-    /// [unanswered releases](Outbound::unanswered_releases).
+    /// Stops clearing possibly stale QoS 2 packet IDs at the peer with PUBREL, and allows all IDs for new messages
+    /// again. Only has an effect while the [first of these PUBRELs is unanswered](Outbound::unanswered_releases).
     pub(crate) fn give_up_releases(&mut self) {
         if let Some(at) = self.find_first_release() {
             self.finish(at);
@@ -52,7 +54,8 @@ impl Outbound {
             || self.try_choose_id_not_held_by_peer(version, out)
     }
 
-    /// Returns the highest known packet ID. Up to this ID, the peer holds no IDs except those of inflight messages.
+    /// Returns the highest packet ID that is known not to be stale at the peer. After a loss of session state, the peer
+    /// may still wait for a PUBREL for any higher ID, and would drop a new QoS 2 message with that ID as a duplicate.
     fn highest_known_id(&self) -> u16 {
         u16::MAX - self.unknown_ids
     }
@@ -77,7 +80,9 @@ impl Outbound {
         true
     }
 
-    /// Sends PUBREL for the first packet ID as soon as it is free. Returns whether the peer has answered.
+    /// Sends a PUBREL for packet ID 1 as soon as no inflight message uses that ID. This clears the ID in case the peer
+    /// still holds it from lost session state, and tests whether the peer answers such packets. Returns whether it has
+    /// answered.
     fn probe_peer_with_pubrel_for_id_1(&mut self, version: Version, out: &mut Vec<u8>) -> bool {
         if self.first_releases > 0 && self.find_first_release().is_none() {
             (self.unknown_ids, self.first_releases) = (u16::MAX - 1, 0);
@@ -96,7 +101,8 @@ impl Outbound {
         for id in ids.take(self.send_quota().min(MAX_RELEASED_IDS_PER_STEP)) {
             let entry = self.inflight.find(id).map(|at| &self.inflight.messages[at]);
             match entry.map(|entry| entry.delivery.as_ref().map(|it| it.qos)) {
-                // PUBACK doesn't free an ID that the peer holds for QoS 2, so the ID is released afterwards.
+                // An inflight QoS 1 message uses `id`. Its PUBACK won't clear a stale QoS 2 exchange with the same ID
+                // at the peer, so this stops here, and a later call sends the PUBREL when the message is acknowledged.
                 Some(Some(Qos::AtLeastOnce)) => return,
                 // The ID belongs to an inflight QoS 2 exchange, whose PUBREL frees it anyway.
                 Some(_) => {}
@@ -106,7 +112,8 @@ impl Outbound {
         }
     }
 
-    /// Sends PUBREL for a free packet ID, which is then in flight until PUBCOMP.
+    /// Sends a PUBREL for a packet ID that no inflight message uses, in case the peer still holds the ID from a QoS 2
+    /// exchange that this side has lost. The ID then counts as in flight until PUBCOMP.
     fn release(&mut self, id: PacketId, version: Version, out: &mut Vec<u8>) {
         self.inflight.reserve(id);
         self.inflight.push(None);

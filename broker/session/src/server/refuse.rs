@@ -30,7 +30,8 @@ impl Server {
             _ => Packet::Pubrec(ack),
         };
         if self.deferred_len() == 0 && self.accepts_with_reason_string(&packet) {
-            // Updates the state of the packet ID. The acknowledgement without a Reason String is discarded.
+            // `acknowledge` is called only to update the state of the packet ID. The plain PUBACK or PUBREC that it
+            // writes goes to a throwaway buffer, because `packet`, which has the Reason String, is sent instead.
             self.acknowledge(acknowledgement, reason, &mut Vec::new());
             write_packet(&packet, self.version, out);
         } else {

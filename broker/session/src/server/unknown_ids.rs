@@ -16,13 +16,15 @@ impl Server {
         self.outbound.prepare_qos_2(self.version, out)
     }
 
-    /// If the client has not answered the first PUBREL for an unknown packet ID, returns the number of connections that
-    /// have waited for the answer, including this one.
+    /// After a loss of session state, the server clears QoS 2 packet IDs that the client may still hold by sending
+    /// PUBREL. While the first such PUBREL is unanswered, returns the number of connections on which it was sent,
+    /// including this one.
     pub fn unanswered_releases(&self) -> Option<u8> {
         self.outbound.unanswered_releases()
     }
 
-    /// Stops waiting for [unanswered releases](Server::unanswered_releases), and uses all packet IDs again.
+    /// Stops waiting for the client to answer the [first PUBREL that clears a stale packet
+    /// ID](Server::unanswered_releases), and uses all packet IDs again.
     pub fn give_up_releases(&mut self) {
         self.outbound.give_up_releases();
     }

@@ -78,7 +78,9 @@ impl<T: Target> MatchCache<T> {
         }
     }
 
-    /// Creates an empty cache for lookups whose results leave out most targets if there are too many.
+    /// Creates an empty cache whose lookups limit the size of their results. If more than `list_limit.targets`
+    /// subscribers match a topic, the result lists only those with a key of at least `list_limit.listed_from`, and
+    /// counts the others.
     pub fn with_list_limit(limits: CacheLimits, list_limit: ListLimit<T::Key>) -> Self {
         Self {
             list_limit: Some(list_limit),

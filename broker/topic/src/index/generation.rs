@@ -31,7 +31,8 @@ pub(crate) struct Stamped<V> {
 }
 
 impl<V> Stamped<V> {
-    /// Creates a value with `read`, which reads the parts of the index whose change counters are `generations`.
+    /// Calls `compute` to get a value from the index, and stores the value with the sum that the change counters
+    /// `generations` had before the call. There is one counter for each of the three shards that can match a topic.
     pub(crate) fn compute_and_stamp(
         generations: [&Generation; 3],
         compute: impl FnOnce() -> V,

@@ -10,12 +10,12 @@
 use arc_swap::{ArcSwapAny, Guard};
 use triomphe::ThinArc;
 
-/// Map from topic levels to values. Consists of a slot for one entry, whose child slots contain the other entries. All
-/// keys in a map have the same number of levels.
+/// Hash map whose keys are one or more topic levels, such as `a` or `a/b`. All keys in a map have the same number of
+/// levels. The map is a tree: this value points to the root entry, and each entry has child maps for further entries.
 pub(crate) struct LevelMap<V>(ArcSwapAny<Option<Entry<V>>>);
 
-/// Reference-counted entry of a [`LevelMap`]. The slice contains its label: topic levels separated by `/`, of which the
-/// first are the key.
+/// Reference-counted entry of a [`LevelMap`]. The byte slice of the `ThinArc` is the entry's label, such as `a/b/+`.
+/// The label starts with the entry's key, such as `a`, and may continue with further topic levels.
 ///
 /// Uses a single allocation with little padding, because there is one entry per topic filter.
 pub(crate) type Entry<V> = ThinArc<EntryBody<V>, u8>;
@@ -110,7 +110,8 @@ impl<V: Clone> LevelMap<V> {
     }
 }
 
-/// Returns the tree below `root` without `root` itself. Along a single path, each entry moves up by one level.
+/// Returns a copy of the tree at `root` without the root entry, or `None` if the root has no children. The root's first
+/// child takes its place, that child's first child takes the child's place, and so on.
 fn without_root<V: Clone>(root: &Entry<V>) -> Option<Entry<V>> {
     let from = children(root).iter().position(|place| !place.is_empty())?;
     let next = children(root)[from].0.load_full()?;
@@ -139,7 +140,7 @@ fn child_slot_for_hash(hash: u64) -> usize {
     hash as usize % (1 << DIGIT_BITS)
 }
 
-/// Copies only the slot of the root entry. Both maps share the entries.
+/// Makes a shallow copy: only the pointer to the root entry is copied, and both maps share all entries.
 impl<V> Clone for LevelMap<V> {
     fn clone(&self) -> Self {
         Self(ArcSwapAny::new(self.0.load_full()))

@@ -11,8 +11,8 @@ pub struct Matches<T> {
     pub wildcard: Option<Arc<[T]>>,
     /// Whether the key of any target appears more than once in `exact` and `wildcard` together.
     pub has_duplicates: bool,
-    /// Number of further matching targets, which are left out because of a [`ListLimit`](super::ListLimit). The listed
-    /// ones are then all in `wildcard`.
+    /// Number of matching targets that are left out of this result because of a [`ListLimit`](super::ListLimit). If any
+    /// are left out, `exact` is `None`, and `wildcard` holds all listed targets, whatever their filter.
     pub unlisted: usize,
 }
 

@@ -8,8 +8,8 @@ use super::targets::{Target, Targets};
 pub struct ListLimit<K> {
     /// Maximum number of matching targets that a result lists completely.
     pub targets: usize,
-    /// Smallest key that is still listed in a result with more than `targets` matches. Targets with smaller keys are
-    /// read with [`SubscriptionIndex::page`](super::SubscriptionIndex::page).
+    /// If more than `targets` subscribers match a topic, the lookup returns only those whose key is at least this
+    /// value. The caller reads the others in steps with [`SubscriptionIndex::page`](super::SubscriptionIndex::page).
     pub listed_from: K,
 }
 
@@ -22,11 +22,13 @@ pub struct Page<T: Target> {
     pub next: Option<T::Key>,
 }
 
-/// Minimum number of targets that a page takes from each large filter, if many filters match.
+/// When a huge lookup result is read in pages, the page size is divided among the matching filters. This is the minimum
+/// number of subscribers that one page reads from a filter with many subscribers.
 const MIN_TARGETS_PER_FILTER: usize = 16;
 
-/// Returns a result that lists only the keys from `limit.listed_from` on, if `filters` have more than `limit.targets`
-/// targets in total. Returns `None` otherwise.
+/// Builds a shortened lookup result if `filters` have more than `limit.targets` subscribers in total, because copying
+/// all of them would take too long. It lists only the subscribers with a key of at least `limit.listed_from`, and
+/// counts the others. Returns `None` if the total is within the limit.
 pub(super) fn partial_matches<'a, T: Target>(
     filters: impl Iterator<Item = &'a Targets<T>> + Clone,
     limit: ListLimit<T::Key>,

@@ -39,7 +39,8 @@ struct Shard<T: Target> {
     generation: Generation,
 }
 
-/// Indexes of the two shards whose filters can match a topic, in addition to the filters that start with a wildcard.
+/// Indexes of the shards to search for a topic: one selected by the hash of the topic's first level, and one by the
+/// hash of its first two levels. The single shard for filters that start with a wildcard needs no index.
 #[derive(Clone, Copy)]
 pub(crate) struct ShardIndexes {
     one_level: u16,
@@ -74,7 +75,8 @@ impl<T: Target> Shards<T> {
         ]
     }
 
-    /// Invalidates cached lookups after a change to a filter without wildcards, which is stored outside the shards.
+    /// Invalidates cached lookups by increasing the change counter of the filter's shard. Call it after a change to a
+    /// filter without wildcards, which is stored outside the shards.
     pub(crate) fn invalidate_cached_lookups(&self, filter: TopicFilter<'_>) {
         self.shard(filter).0.generation.advance();
     }

@@ -120,8 +120,9 @@ impl<T: Target> Targets<T> {
         }
     }
 
-    /// Appends the targets whose keys are in `range`. From a [`Group`], only takes those with the `count` smallest keys,
-    /// and returns the last of these keys if more follow.
+    /// Appends the targets whose keys are in `range` to `into`. A filter with many targets (a [`Group`]) appends at
+    /// most `count`, smallest keys first, and returns the last appended key if more targets remain in the range. A
+    /// filter with few targets appends all of them, because that is cheap, and returns `None`.
     pub(crate) fn copy_range(
         &self,
         range: impl RangeBounds<T::Key>,

@@ -37,9 +37,11 @@ struct NodeValue<T: Target> {
 }
 
 impl<T: Target> Trie<T> {
-    /// Replaces the targets of exactly this filter with the result of `change`. `None` removes the filter. `key`
-    /// contains the first levels of `filter`: either a single wildcard, or as many literal levels as in the other
-    /// filters of this trie. Returns `true` if a removal leaves at most one child, so that the caller can merge nodes.
+    /// Replaces the targets of exactly this filter with the result of `change`. `None` removes the filter. Returns
+    /// `true` if a removal leaves at most one child, so that the caller can merge nodes.
+    ///
+    /// `key` is the start of `filter` that selects the child node: a wildcard, or literal levels such as `a` or `a/b`.
+    /// All literal keys in one trie must have the same number of levels.
     pub(crate) fn update_filter_targets(
         &self,
         hashing: &RandomState,
@@ -115,8 +117,8 @@ impl<T: Target> Trie<T> {
         }
     }
 
-    /// Calls `found` for each filter that starts with the literal levels `key` and matches the topic levels `rest`,
-    /// which start with `key`, too.
+    /// Calls `found` for each filter that starts with the literal levels `key` and matches the topic levels `rest`.
+    /// `key` must be a prefix of `rest`, for example `a` for `a/b/c`.
     pub(crate) fn matching_literal(
         &self,
         hashing: &RandomState,

@@ -12,8 +12,8 @@ pub(super) struct StatusProbe {
     topic: String,
     /// Whether the broker has ever accepted the status message.
     pub was_accepted: bool,
-    /// Whether the last check with the status message has ended the connection. The next suspected message is then sent
-    /// without this check.
+    /// Whether the broker closed the connection when the bridge last published its status message as a probe. The next
+    /// message that is suspected of ending connections is then sent without a probe before it.
     pub has_failed: bool,
 }
 

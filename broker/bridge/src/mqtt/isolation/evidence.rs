@@ -90,10 +90,12 @@ impl RejectedMessageFinder {
         }
     }
 
-    /// Handles a new connection. It shows that the broker is available, so a message that was sent alone when the last
-    /// connection ended counts as the cause. `blocks_others` is set if messages on several topics are waiting. Returns
-    /// a delay if that message is retried later instead of being skipped, because the broker may be rejecting all
-    /// messages.
+    /// Handles a new connection to the remote broker. If the previous connection ended while a single message was being
+    /// tested, that message is now blamed for the disconnect, because the broker is evidently available.
+    /// `blocks_others` is set if messages on several topics are waiting.
+    ///
+    /// Returns a delay if the message has failed all its tests but is kept, because the broker may be rejecting every
+    /// message. The message is sent again after the delay.
     pub fn on_connected(
         &mut self,
         now: Monotonic,
@@ -114,7 +116,8 @@ impl RejectedMessageFinder {
         pause
     }
 
-    /// Notes that the broker has accepted a message with QoS 1 or 2, whether or not it was sent alone.
+    /// Notes that the broker has acknowledged a QoS 1 or 2 message on `topic`, in normal operation or in a test for
+    /// rejection. `is_status` is set if the message is the bridge's notification about its connection status.
     pub fn on_acknowledged(&mut self, topic: &[u8], is_status: bool) {
         self.control.was_accepted |= is_status;
         self.history.add_acknowledged(topic);
@@ -145,8 +148,8 @@ impl RejectedMessageFinder {
         }
         self.suspect = None;
         self.search.on_rejected_message_or_feature_found();
-        // Only QoS 1 and 2 messages are kept in case the broker rejects all messages. QoS 0 messages are dropped, as in
-        // any outage.
+        // The broker may be rejecting every message, as in an outage, so `skip_limit` can postpone skipping the tested
+        // message. This applies only to QoS 1 and 2. QoS 0 messages are dropped, as in any outage.
         if !trial.is_status && trial.confirmation == AcceptanceSignal::Acknowledgement {
             let topic = self.history.topic_key(&trial.message);
             let state = self.history.state(topic);

@@ -22,7 +22,8 @@ const FORBIDDEN_DURATION: Duration = Duration::from_secs(60);
 pub(super) struct TopicHistory {
     /// Rejections on each topic since the broker last accepted a message on it, keyed by the hash of the topic.
     rejected: HashMap<u64, Rejections, RandomState>,
-    /// Hashes of the topics, RETAIN flags and approximate sizes of accepted messages.
+    /// One hash for each kind of message that the broker has accepted. A hash covers the combination of topic, RETAIN
+    /// flag and approximate payload size.
     accepted: HashSet<u64, RandomState>,
     /// Hashes of the topics of acknowledged messages, including those that were not sent alone.
     acknowledged: HashSet<u64, RandomState>,

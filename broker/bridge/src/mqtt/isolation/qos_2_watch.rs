@@ -58,8 +58,9 @@ impl Qos2SupportDetector {
         false
     }
 
-    /// Notes that a connection has ended while the broker had answered no PUBREL. `broker_stayed_silent` is set if the
-    /// broker has kept the connection open.
+    /// Notes that a connection has ended before the broker answered any of the PUBREL packets that free old packet IDs.
+    /// `broker_stayed_silent` is set if the bridge closed the connection for lack of an answer, and is `false` if the
+    /// broker closed it.
     pub fn on_pubrel_unanswered(&mut self, broker_stayed_silent: bool) {
         let weight = if broker_stayed_silent {
             MAX_RELEASE_FAILURES

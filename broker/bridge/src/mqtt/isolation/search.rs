@@ -20,8 +20,9 @@ const MAX_PAUSE: Duration = Duration::from_millis(3200);
 const MAX_ISOLATED_MESSAGES: u64 = 1000;
 /// Total time that the bridge may spend sending QoS 0 messages one at a time after a lost connection.
 const QOS_0_SEARCH_BUDGET: Duration = Duration::from_secs(10);
-/// Number of lost connections without a known cause, after which the bridge tests QoS 0 messages more strictly: it
-/// waits longer after each one, and also tests those that resemble accepted messages.
+/// Number of lost connections without a known cause, after which the bridge checks more strictly whether a QoS 0
+/// message makes the broker disconnect. It waits longer after each QoS 0 message, and also checks messages with the
+/// same topic, RETAIN flag and approximate size as one that the broker has accepted.
 const DISCONNECTS_BEFORE_STRICT_QOS_0_CHECKS: u32 = 3;
 const MIN_SETTLE_TIME: Duration = Duration::from_millis(50);
 const MAX_SETTLE_TIME: Duration = Duration::from_millis(400);
@@ -46,7 +47,8 @@ pub(super) struct RejectedMessageSearch {
 }
 
 impl RejectedMessageSearch {
-    /// Ends the search if the current connection has lasted long enough.
+    /// Ends the search for a message that makes the broker disconnect, if the current connection has stayed open for
+    /// [`STABLE_CONNECTION_LIFETIME`].
     pub fn end_search_if_connection_is_stable(&mut self, connected_at: Monotonic, now: Monotonic) {
         if self.has_recent_loss && now - connected_at >= STABLE_CONNECTION_LIFETIME {
             *self = RejectedMessageSearch::default();
@@ -73,7 +75,8 @@ impl RejectedMessageSearch {
         }
     }
 
-    /// Counts a lost connection that is not a repeated failure of an already suspected message.
+    /// Counts a lost connection whose cause is unknown. Don't call this if the connection ended while testing a message
+    /// that was already suspected of making the broker disconnect.
     pub fn on_unexplained_disconnect(&mut self) {
         self.unexplained_losses = self.unexplained_losses.saturating_add(1);
         if self.unexplained_losses >= DISCONNECTS_BEFORE_STRICT_QOS_0_CHECKS {
@@ -81,7 +84,9 @@ impl RejectedMessageSearch {
         }
     }
 
-    /// Whether QoS 0 messages are sent alone even if the broker has accepted similar ones.
+    /// Whether every QoS 0 message is sent with nothing else in flight, to see if it makes the broker disconnect.
+    /// Otherwise a message is exempt if the broker has accepted one with the same topic, RETAIN flag and approximate
+    /// size.
     pub fn sends_every_qos_0_message_alone(&self) -> bool {
         self.unexplained_losses > DISCONNECTS_BEFORE_STRICT_QOS_0_CHECKS
     }
@@ -91,8 +96,8 @@ impl RejectedMessageSearch {
         (self.fast_reconnects, self.unexplained_losses) = (0, 0);
     }
 
-    /// Returns the delay before a reconnect without backoff, or `None` if too many of these reconnects have found no
-    /// rejected message or feature.
+    /// Counts a reconnect that serves to test which message or MQTT feature makes the broker disconnect. Returns the
+    /// short delay to use instead of the normal backoff, or `None` after too many such reconnects without a finding.
     pub fn next_fast_reconnect_delay(&mut self) -> Option<Duration> {
         self.fast_reconnects = self.fast_reconnects.saturating_add(1);
         (self.fast_reconnects <= MAX_FAST_RECONNECTS).then_some(self.pause.max(MIN_PAUSE))

@@ -12,7 +12,8 @@ use dunlin_time::Monotonic;
 /// Each further pause is twice as long.
 const FIRST_PAUSE: Duration = Duration::from_secs(2);
 const MAX_PAUSE: Duration = Duration::from_secs(60);
-/// Maximum number of messages on one topic that are skipped without a pause to reach a message on another topic.
+/// Maximum number of rejected messages on one topic that the bridge skips immediately, without the usual pause between
+/// skips, because messages on other topics are queued behind them.
 const MAX_MESSAGES_SKIPPED_FOR_WAITING_TOPICS: u32 = 100;
 
 /// How the remote broker has treated earlier messages on the topic of a rejected message.
@@ -20,7 +21,8 @@ const MAX_MESSAGES_SKIPPED_FOR_WAITING_TOPICS: u32 = 100;
 pub(super) enum TopicState {
     /// The broker has rejected a message on the topic, and has since accepted messages only on other topics.
     Forbidden,
-    /// The broker has accepted a message on the topic, so a rejection suggests an outage.
+    /// The broker has accepted a message on the topic before, so its access rules allow the topic. A rejection is
+    /// therefore more likely due to a temporary problem of the broker.
     Accepted,
     /// The broker has accepted no message on the topic.
     Untested,
@@ -38,14 +40,16 @@ pub(super) struct SkipLimit {
 struct SkipSeries {
     /// Hash of the topic of the skipped messages, or `None` if they have different topics.
     topic: Option<u64>,
-    /// Number of messages that were skipped to reach a message on another topic.
+    /// Number of rejected messages that were skipped without a pause, because messages on other topics were queued
+    /// behind them.
     to_reach_others: u32,
     /// Whether the broker has accepted a QoS 0 message since the first of the skipped messages.
     accepts_qos_0: bool,
     pause: Duration,
     pause_ends: Monotonic,
-    /// Number of additional messages that may be skipped after a pause. Grows by one with each pause of the maximum
-    /// length, if all rejected messages have one topic that the broker has never accepted.
+    /// The bridge normally skips one rejected message and then pauses. This is the number of further messages that it
+    /// may skip before the next pause. It grows by one after each pause of [`MAX_PAUSE`], if all rejected messages have
+    /// the same topic and the broker has never accepted a message on that topic.
     extra: u32,
     extra_left: u32,
 }
@@ -56,8 +60,10 @@ impl SkipLimit {
         (self.has_accepted, self.series) = (true, None);
     }
 
-    /// Notes that the connection has stayed open after a QoS 0 message. A broker with a full disk may still accept
-    /// QoS 0, so this only allows skipping messages on topics that the broker has never accepted.
+    /// Notes that the connection has stayed open after a QoS 0 message, so the broker doesn't reject everything.
+    /// Rejected messages on topics that the broker has never accepted are then skipped without a pause, because these
+    /// topics are probably forbidden. Other topics keep the pause, because a broker with a full disk may accept only
+    /// QoS 0.
     pub fn on_qos_0_accepted(&mut self) {
         if let Some(series) = &mut self.series {
             series.accepts_qos_0 = true;

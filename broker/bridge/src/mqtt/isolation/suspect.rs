@@ -25,8 +25,8 @@ pub(super) struct FailedTrial {
 /// A message that the remote broker may reject: the connection has ended at least once when it was sent alone.
 pub(super) struct SuspectMessage {
     pub sequence: u64,
-    /// Features that all further attempts omit, because the broker didn't answer the message with them. Can only
-    /// contain QoS 2.
+    /// Set that contains [`Feature::Qos2`] if the broker gave no answer when this message was sent with QoS 2, and is
+    /// empty otherwise. All further attempts omit the features in this set.
     ignored: Features,
     /// Features that the next attempt omits in addition to `ignored`, to test whether the broker rejects one of them.
     weakened: Features,
@@ -51,8 +51,9 @@ impl SuspectMessage {
         }
     }
 
-    /// Creates the state of a message that has failed all attempts but may not be skipped yet. It is sent once more
-    /// after `pause`, with all its features.
+    /// Creates the state of a message that has ended the connection in every attempt, but isn't skipped yet, because
+    /// the broker may be rejecting all messages. After `pause`, the message is sent once more with its original QoS,
+    /// RETAIN flag and properties.
     pub fn for_last_attempt_before_skip(sequence: u64, pause: Duration) -> Self {
         SuspectMessage {
             quiet: pause + QUIET_MARGIN,

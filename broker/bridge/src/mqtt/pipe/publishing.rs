@@ -94,9 +94,9 @@ impl Pipe {
         }
     }
 
-    /// Retransmits the messages of earlier connections with their packet IDs, one at a time while the bridge searches
-    /// for a message that the broker rejects. Returns whether the connection is unpaused, so that new messages may be
-    /// sent.
+    /// Retransmits the unacknowledged messages of earlier connections with their packet IDs. If one of them is
+    /// suspected of making the broker disconnect, sends them one at a time to find out which. Returns whether new
+    /// messages may be sent, which the connection holds back until then.
     fn retransmit(&mut self, now: Now, to: &mut Connection, rules: &mut SendRules<'_>) -> bool {
         while let Some(isolation) = &rules.isolation
             && self

@@ -7,7 +7,8 @@ use dunlin_time::Monotonic;
 
 use crate::mqtt::outbound::OutboundMessage;
 
-/// Number of attempts for a message that the destination refuses without a specific reason.
+/// Minimum number of attempts before a message may be skipped that the destination broker refuses with the reason code
+/// Unspecified Error. There are more attempts if the broker refuses all other messages, too.
 const MIN_ATTEMPTS: u8 = 3;
 /// Minimum time between two skipped messages if the destination refuses all messages without a specific reason.
 const MIN_TIME_BETWEEN_SKIPPED_MESSAGES: Duration = Duration::from_secs(60);
@@ -17,7 +18,9 @@ const MIN_TIME_BETWEEN_SKIPPED_MESSAGES: Duration = Duration::from_secs(60);
 pub(super) struct Refusals {
     /// Number of messages that the broker has accepted.
     accepted: u64,
-    /// Time at which a message was last skipped although the broker had accepted no other one.
+    /// Time at which a refused message was last skipped while the broker was refusing all messages. This may be an
+    /// outage rather than a fault of the message, so such skips are limited to one per
+    /// [`MIN_TIME_BETWEEN_SKIPPED_MESSAGES`].
     last_skip: Option<Monotonic>,
 }
 

@@ -13,8 +13,9 @@ use crate::mqtt::settings::StartMode;
 use crate::system::life_cycle::GaveUp;
 
 impl RemoteBroker {
-    /// Handles a failed or lost connection, and schedules the next attempt. `may_give_up` is `false` if the bridge is
-    /// stopping anyway.
+    /// Handles a failed or lost connection, and schedules the next attempt. A bridge with `start = "once"` instead ends
+    /// with an error if `may_give_up` is set. Pass `false` during a requested shutdown, which must not end with an
+    /// error.
     pub fn on_failed(
         &mut self,
         now: Now,
@@ -55,7 +56,8 @@ impl RemoteBroker {
         FailureReaction::Reconnect
     }
 
-    /// Reconnects to the same address after `pause`, to find out whether a message has ended the connection.
+    /// Reconnects to the same address after the short `pause` instead of the normal backoff. The broker may have closed
+    /// the connection to reject a message, and the bridge needs a new connection to test which message that is.
     pub fn reconnect_fast(&mut self, now: Now, failure: ConnectionFailure, pause: Duration) {
         let (address, error) = (self.address(), failure.error.to_string());
         self.status.set_remote_error(&address, &error);
@@ -75,7 +77,7 @@ impl RemoteBroker {
             bridge = self.settings.name,
             address,
             error,
-            "bridge has no connection to the remote broker, retrying unless start = \"once\""
+            "bridge has no connection to the remote broker, retrying (only a bridge configured with start = \"once\" stops instead)"
         );
         self.status.set_remote_error(&address, &error);
     }
@@ -90,7 +92,7 @@ impl RemoteBroker {
             bridge = self.settings.name,
             address = self.address(),
             change,
-            "remote broker rejected an option, reconnecting without it"
+            "remote broker doesn't support the bridge's MQTT version or a feature such as its QoS, reconnecting with the reduced settings that the field `change` describes"
         );
         true
     }

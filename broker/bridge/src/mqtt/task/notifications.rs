@@ -14,8 +14,8 @@ impl BridgeTask {
     /// broker, if configured.
     pub(super) fn notify(&mut self, connected: bool) {
         self.notify_local(connected);
-        // The remote broker only gets the status "1" (connected) from this queue, so no new notification is needed
-        // while an earlier one is unacknowledged.
+        // Every status that the bridge publishes to the remote broker is "1" (connected); "0" comes from its will. So
+        // no new notification is needed while an identical earlier one is still queued or unacknowledged.
         if connected
             && self.publishes_status(BrokerSide::Remote)
             && !self.egress.has_unconfirmed_status()

@@ -46,9 +46,10 @@ impl BridgeTask {
         self.egress.forget_skipped(&mut connection.client);
         let is_fast = std::mem::take(&mut self.is_reconnecting_fast);
         let has_lost_session = std::mem::replace(&mut self.was_resumed, resumed) && !resumed;
-        // A new session suggests that the broker has restarted and lost its retained messages. This doesn't apply to
-        // reconnects in the search for a rejected message: with a broker that never resumes sessions, rejected retained
-        // messages would be sent again forever.
+        // A new session suggests that the remote broker has restarted and lost its retained messages, so the bridge
+        // sends them again. The exception is a quick reconnect (`is_fast`) that tests which message made the broker
+        // disconnect. Otherwise a broker that never resumes sessions would get a rejected retained message again after
+        // each reconnect, forever.
         let may_have_restarted = !is_fast && (!resumed || connection.version == Version::Mqtt31);
         self.resend_retained |= has_lost_session || may_have_restarted;
         let Some(connection) = self.remote.close_if_only_a_connect_test(now, connection) else {
@@ -66,7 +67,7 @@ impl BridgeTask {
                 bridge = self.settings.name,
                 address = self.remote.address(),
                 ?pause,
-                "remote broker closes the connection at every message, bridge waits before it skips another message: check the remote broker's quota and access rules, or set a notification_topic that it accepts"
+                "remote broker closes the connection at every message, so the bridge skips one message after each pause (it is lost unless dead_letter_topic is set): check the remote broker's quota and access rules, and set a notification_topic that it accepts, with which the bridge can tell an outage from a rejected message"
             );
         }
         self.remote

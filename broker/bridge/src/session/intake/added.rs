@@ -19,9 +19,9 @@ impl FirstInputTimestampAndId {
         }
     }
 
-    /// Sets the timestamp and ID of the messages that the mapper plugin has added to `output`. Both are derived from
-    /// the closest preceding original message, so that they don't depend on batch boundaries, or from `self` if there
-    /// is none.
+    /// Sets the timestamp and ID of each message that the mapper plugin has added to `output`. Both are derived from
+    /// the closest preceding original message, so that they don't depend on batch boundaries. Added messages at the
+    /// very start of `output` derive them from the first message of the plugin's input, which `self` describes.
     pub fn set_time_and_id_of_plugin_messages(self, output: &mut [TransitMessage]) {
         let is_added = |message: &TransitMessage| message.origin.number == 0;
         for group in output.chunk_by_mut(|_, next| is_added(next)) {
@@ -39,8 +39,10 @@ impl FirstInputTimestampAndId {
     }
 }
 
-/// Returns the ID of an added message. The content is part of it, because a target that removes duplicates would lose a
-/// message if the plugin added a different one in the same position after a restart.
+/// Returns the ID for an extra message that a mapper plugin has produced. It is a hash of the ID of the original
+/// message (`original_id`), the position among the extra messages, and the topic and payload. The content is hashed
+/// because the plugin may produce a different message in the same position after a restart, and a destination that
+/// removes duplicates by ID would drop that message.
 fn derive_id(original_id: &str, position: u64, message: &TransitMessage) -> Box<str> {
     let mut hash = Context::new(&SHA256);
     hash.update(original_id.as_bytes());
