@@ -143,7 +143,12 @@ pub async fn owns_sessions_permanently(node: &Node) -> bool {
     };
     let is_instance = view.state.failover_parent(node.id()).is_some();
     let may_return = is_instance && view.state.preferred_owner(store).is_some();
-    let abandoned_for = node.moves().abandoned_for(store).unwrap_or_default();
-    let may_move = is_instance && view.state.version() >= 4 && abandoned_for < 3 * BRIDGE_DELAY;
+    let time_movable_after_node_removal = node
+        .moves()
+        .time_movable_after_node_removal(store)
+        .unwrap_or_default();
+    let may_move = is_instance
+        && view.state.version() >= 4
+        && time_movable_after_node_removal < 3 * BRIDGE_DELAY;
     !may_return && !may_move && node.not_ready_reason().is_none()
 }

@@ -225,9 +225,10 @@ impl Node {
         self.routing.version()
     }
 
-    /// Sends a frame on the channel for messages to all nodes that are up, if the cluster has version 4. It may be lost.
+    /// Sends a frame on the channel for messages to all nodes that are up, if the cluster has version 4. It may be
+    /// lost.
     pub(crate) fn broadcast_if_version_4(&self, frame: &[u8]) {
-        if self.routing.is_version_4() {
+        if self.routing.is_cluster_version_at_least_4() {
             for (node, _) in self.live_peers() {
                 let frame = frame.to_vec().into();
                 let _ = (self.transport).send(node, dunlin_peer::Channel::Messages, 1, frame);
@@ -391,7 +392,7 @@ impl Node {
         let finished = async || {
             let router = self.router.upgrade();
             let has_unconfirmed = || router.as_ref().is_some_and(|it| it.has_unconfirmed_wills());
-            while self.wills.has_unfinished() || has_unconfirmed() {
+            while self.wills.has_unfinished_wills() || has_unconfirmed() {
                 sleep(Duration::from_millis(5)).await;
             }
         };
@@ -439,7 +440,8 @@ impl Node {
         self.metadata.send(MetadataEvent::SetMemory(memory));
     }
 
-    /// Describes the unrepaired damage of this node to the others. Call it periodically, with an empty text if there is none.
+    /// Describes the unrepaired damage of this node to the others. Call it periodically, with an empty text if there is
+    /// none.
     pub fn set_damage(&self, text: String) {
         self.metadata.send(MetadataEvent::SetDamage(text));
     }
@@ -469,7 +471,7 @@ impl Node {
     /// Returns the time until which the previous certificate authority is still trusted, or `None`
     /// if it is no longer trusted.
     pub fn overlap_ends(&self) -> Option<SystemTime> {
-        self.credentials.trust().overlap_end()
+        self.credentials.trusted_authorities().overlap_end()
     }
 
     /// Prepares a scrub of the metadata log and the other files in this node's directory.

@@ -36,7 +36,10 @@ pub(crate) fn find(
     authority_expiry: Option<SystemTime>,
 ) -> Vec<ClusterProblem> {
     let mut problems = members::find(ClusterHealth { view, peers });
-    problems.extend(memory::find(&view.state, &view.memory));
+    problems.extend(memory::find_failover_memory_shortages(
+        &view.state,
+        &view.memory,
+    ));
     problems.extend(differing_file_problems(&view.state));
     problems.extend(damage_problems(view));
     problems.extend(clock_problems(view));

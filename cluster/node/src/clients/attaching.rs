@@ -103,7 +103,7 @@ impl AttachingClients {
         }
     }
 
-    pub fn has(&self, client_id: &str) -> bool {
+    pub fn has_guard_for(&self, client_id: &str) -> bool {
         self.ids.lock().contains_key(client_id)
     }
 
@@ -115,20 +115,20 @@ impl AttachingClients {
     }
 
     /// Records a coordinator's request to give up a client ID, and returns its number.
-    pub fn record_yield_request(&self, client_id: Arc<str>) -> u64 {
+    pub fn number_request_to_give_up_id(&self, client_id: Arc<str>) -> u64 {
         let PendingYieldRequests { last, by_client } = &mut *self.yields.lock();
         *last += 1;
         *by_client.entry(client_id).or_insert(*last)
     }
 
     /// Makes all requests to give up a client ID obsolete, because one was answered or the ID was granted again.
-    pub fn cancel_yield_request(&self, client_id: &str) {
+    pub fn cancel_request_to_give_up_id(&self, client_id: &str) {
         self.yields.lock().by_client.remove(client_id);
     }
 
     /// Cancels all pending requests that this node give up a client ID. Call it when the members of the cluster change,
     /// because the nodes that sent the requests may no longer decide who owns those IDs.
-    pub fn cancel_all_yield_requests(&self) {
+    pub fn cancel_all_requests_to_give_up_ids(&self) {
         self.yields.lock().by_client.clear();
     }
 

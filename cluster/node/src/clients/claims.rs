@@ -78,7 +78,7 @@ impl Claims {
             id: LiveMembers::NO_ID,
         };
         let mut coordinator = ClaimCoordinator::new(members.clone());
-        coordinator.handle_holds(me, members.id, Vec::new(), true);
+        coordinator.handle_owned_ids_report(me, members.id, Vec::new(), true);
         Claims {
             me,
             transport,
@@ -98,25 +98,27 @@ impl Claims {
         self.version.store(version, Ordering::Relaxed);
     }
 
-    pub fn is_version_2(&self) -> bool {
+    pub fn is_cluster_version_at_least_2(&self) -> bool {
         self.version.load(Ordering::Relaxed) >= 2
     }
 
-    pub fn is_version_4(&self) -> bool {
+    pub fn is_cluster_version_at_least_4(&self) -> bool {
         self.version.load(Ordering::Relaxed) >= 4
     }
 
     /// Keeps this node the owner of a client ID while messages of the session `publisher` wait in the queues for other
     /// nodes, so that the client can't overtake them by publishing on another node.
     pub fn keep_client_id_while_queued(&self, client_id: &Arc<str>, publisher: SessionId) {
-        if self.is_version_2() {
-            self.queued.keep(client_id, publisher);
+        if self.is_cluster_version_at_least_2() {
+            self.queued
+                .keep_client_id_until_delivered(client_id, publisher);
         }
     }
 
     /// Returns whether this node coordinates a client ID, and knows no owner.
     pub fn coordinates_unowned_id(&self, client_id: &str) -> bool {
-        self.coordinator_of(client_id) == self.me && !self.coordinator.lock().has_holder(client_id)
+        self.coordinator_of(client_id) == self.me
+            && !self.coordinator.lock().is_client_id_owned(client_id)
     }
 
     fn coordinator_of(&self, client_id: &str) -> NodeId {
@@ -137,7 +139,7 @@ impl Claims {
         }
         // This node is about to report the client IDs that it owns to their new coordinators. It must not give up one
         // of these IDs afterwards on an old request, because the new coordinator would not learn of that.
-        self.attaching.cancel_all_yield_requests();
+        self.attaching.cancel_all_requests_to_give_up_ids();
         let empty = |node: &NodeId| {
             let report = ClientIdReport {
                 members_id: members.id,
@@ -164,7 +166,7 @@ impl Claims {
 
     /// Sends the lists of this node's client IDs that did not fit into full links before. Each list goes to the node
     /// that coordinates the ownership of its IDs.
-    pub fn retry(&self) {
+    pub fn retry_unsent_id_reports(&self) {
         let unsent = std::mem::take(&mut *self.unsent.lock());
         for (coordinator, report) in unsent {
             self.report(coordinator, report);
@@ -182,7 +184,10 @@ impl Claims {
             client_ids: ids.map(|id| id.to_string()).collect(),
         };
         self.report(node, report);
-        let yields = self.coordinator.lock().pending_yields(node);
+        let yields = self
+            .coordinator
+            .lock()
+            .unanswered_requests_to_give_up_ids(node);
         self.send_replies(yields);
         self.changes.notify_waiters();
     }
@@ -266,7 +271,7 @@ impl Claims {
         loop {
             let change = self.changes.notified();
             if claimed.is_some() {
-                request.renew(self.members.load().id);
+                request.renumber_if_members_changed(self.members.load().id);
             }
             let _ = self.send(target(), frame(request.number));
             tokio::select! {
@@ -283,9 +288,15 @@ impl Claims {
     pub fn release(&self, client_id: &str, has_session: impl FnOnce() -> bool) {
         // A new connection first claims its client ID, then attaches, and then has a session. The checks follow this
         // order, so that a connection that advances meanwhile is still found.
-        let last = self.requests.lock().last_request_unless_claimed(client_id);
+        let last = self
+            .requests
+            .lock()
+            .last_request_number_unless_claim_pending(client_id);
         let Some(last) = last else { return };
-        if self.attaching.has(client_id) || has_session() || self.queued.contains(client_id) {
+        if self.attaching.has_guard_for(client_id)
+            || has_session()
+            || self.queued.contains(client_id)
+        {
             return;
         }
         let coordinator = self.coordinator_of(client_id);

@@ -46,7 +46,7 @@ struct ClientIdOwner {
 impl ClientIdOwner {
     /// Makes the waiting node the owner of the client ID, after the session of the current owner
     /// has ended on the node `ended_on`. Returns the new owner and the request number of its claim.
-    fn hand_over(&mut self, ended_on: NodeId) -> Option<(NodeId, u64)> {
+    fn pass_client_id_to_waiting_node(&mut self, ended_on: NodeId) -> Option<(NodeId, u64)> {
         let (node, request) = self.next.take()?;
         debug_assert_eq!(
             ended_on, self.node,
@@ -100,7 +100,7 @@ impl ClaimCoordinator {
 
     /// Handles a list of client IDs that a node owns. `is_all` is set for the last part of the
     /// list.
-    pub fn handle_holds(
+    pub fn handle_owned_ids_report(
         &mut self,
         from: NodeId,
         members: u64,
@@ -136,7 +136,7 @@ impl ClaimCoordinator {
             .into_iter()
             .flatten();
         let mut replies: Replies = extra_holders
-            .map(|node| yield_request(*node, &claim.client_id))
+            .map(|node| request_to_give_up_id(*node, &claim.client_id))
             .collect();
         let report = self.reports.get_mut(&from);
         if let Some(report) = report.filter(|report| report.members == members) {
@@ -147,12 +147,12 @@ impl ClaimCoordinator {
     }
 
     /// Returns whether a node is known to own a client ID.
-    pub fn has_holder(&self, client_id: &str) -> bool {
+    pub fn is_client_id_owned(&self, client_id: &str) -> bool {
         self.holders.contains_key(client_id)
     }
 
     /// Returns whether `node` last reported its client IDs for the set of live nodes whose ID is `members`.
-    pub fn has_reported(&self, node: NodeId, members: u64) -> bool {
+    pub fn has_reported_client_ids(&self, node: NodeId, members: u64) -> bool {
         let report = self.reports.get(&node);
         report.is_some_and(|report| report.members == members)
     }
@@ -175,7 +175,7 @@ impl ClaimCoordinator {
             };
             have_all_reported &= report.is_all;
             for client_id in std::mem::take(&mut report.holds) {
-                self.add_holder(*node, client_id, &mut replies);
+                self.add_client_id_holder(*node, client_id, &mut replies);
             }
         }
         if !have_all_reported {
@@ -196,7 +196,7 @@ impl ClaimCoordinator {
         replies
     }
 
-    fn add_holder(&mut self, from: NodeId, client_id: String, replies: &mut Replies) {
+    fn add_client_id_holder(&mut self, from: NodeId, client_id: String, replies: &mut Replies) {
         let holder = ClientIdOwner {
             node: from,
             request: 0,
@@ -205,7 +205,7 @@ impl ClaimCoordinator {
         };
         let holder = self.holders.entry(client_id.clone()).or_insert(holder).node;
         if holder != from {
-            replies.push(yield_request(from, &client_id));
+            replies.push(request_to_give_up_id(from, &client_id));
             self.extra_holders
                 .entry(client_id)
                 .or_default()
@@ -214,7 +214,7 @@ impl ClaimCoordinator {
     }
 
     /// Removes a node from those that hold a client ID besides its owner. Returns whether the node was one of them.
-    fn remove_extra_holder(&mut self, node: NodeId, client_id: &str) -> bool {
+    fn remove_duplicate_id_holder(&mut self, node: NodeId, client_id: &str) -> bool {
         let Some(nodes) = self.extra_holders.get_mut(client_id) else {
             return false;
         };
@@ -270,19 +270,21 @@ impl ClaimCoordinator {
 
     /// Handles the end of a session whose client ID another node has claimed, and grants that
     /// claim.
-    pub fn handle_yielded(&mut self, from: NodeId, client_id: &str) -> Replies {
+    pub fn handle_client_id_given_up(&mut self, from: NodeId, client_id: &str) -> Replies {
         // Ignore the frame if the sender knows other live nodes than this node does. Granting the client ID would be
         // unsafe: the sender may have reported it as its own to the ID's next coordinator, or it may have restarted,
         // and no node has taken over the wills of its previous process yet.
         if self.current_report(from).is_none() {
             return Replies::new();
         }
-        if self.remove_extra_holder(from, client_id) {
+        if self.remove_duplicate_id_holder(from, client_id) {
             return self.grant_claims();
         }
         let holder = self.holders.get_mut(client_id);
         let holder = holder.filter(|holder| holder.node == from);
-        let Some((node, request)) = holder.and_then(|holder| holder.hand_over(from)) else {
+        let Some((node, request)) =
+            holder.and_then(|holder| holder.pass_client_id_to_waiting_node(from))
+        else {
             return Replies::new();
         };
         let is_takeover = true;
@@ -297,7 +299,7 @@ impl ClaimCoordinator {
 
     /// Handles the owner's response that it keeps a client ID. Tells the claiming node to relay its client to the
     /// owner.
-    pub fn handle_kept(&mut self, from: NodeId, client_id: &str) -> Replies {
+    pub fn handle_refusal_to_give_up_id(&mut self, from: NodeId, client_id: &str) -> Replies {
         let holder = self.holders.get_mut(client_id);
         let Some(holder) = holder.filter(|holder| holder.node == from) else {
             // The sender is not the recorded owner, and the client can only be relayed to one node, so the sender is
@@ -311,7 +313,7 @@ impl ClaimCoordinator {
                 let client_id = client_id.to_owned();
                 replies.push((from, ClaimFrame::Overruled { client_id }));
             }
-            replies.extend(self.handle_yielded(from, client_id));
+            replies.extend(self.handle_client_id_given_up(from, client_id));
             return replies;
         };
         match holder.next.take_if(|(node, _)| *node != from) {
@@ -323,13 +325,18 @@ impl ClaimCoordinator {
                 },
             )],
             // No other node waits for the client ID: the newest claim, if there is one, comes from the owner itself.
-            None => self.handle_yielded(from, client_id),
+            None => self.handle_client_id_given_up(from, client_id),
         }
     }
 
     /// Tells the node `from` to relay its client to the owner of the client ID or, if a handover is in progress, to the
     /// node that receives the ID. Sends nothing if the ID has no owner: `from` then resends its claim and gets the ID.
-    pub fn handle_follow(&self, from: NodeId, request: u64, client_id: &str) -> Replies {
+    pub fn redirect_to_client_id_owner(
+        &self,
+        from: NodeId,
+        request: u64,
+        client_id: &str,
+    ) -> Replies {
         let holder = self.holders.get(client_id);
         let owner = holder.map(|holder| holder.next.map_or(holder.node, |(next, _)| next));
         let redirect = |node| (from, ClaimFrame::Redirect { request, node });
@@ -341,22 +348,28 @@ impl ClaimCoordinator {
     }
 
     /// Handles a node's report that its session with a client ID has ended. Does nothing if the
-    /// node has claimed the ID again in a request numbered above `last`.
-    pub fn handle_released(&mut self, from: NodeId, client_id: &str, last: u64) -> Replies {
+    /// node has claimed the ID again in a request numbered above `last_covered_request`.
+    pub fn handle_client_id_released(
+        &mut self,
+        from: NodeId,
+        client_id: &str,
+        last_covered_request: u64,
+    ) -> Replies {
         if let Some(report) = self.reports.get_mut(&from) {
             report.holds.remove(client_id);
         }
         if self.current_report(from).is_none() {
             return Replies::new();
         }
-        if self.remove_extra_holder(from, client_id) {
+        if self.remove_duplicate_id_holder(from, client_id) {
             return self.grant_claims();
         }
         let holder = self.holders.get(client_id);
-        if holder.is_some_and(|holder| holder.node == from && holder.request > last) {
+        if holder.is_some_and(|holder| holder.node == from && holder.request > last_covered_request)
+        {
             return Replies::new();
         }
-        let replies = self.handle_yielded(from, client_id);
+        let replies = self.handle_client_id_given_up(from, client_id);
         if replies.is_empty()
             && self
                 .holders
@@ -370,7 +383,7 @@ impl ClaimCoordinator {
 
     /// Returns the requests that `node` hasn't answered yet, because it may have missed them. Each request asks the
     /// node to close its connection with a client ID that another node has claimed.
-    pub fn pending_yields(&self, node: NodeId) -> Replies {
+    pub fn unanswered_requests_to_give_up_ids(&self, node: NodeId) -> Replies {
         let holders = self.holders.iter();
         let yields = holders.filter(|(_, holder)| holder.node == node && holder.next.is_some());
         let mut yields: Vec<_> = yields.map(|(client_id, _)| client_id.clone()).collect();
@@ -378,13 +391,13 @@ impl ClaimCoordinator {
         yields.sort_unstable();
         let yields = yields.iter();
         yields
-            .map(|client_id| yield_request(node, client_id))
+            .map(|client_id| request_to_give_up_id(node, client_id))
             .collect()
     }
 }
 
 /// Returns the request to a node to give up a client ID.
-fn yield_request(node: NodeId, client_id: &str) -> (NodeId, ClaimFrame) {
+fn request_to_give_up_id(node: NodeId, client_id: &str) -> (NodeId, ClaimFrame) {
     let client_id = client_id.to_owned();
     (node, ClaimFrame::Yield { client_id })
 }

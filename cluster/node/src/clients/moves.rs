@@ -111,13 +111,13 @@ impl SessionMoves {
         }
     }
 
-    pub(crate) fn stores(&self) -> Stores {
+    pub(crate) fn cluster_session_stores(&self) -> Stores {
         self.state.lock().stores.clone()
     }
 
     /// For the store of a removed node, returns the time since other nodes became able to take over its sessions.
     /// Returns `None` for other stores, and while sessions cannot move.
-    pub fn abandoned_for(&self, store: StoreId) -> Option<Duration> {
+    pub fn time_movable_after_node_removal(&self, store: StoreId) -> Option<Duration> {
         let stores = &self.state.lock().stores;
         let abandoned = stores.abandoned.iter().find(|(it, _)| *it == store);
         abandoned.map(|(_, since)| since.elapsed())
@@ -134,7 +134,7 @@ impl SessionMoves {
         is_due
     }
 
-    pub(crate) fn applied(&self) -> &Watermark {
+    pub(crate) fn applied_log_index(&self) -> &Watermark {
         &self.applied
     }
 
@@ -151,11 +151,11 @@ impl SessionMoves {
 
     /// Suspends, for a limited time, the usual delay before a session moves to this node after its client has connected
     /// here.
-    pub(crate) fn hurry(&self) {
+    pub(crate) fn suspend_move_delay(&self) {
         self.state.lock().hurries_until = Some(Instant::now() + IMMEDIATE_MOVES_DURATION);
     }
 
-    pub(crate) fn is_hurrying(&self) -> bool {
+    pub(crate) fn is_move_delay_suspended(&self) -> bool {
         self.state
             .lock()
             .hurries_until
@@ -180,7 +180,7 @@ impl SessionMoves {
         };
         // A move registers itself and then checks for connections. A connection registers itself and then checks for
         // moves. So at least one side notices the other.
-        (!attaching.has(client_id)).then_some(guard)
+        (!attaching.has_guard_for(client_id)).then_some(guard)
     }
 
     /// Records that this process disconnects a client to move its session.
@@ -213,7 +213,7 @@ impl SessionMoves {
     }
 
     /// Keeps the session of a bridge on this node until [`SessionMoves::end_bridge`]. Returns `false` if it is moving.
-    pub(crate) fn begin_bridge(&self, client_id: &str) -> bool {
+    pub(crate) fn try_pin_bridge_session(&self, client_id: &str) -> bool {
         let mut state = self.state.lock();
         let is_free = !state.moving.contains(client_id);
         if is_free {
@@ -242,11 +242,11 @@ impl SessionMoves {
     }
 
     /// Records that a bridge is configured on this node, but that its session is on another node.
-    pub(crate) fn want_bridge(&self, client_id: &str) {
+    pub(crate) fn request_bridge_session_move(&self, client_id: &str) {
         self.state.lock().wanted_bridges.insert(client_id.into());
     }
 
-    pub(crate) fn take_wanted_bridges(&self) -> BTreeSet<Arc<str>> {
+    pub(crate) fn take_bridges_to_move_here(&self) -> BTreeSet<Arc<str>> {
         std::mem::take(&mut self.state.lock().wanted_bridges)
     }
 }

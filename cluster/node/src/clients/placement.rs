@@ -125,7 +125,7 @@ impl SessionPlacer {
             // this node gives up instead of closing that connection.
             let contest = if is_relayed && sessions.session(client).is_none() {
                 ConflictPolicy::GiveUp
-            } else if may_be_foreign && !is_relayed && self.claims.is_version_4() {
+            } else if may_be_foreign && !is_relayed && self.claims.is_cluster_version_at_least_4() {
                 ConflictPolicy::Follow
             } else {
                 ConflictPolicy::Insist
@@ -169,7 +169,7 @@ impl SessionPlacer {
         else {
             return false;
         };
-        if !self.moves.begin_bridge(client_id) {
+        if !self.moves.try_pin_bridge_session(client_id) {
             return false;
         }
         let is_here = match sessions.session(client) {
@@ -183,10 +183,10 @@ impl SessionPlacer {
             }
         };
         if is_here {
-            sessions.add_bridge(client);
+            sessions.record_local_bridge(client);
         } else {
             self.moves.end_bridge(client_id);
-            self.moves.want_bridge(client_id);
+            self.moves.request_bridge_session_move(client_id);
         }
         is_here
     }
@@ -220,8 +220,8 @@ impl SessionPlacer {
         let _ = self.metadata.propose(end).await;
     }
 
-    /// Ends a client's session on the owner of its store. Returns `None` if that node stops serving the store first, for
-    /// example because it hangs and is marked as down.
+    /// Ends a client's session on the owner of its store. Returns `None` if that node stops serving the store first,
+    /// for example because it hangs and is marked as down.
     async fn end_remote_session(
         &self,
         owner: NodeId,

@@ -39,7 +39,7 @@ struct QueuePositions {
 }
 
 impl QueuePositions {
-    fn keep(&mut self, client_id: &Arc<str>, publisher: SessionId) {
+    fn keep_client_id_until_delivered(&mut self, client_id: &Arc<str>, publisher: SessionId) {
         if let Some(&position) = self.sessions.get(&publisher.number()) {
             let last = self.clients.entry(client_id.clone()).or_default();
             *last = position.max(*last);
@@ -62,17 +62,22 @@ impl QueuedClients {
 
     /// Keeps this node the owner of a client ID until other nodes have received the queued messages that the client has
     /// published so far. `publisher` is the client's session.
-    pub fn keep(&self, client_id: &Arc<str>, publisher: SessionId) {
+    pub fn keep_client_id_until_delivered(&self, client_id: &Arc<str>, publisher: SessionId) {
         for queue in self.queues.lock().values_mut() {
-            queue.keep(client_id, publisher);
+            queue.keep_client_id_until_delivered(client_id, publisher);
         }
     }
 
     /// Keeps this node the owner of a client ID until the node that serves `store` has received the messages that the
     /// client's session `publisher` has published so far.
-    pub fn keep_for(&self, store: u16, client_id: &Arc<str>, publisher: SessionId) {
+    pub fn keep_client_id_until_delivered_to(
+        &self,
+        store: u16,
+        client_id: &Arc<str>,
+        publisher: SessionId,
+    ) {
         if let Some(queue) = self.queues.lock().get_mut(&store) {
-            queue.keep(client_id, publisher);
+            queue.keep_client_id_until_delivered(client_id, publisher);
         }
     }
 
@@ -122,7 +127,7 @@ impl QueuedClients {
 
     /// Returns how many messages this process has added to its outgoing queue for the node that serves `store`. This is
     /// also the position of the last message in that queue.
-    pub fn last_position(&self, store: u16) -> u64 {
+    pub fn last_queued_message_position(&self, store: u16) -> u64 {
         self.queues
             .lock()
             .get(&store)
@@ -138,7 +143,11 @@ impl QueuedClients {
 
     /// Records that a session store has all messages up to a position. Returns the clients that no longer have messages
     /// in its queue.
-    pub fn set_delivered(&self, store: u16, position: u64) -> Vec<Arc<str>> {
+    pub fn mark_delivered_and_take_finished_clients(
+        &self,
+        store: u16,
+        position: u64,
+    ) -> Vec<Arc<str>> {
         let mut queues = self.queues.lock();
         let Some(queue) = queues.get_mut(&store).filter(|it| it.delivered < position) else {
             return Vec::new();
@@ -170,15 +179,18 @@ mod tests {
         for (store, publisher) in [(7, switch), (7, switch), (7, other), (8, switch)] {
             queued.message_queued(store, publisher);
         }
-        queued.keep(&"switch".into(), switch);
-        queued.keep(&"silent".into(), silent);
+        queued.keep_client_id_until_delivered(&"switch".into(), switch);
+        queued.keep_client_id_until_delivered(&"silent".into(), silent);
         assert!(!queued.contains("silent"));
         assert_eq!(queued.undelivered(), [(7, 3), (8, 1)]);
 
-        assert_eq!(queued.set_delivered(7, 1), []);
-        assert_eq!(queued.set_delivered(7, 2), ["switch".into()]);
+        assert_eq!(queued.mark_delivered_and_take_finished_clients(7, 1), []);
+        assert_eq!(
+            queued.mark_delivered_and_take_finished_clients(7, 2),
+            ["switch".into()]
+        );
         assert!(queued.contains("switch"), "store 8 lacks a message");
-        queued.set_delivered(8, 1);
+        queued.mark_delivered_and_take_finished_clients(8, 1);
         assert!(!queued.contains("switch"));
         assert_eq!(queued.undelivered(), [(7, 3)]);
     }

@@ -80,7 +80,7 @@ impl ClaimRequests {
 
     /// Returns the highest request number used so far, which tells a coordinator which claims a release of `client_id`
     /// covers. Returns `None` if a claim of `client_id` is pending, in which case the ID must not be released.
-    pub fn last_request_unless_claimed(&self, client_id: &str) -> Option<u64> {
+    pub fn last_request_number_unless_claim_pending(&self, client_id: &str) -> Option<u64> {
         (!self.claims.contains_key(client_id)).then_some(self.last)
     }
 
@@ -108,7 +108,7 @@ impl<'r> RequestGuard<'r> {
     /// Gives a pending claim a new request number if the members of the cluster have changed. A
     /// response to the old number is then ignored, because coordinators forget earlier grants after
     /// such a change.
-    pub fn renew(&mut self, members_id: u64) {
+    pub fn renumber_if_members_changed(&mut self, members_id: u64) {
         let mut requests = self.requests.lock();
         let is_earlier = |request: &ClaimRequest| request.members_id != members_id;
         if requests.get(self.number).is_some_and(is_earlier)

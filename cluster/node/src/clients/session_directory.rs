@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 /// Time within which a session store is expected to be served again. It starts when the owner stops on purpose, when
 /// the owner of a store with a replica fails, or when the store begins to move or to start.
-const EXPECTED_BACK_WITHIN: Duration = Duration::from_secs(30);
+const EXPECTED_STORE_DOWNTIME: Duration = Duration::from_secs(30);
 /// Time for which clients may still wait for a session store after it is served again, because this node's link to the
 /// store's owner may come up later.
 const LINK_GRACE_PERIOD: Duration = Duration::from_secs(1);
@@ -41,7 +41,8 @@ pub(crate) struct SessionDirectory {
     /// For each session store, the latest incarnation (period of ownership) that ended with a planned shutdown of the
     /// owner, and the owner's epoch at that time.
     stopped: DashMap<StoreId, (Incarnation, Epoch), RandomState>,
-    /// Session stores with a replica whose owner was marked as down, and the time until which their failover is expected.
+    /// Session stores with a replica whose owner was marked as down, and the time until which their failover is
+    /// expected.
     failing_over: DashMap<StoreId, Instant, RandomState>,
     members_changed: Notify,
     /// Node names by the number of their session store.
@@ -111,7 +112,7 @@ impl SessionDirectory {
         self.failing_over.remove(&store);
     }
 
-    pub fn add_bridge(&self, client: ClientHash) {
+    pub fn record_local_bridge(&self, client: ClientHash) {
         self.bridges.insert(client);
     }
 
@@ -133,19 +134,19 @@ impl SessionDirectory {
     }
 
     /// Returns whether the store with a client's persistent session will probably be served again within moments.
-    pub fn is_expected_back(&self, client_id: &str) -> bool {
+    pub fn is_session_available_soon(&self, client_id: &str) -> bool {
         let session = self.client_hash(client_id).and_then(|it| self.session(it));
         session.is_some_and(|PersistentSession { store, .. }| {
             let is_failing_over = self
                 .failing_over
                 .get(&store)
                 .is_some_and(|until| Instant::now() < *until);
-            is_failing_over || self.is_store_expected(store)
+            is_failing_over || self.is_store_available_soon(store)
         })
     }
 
     /// Returns whether a session store will probably be served again within moments, even without a takeover.
-    fn is_store_expected(&self, store: StoreId) -> bool {
+    fn is_store_available_soon(&self, store: StoreId) -> bool {
         let expected = self.expected.get(&store);
         expected.is_some_and(|expected| Instant::now() < expected.1)
     }
@@ -159,7 +160,7 @@ impl SessionDirectory {
     }
 
     /// Returns whether a member has marked itself as down since it last came up, as it does in a planned shutdown.
-    pub fn has_left(&self, member: &Member) -> bool {
+    pub fn has_shut_down_gracefully(&self, member: &Member) -> bool {
         let stop = self.stopped.get(&member.store);
         stop.is_some_and(|it| it.1 == member.epoch)
     }
@@ -186,7 +187,7 @@ impl SessionDirectory {
             && let Ok(member) = state.member(*proposer)
             && let Some(store) = state.store(member.store)
         {
-            let until = Instant::now() + EXPECTED_BACK_WITHIN;
+            let until = Instant::now() + EXPECTED_STORE_DOWNTIME;
             self.expected
                 .insert(member.store, (store.incarnation, until));
             self.stopped
@@ -196,10 +197,10 @@ impl SessionDirectory {
 
     /// Records that a session store is expected to be served again soon. Repeated calls for the same incarnation
     /// (period of ownership) of the store don't extend the time.
-    fn expect_back(&self, store: StoreId, incarnation: Incarnation) {
+    fn expect_store_available_soon(&self, store: StoreId, incarnation: Incarnation) {
         let known = self.expected.get(&store).map(|expected| expected.0);
         if known != Some(incarnation) {
-            let until = Instant::now() + EXPECTED_BACK_WITHIN;
+            let until = Instant::now() + EXPECTED_STORE_DOWNTIME;
             self.expected.insert(store, (incarnation, until));
         }
     }
@@ -225,9 +226,9 @@ impl SessionDirectory {
                         record.incarnation.0 > it.epoch.0 || it.status == MemberStatus::Starting
                     });
                     if is_arriving {
-                        self.expect_back(store, record.incarnation);
+                        self.expect_store_available_soon(store, record.incarnation);
                     } else if self.owners.contains_key(&store) && !record.followers.is_empty() {
-                        let until = Instant::now() + EXPECTED_BACK_WITHIN;
+                        let until = Instant::now() + EXPECTED_STORE_DOWNTIME;
                         self.failing_over.insert(store, until);
                     }
                     self.owners.remove(&store);

@@ -50,7 +50,7 @@ impl StoredSessions {
 
     /// Gives up the client IDs of all connections, because their clients were free to connect to other nodes while this
     /// one was down. The node becomes ready for clients after these connections have closed.
-    pub fn disown_connections(&mut self) {
+    pub fn give_up_connected_client_ids(&mut self) {
         self.closing.extend(self.connected_clients());
         if !self.closing.is_empty() {
             self.deadline = self.router.now().monotonic + OUTDATED_SESSION_TIMEOUT;
@@ -66,7 +66,7 @@ impl StoredSessions {
         if ended.is_empty() {
             return;
         }
-        for session in self.list() {
+        for session in self.persistent_client_sessions() {
             let client = self.directory.client_hash(&session.client_id);
             if client.is_some_and(|client| ended.contains(&client)) {
                 self.delete_outdated_session(&session.client_id);
@@ -115,7 +115,7 @@ impl StoredSessions {
     }
 
     /// Returns the persistent sessions on this node, except the internal ones that queue messages for other nodes.
-    fn list(&self) -> Vec<Arc<Session>> {
+    fn persistent_client_sessions(&self) -> Vec<Arc<Session>> {
         let mut sessions = self.router.list_sessions(usize::MAX);
         let is_node = |it: &Session| it.client_id.starts_with(NODE_CLIENT_ID_PREFIX);
         sessions.retain(|it| it.is_stored() && !is_node(it));
@@ -132,7 +132,7 @@ impl StoredSessions {
             return commands;
         };
         let mut local_clients = HashSet::new();
-        let mut sessions = self.list();
+        let mut sessions = self.persistent_client_sessions();
         sessions.retain(|session| !self.outdated.contains(&session.client_id));
         for session in sessions {
             let Some(client) = self.directory.client_hash(&session.client_id) else {

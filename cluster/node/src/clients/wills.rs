@@ -36,7 +36,7 @@ use crate::frames::clients::{NodeEpoch, WillFrame, WillId};
 
 /// Cluster version from which the backup of a will also contains the client's identity, and the list of nodes that come
 /// after the receiver in the will's order of backup nodes.
-const COMPLETE_BACKUPS_SINCE_VERSION: u16 = 4;
+const IDENTITY_IN_BACKUPS_SINCE_VERSION: u16 = 4;
 /// Cluster version from which a will gets an extra backup node if the client's node has no link to any of the will's
 /// existing backup nodes.
 const EXTRA_BACKUPS_SINCE_VERSION: u16 = 5;
@@ -71,7 +71,7 @@ impl Wills {
     }
 
     /// Sets the will of a client that has connected. Returns the confirmations that CONNACK waits for.
-    pub fn connected(
+    pub fn register_will_on_connect(
         &self,
         client_id: &Arc<str>,
         will: Option<Will>,
@@ -87,7 +87,7 @@ impl Wills {
 
     /// Starts the publication of a client's will. `earlier_messages` completes when all other nodes have confirmed the
     /// messages that the client has published.
-    pub fn due(
+    pub fn start_publishing_will(
         &self,
         client_id: &Arc<str>,
         publisher: SessionId,
@@ -95,7 +95,7 @@ impl Wills {
         earlier_messages: Option<Arc<PendingAcks>>,
     ) {
         let own = &mut self.state.lock().own;
-        own.set_due(
+        own.queue_will_for_publication(
             client_id,
             publisher,
             Content::Will(will.clone()),
@@ -104,13 +104,13 @@ impl Wills {
     }
 
     /// Removes the will of a client without publishing it. Does nothing if the will is already due.
-    pub fn discard(&self, client_id: &Arc<str>) {
+    pub fn discard_will_unless_due(&self, client_id: &Arc<str>) {
         self.state.lock().own.discard(client_id);
     }
 
     /// Returns a handle for waiting until the wills of the client's ended connections are removed from all backup
     /// nodes. Returns `None` if there is nothing to wait for.
-    pub fn wait_until_removed(&self, client_id: &str) -> Option<Arc<PendingAcks>> {
+    pub fn pending_will_removal_acks(&self, client_id: &str) -> Option<Arc<PendingAcks>> {
         let own = &mut self.state.lock().own;
         own.wait_for(client_id, Milestone::Removed)
     }
@@ -128,11 +128,12 @@ impl Wills {
 
     /// Removes the presence record of a connection without publishing a disconnect event.
     pub fn withdraw_presence(&self, client_id: &Arc<str>) {
-        self.state.lock().own.withdraw_presence(client_id);
+        self.state.lock().own.discard_presence_record(client_id);
     }
 
-    /// Starts the publication of a client's disconnect event, which is handled like a will in [`Wills::due`].
-    pub fn disconnect_due(
+    /// Starts the publication of a client's disconnect event, which is handled like a will in
+    /// [`Wills::start_publishing_will`].
+    pub fn start_publishing_disconnect_event(
         &self,
         client_id: &Arc<str>,
         publisher: SessionId,
@@ -140,7 +141,7 @@ impl Wills {
         earlier_messages: Option<Arc<PendingAcks>>,
     ) {
         let own = &mut self.state.lock().own;
-        own.set_due(
+        own.queue_will_for_publication(
             client_id,
             publisher,
             Content::Presence(record.into()),
@@ -164,8 +165,8 @@ impl Wills {
     }
 
     /// Asks the backup nodes of a will to confirm it again, to find out whether they are reachable.
-    pub fn reconfirm(&self, id: WillId) {
-        self.state.lock().own.reconfirm(id);
+    pub fn request_backup_confirmations(&self, id: WillId) {
+        self.state.lock().own.request_backup_confirmations(id);
     }
 
     /// Returns whether all backup nodes of a will have confirmed it.
@@ -179,8 +180,8 @@ impl Wills {
     }
 
     /// Returns whether wills of ended connections are still being published or removed from their backup nodes.
-    pub fn has_unfinished(&self) -> bool {
-        self.state.lock().own.has_unfinished()
+    pub fn has_unfinished_wills(&self) -> bool {
+        self.state.lock().own.has_unfinished_wills()
     }
 
     /// Lets due wills be published without confirmations of other nodes, because this node is about to exit.
@@ -196,32 +197,32 @@ impl Wills {
 /// Methods that are called when members of the cluster or links change.
 impl Wills {
     /// Records this node's epoch, after the metadata log has marked this process as up.
-    pub fn set_up(&self, epoch: Epoch) {
+    pub fn handle_own_node_up(&self, epoch: Epoch) {
         self.state.lock().own.nodes.set_own_epoch(Some(epoch));
     }
 
     /// Forgets all wills, because the metadata log has marked this process as down. Other nodes publish them.
-    pub fn set_down(&self) {
+    pub fn handle_own_node_down(&self) {
         let mut state = self.state.lock();
         state.own.clear();
         state.backups = Backups::default();
     }
 
-    /// Handles that another node is up. `is_independent` is `false` if it shares its machine with a node.
-    pub fn node_up(&self, node: NodeEpoch, is_independent: bool) {
+    /// Handles that another node is up. `is_on_separate_machine` is `false` if it shares its machine with a node.
+    pub fn node_up(&self, node: NodeEpoch, is_on_separate_machine: bool) {
         let own = &mut self.state.lock().own;
-        own.nodes.insert(node, is_independent);
+        own.nodes.insert(node, is_on_separate_machine);
         own.update_backups();
     }
 
-    /// Handles that another node is down or was removed. Stops using it for backups, and adopts the wills for which this
-    /// node is now the first backup node.
+    /// Handles that another node is down or was removed. Stops using it for backups, and adopts the wills for which
+    /// this node is now the first backup node.
     pub fn node_down(&self, node: NodeId) {
         let WillState { own, backups, .. } = &mut *self.state.lock();
         own.nodes.remove(node);
         own.update_backups();
         for (id, backup) in backups.node_down(node) {
-            own.adopt(
+            own.adopt_will_of_failed_node(
                 id,
                 backup.client_id,
                 backup.will,
@@ -235,7 +236,7 @@ impl Wills {
     pub fn set_version(&self, version: u16) {
         let own = &mut self.state.lock().own;
         own.nodes.allow_extra_backups = version >= EXTRA_BACKUPS_SINCE_VERSION;
-        if version >= COMPLETE_BACKUPS_SINCE_VERSION && !own.nodes.are_version_4 {
+        if version >= IDENTITY_IN_BACKUPS_SINCE_VERSION && !own.nodes.are_version_4 {
             own.nodes.are_version_4 = true;
             own.update_backups();
             own.renew_backups();
@@ -257,7 +258,7 @@ impl Wills {
     }
 
     /// Repeats requests that backup nodes have not confirmed. Call it at each tick of the metadata thread.
-    pub fn retry(&self) {
+    pub fn retry_backup_requests(&self) {
         self.state.lock().own.retry();
     }
 

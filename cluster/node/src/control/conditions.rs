@@ -64,7 +64,7 @@ impl Conditions {
     }
 
     /// Causes this node's condition to be sent at the next tick, because there is a new link.
-    pub fn connected(&mut self) {
+    pub fn schedule_resend_for_new_link(&mut self) {
         self.sent_at = None;
     }
 

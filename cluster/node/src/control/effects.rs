@@ -36,7 +36,8 @@ pub(crate) struct Effects {
 }
 
 impl Effects {
-    /// Performs the effects of the changes of a log entry or a snapshot. `state` is the cluster state after all of them.
+    /// Performs the effects of the changes of a log entry or a snapshot. `state` is the cluster state after all of
+    /// them.
     pub fn perform(
         &mut self,
         changes: Vec<Change>,
@@ -71,7 +72,7 @@ impl Effects {
         if have_stores_changed {
             self.moves.update_stores(state);
         }
-        self.moves.applied().advance(state.last_applied());
+        self.moves.applied_log_index().advance(state.last_applied());
     }
 
     fn perform_one(&mut self, change: Change, state: &ClusterState, proposals: &mut Proposals) {
@@ -90,10 +91,10 @@ impl Effects {
                 }
             }
             Change::Up { node, epoch } if node == self.me => {
-                self.set_up(epoch, state, proposals);
+                self.handle_own_node_up(epoch, state, proposals);
             }
             Change::Up { node, epoch } => {
-                self.peers.set_up(node, epoch, state);
+                self.peers.handle_node_up(node, epoch, state);
                 let is_independent = state.failover_parent(node).is_none()
                     && state.failover_parent(self.me) != Some(node);
                 // Release 0.1.0, which has only cluster version 1, would never confirm the backup of a will.
@@ -117,9 +118,9 @@ impl Effects {
                 // If the entry marks an earlier process of this node as down, this process keeps
                 // the wills that it has received.
                 if proposals.is_up {
-                    self.wills.set_down();
+                    self.wills.handle_own_node_down();
                 }
-                proposals.down();
+                proposals.handle_own_node_down();
             }
             Change::Down { node, .. } => {
                 self.wills.node_down(node);
@@ -165,9 +166,14 @@ impl Effects {
     }
 
     /// Applies a log entry that marks this node as up. The entry may refer to this process or to an earlier one.
-    fn set_up(&mut self, epoch: Epoch, state: &ClusterState, proposals: &mut Proposals) {
+    fn handle_own_node_up(
+        &mut self,
+        epoch: Epoch,
+        state: &ClusterState,
+        proposals: &mut Proposals,
+    ) {
         let process = state.member(self.me).map_or(0, |member| member.process);
-        proposals.up(epoch, process);
+        proposals.handle_own_node_up(epoch, process);
         // `is_up` is false if the `Up` entry was proposed before this node restarted. The links then use a higher epoch
         // than the entry's, so that they refuse messages addressed to the process before the restart.
         let own_epoch = epoch.0 + u64::from(!proposals.is_up);
@@ -175,10 +181,10 @@ impl Effects {
         if proposals.is_up {
             self.sessions.end_outdated(state);
             self.sessions.drop_leftover_queues(state);
-            self.wills.set_up(epoch);
+            self.wills.handle_own_node_up(epoch);
             // While this node was down, its clients may have connected to other nodes, so it owns none of their IDs.
             self.claims.queued.clear();
-            self.sessions.disown_connections();
+            self.sessions.give_up_connected_client_ids();
             // `is_alone` means that the cluster has no other members. Members that are down count, because they read
             // this node's subscriptions and sessions from the metadata log when they return.
             if !self.peers.is_alone() {
@@ -219,11 +225,11 @@ impl Effects {
     }
 
     /// Sends messages, client IDs and wills that could not be sent before because links were full.
-    pub fn retry(&self) {
-        self.peers.retry();
-        self.claims.retry();
-        self.wills.retry();
-        self.peers.queue_for_unresponsive_nodes();
+    pub fn retry_unsent_frames(&self) {
+        self.peers.retry_unsent_messages();
+        self.claims.retry_unsent_id_reports();
+        self.wills.retry_backup_requests();
+        self.peers.start_queueing_for_unresponsive_nodes();
     }
 }
 

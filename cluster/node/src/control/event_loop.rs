@@ -189,7 +189,7 @@ impl Metadata {
     fn run_due_tasks(&mut self, now: Instant) -> Result<(), MetadataError> {
         self.consensus.run(&mut self.member)?;
         if self.leader == Some(self.member.node_id()) {
-            self.leader_contact.record(self.term, now);
+            self.leader_contact.record_leader_contact(self.term, now);
         }
         let (leader, term) = (self.consensus.leader(), self.consensus.term());
         if (leader, term) != (self.leader, self.term) {
@@ -212,7 +212,7 @@ impl Metadata {
         }
         self.poll_during_store_check(now);
         self.member.sync_retained(now);
-        self.member.announce();
+        self.member.prepare_next_proposal_batch();
         let next = self.member.proposals.next_to_send(now);
         if let Some(proposal) = next.or_else(|| self.member.lost_members.next_to_send(now)) {
             self.propose(proposal, now);
@@ -222,13 +222,17 @@ impl Metadata {
         self.peer_info.update_voters(voters);
         self.renew_leases();
         self.member.report_applied();
-        for (node, arrived) in self.member.snapshots.send(&*self.transport) {
+        for (node, arrived) in self
+            .member
+            .snapshots
+            .send_and_report_transfer_success(&*self.transport)
+        {
             self.consensus.report_snapshot(node, arrived);
         }
         for (node, frame) in self.consensus.take_recovery_frames() {
             self.channel.send(node, &frame);
         }
-        if self.consensus.is_current() {
+        if self.consensus.has_caught_up_since_start() {
             let state = self.member.state_machine.state();
             self.roster.update(self.member.node_id(), state);
         }
@@ -238,7 +242,7 @@ impl Metadata {
     fn tick(&mut self, now: Instant) {
         self.consensus.tick();
         self.check_disks(now);
-        self.member.check_removal();
+        self.member.stop_serving_if_removed();
         let LocalMember {
             state_machine,
             proposals,
@@ -261,10 +265,10 @@ impl Metadata {
         self.conditions.tick(state, now);
         if !self.member.proposals.is_up {
             let addresses = self.member.proposals.addresses();
-            self.peer_info.repeat_addresses(addresses, now);
+            self.peer_info.resend_own_addresses_to_peers(addresses, now);
         }
-        self.member.effects.retry();
-        for node in self.exits.take_unexpected() {
+        self.member.effects.retry_unsent_frames();
+        for node in self.exits.take_unexpectedly_exited_nodes() {
             tracing::warn!(%node, "the process of another node exited, marked the node as down");
         }
     }
@@ -279,17 +283,17 @@ impl Metadata {
             MetadataEvent::Frame(from, _, frame) => self.receive_bulk(from, &frame, now),
             MetadataEvent::Connected(node) => {
                 self.reachability.connected(node);
-                self.conditions.connected();
+                self.conditions.schedule_resend_for_new_link();
                 self.consensus.send_heartbeats();
                 self.member.effects.connected(node);
                 let addresses = self.member.proposals.addresses();
                 let state = self.member.state_machine.state();
                 self.peer_info.connected(node, addresses, state);
-                self.member.repeat_report();
+                self.member.schedule_applied_index_resend();
             }
             MetadataEvent::Disconnected(node) => {
                 self.reachability.disconnected(node);
-                self.member.check_removal();
+                self.member.stop_serving_if_removed();
                 self.slow_disks.record(node, DiskState::default(), now);
                 self.member.effects.wills.peer_disconnected(node);
                 self.peer_info.disconnected(node);
@@ -330,11 +334,13 @@ impl Metadata {
                 // exit before it has finished handing over its sessions.
                 let (member, directory) =
                     (self.state().member(node), &self.member.effects.directory);
-                if !member.is_ok_and(|member| directory.has_left(member)) {
+                if !member.is_ok_and(|member| directory.has_shut_down_gracefully(member)) {
                     self.transport.peer_exited(node);
                 }
             }
-            MetadataEvent::WaitUntilLogged(reply) => self.member.barriers.reply_when_logged(reply),
+            MetadataEvent::WaitUntilLogged(reply) => {
+                self.member.barriers.reply_when_subscriptions_logged(reply)
+            }
             MetadataEvent::GetView(reply) => {
                 // The caller may have stopped waiting, so errors are ignored.
                 let _ = reply.send(self.view(now));
@@ -356,7 +362,7 @@ impl Metadata {
                 // The caller may have stopped waiting, so errors are ignored.
                 let _ = reply.send(self.roster.repair());
             }
-            MetadataEvent::ComeUp => self.come_up(),
+            MetadataEvent::ComeUp => self.finish_store_check(),
             MetadataEvent::Stop => self.shut_down(now),
         }
     }
@@ -401,7 +407,7 @@ impl Metadata {
                 .deleted_stores
                 .recent(self.member.now().monotonic),
             proposal_count: self.member.proposals.count,
-            is_current: self.consensus.is_current(),
+            is_current: self.consensus.has_caught_up_since_start(),
             awaited_for_recovery: awaited.map(|nodes| nodes.iter().map(name).collect()),
             is_up: self.member.proposals.is_up,
             is_partitioned: self.member.proposals.is_partitioned,

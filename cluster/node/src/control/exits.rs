@@ -28,7 +28,7 @@ impl PendingNodeExits {
     }
 
     /// Returns the nodes that were marked as down because of their exit since the last call.
-    pub fn take_unexpected(&mut self) -> Vec<NodeId> {
+    pub fn take_unexpectedly_exited_nodes(&mut self) -> Vec<NodeId> {
         let mut unexpected = Vec::new();
         self.0.retain(|node, result| {
             let result = result.try_recv();
@@ -55,11 +55,11 @@ mod tests {
         let results = [Ok(()), Err(Refusal::Removed), Err(stopped)];
         let replies = [1, 2, 3].map(|node| exits.add(id(node)).expect("the first notice"));
         assert!(exits.add(id(1)).is_none());
-        assert_eq!(exits.take_unexpected(), []);
+        assert_eq!(exits.take_unexpectedly_exited_nodes(), []);
         for (reply, result) in replies.into_iter().zip(results) {
             reply.send(result).expect("it is awaited");
         }
-        assert_eq!(exits.take_unexpected(), [id(1)]);
+        assert_eq!(exits.take_unexpectedly_exited_nodes(), [id(1)]);
         assert!(exits.0.is_empty());
     }
 }

@@ -21,9 +21,9 @@ use tokio::sync::watch;
 use crate::control::channel::ControlChannel;
 use crate::control::effects::{Effects, live_peers};
 use crate::control::pauses::PauseDetector;
-use crate::control::service::{Service, ServiceChange};
+use crate::control::service::{NodeStatePublisher, ServiceChange};
 use crate::frames::control::ControlFrame;
-use crate::joining::tokens::{admitted_nodes, consume_token_commands_for_old_admissions};
+use crate::joining::tokens::{admitted_nodes, commands_to_count_token_uses_of_release_0_1};
 use crate::messages::barriers::SubscriptionBarriers;
 use crate::messages::retained::RetainedSync;
 use crate::metadata::consensus::{Committed, ConsensusHandler, Outgoing};
@@ -52,7 +52,7 @@ pub(crate) struct LocalMember {
     pub access: watch::Sender<AccessDocument>,
     /// Publishes [`LeaseEnd::confirmed_at`] to other threads, in milliseconds.
     pub lease_confirmed_at: Arc<AtomicU64>,
-    service: Service,
+    service: NodeStatePublisher,
     pauses: PauseDetector,
     router: Arc<Router>,
     transport: Arc<dyn Transport>,
@@ -86,7 +86,7 @@ impl LocalMember {
             retained_sync: RetainedSync::new(router.clone(), transport.clone()),
             access: watch::Sender::default(),
             lease_confirmed_at: Arc::default(),
-            service: Service::new(),
+            service: NodeStatePublisher::new(),
             pauses: PauseDetector::default(),
             router,
             channel: ControlChannel::new(me, transport.clone()),
@@ -105,7 +105,7 @@ impl LocalMember {
         self.effects.routing.clock.sample()
     }
 
-    pub fn service(&self) -> &Service {
+    pub fn service(&self) -> &NodeStatePublisher {
         &self.service
     }
 
@@ -126,15 +126,19 @@ impl LocalMember {
         // The snapshot may already include this node's pending batch of commands. No log entry will then be applied for
         // the batch, so it is marked as committed here.
         if self.proposals.is_up
-            && let Some(barrier) = self.proposals.skipped(member.sequence)
+            && let Some(barrier) = self
+                .proposals
+                .complete_batch_included_in_snapshot(member.sequence)
         {
-            self.barriers.logged(state.last_applied(), barrier);
+            self.barriers
+                .record_subscription_changes_logged(state.last_applied(), barrier);
         }
         // If this node is down in the new state, `changes` contains nothing about it. Its next epoch must still follow
         // the epoch in the new state.
         if member.status == MemberStatus::Down {
-            self.proposals.up(member.epoch, member.process);
-            self.proposals.down();
+            self.proposals
+                .handle_own_node_up(member.epoch, member.process);
+            self.proposals.handle_own_node_down();
         }
     }
 
@@ -174,7 +178,7 @@ impl LocalMember {
                 }
                 Change::Down { node, .. } => self.reports.remove(node),
                 Change::Removed { node } if node == self.proposals.node_id() => {
-                    self.service.remove();
+                    self.service.mark_node_removed();
                 }
                 _ => {}
             }
@@ -215,7 +219,7 @@ impl LocalMember {
 
     /// Proposes the next batch for the metadata log if none is in flight: waiting commands, and
     /// changes of this node's subscriptions, file digests and readiness.
-    pub fn announce(&mut self) {
+    pub fn prepare_next_proposal_batch(&mut self) {
         /// Maximum number of changed filters that are added to the waiting commands at once.
         const MAX_FILTERS: usize = 8 * 1024;
         if !self.proposals.can_propose() {
@@ -240,7 +244,7 @@ impl LocalMember {
                 };
                 self.proposals.push(route, None);
             }
-            self.proposals.announce(barrier);
+            self.proposals.record_last_subscription_change(barrier);
         } else if self.effects.must_propose_ready
             && self.retained_sync.may_serve
             && self.effects.sessions.is_cleanup_complete()
@@ -264,12 +268,12 @@ impl LocalMember {
         }
         let others = self.live_peers().map(|node| self.reports.applied_by(node));
         let applied: Vec<_> = others.chain([index]).collect();
-        self.barriers.release(&applied);
+        self.barriers.release_subacks(&applied);
     }
 
     /// Causes the next report of the last applied log entry to be sent even if it has not changed,
     /// because a node may have missed the last one.
-    pub fn repeat_report(&mut self) {
+    pub fn schedule_applied_index_resend(&mut self) {
         self.reported_index = 0;
     }
 
@@ -309,7 +313,7 @@ impl LocalMember {
     /// Stops serving clients if another node refuses a link because this node was removed. The links of a removed node
     /// often end before the node gets the log entry with its removal, and a leader before release 0.4.0 doesn't wait
     /// for the node's lease to end.
-    pub fn check_removal(&self) {
+    pub fn stop_serving_if_removed(&self) {
         // A failover instance hands over its clients before it is removed.
         let is_instance = self
             .state_machine
@@ -321,7 +325,7 @@ impl LocalMember {
         }
         let mut peers = self.transport.status().into_iter();
         if peers.any(|peer| peer.last_error.as_deref() == Some(REMOVED_MESSAGE)) {
-            self.service.remove();
+            self.service.mark_node_removed();
             self.stop_serving();
             self.router
                 .close_connections(ReasonCode::UseAnotherServer, REMOVED_MESSAGE);
@@ -338,7 +342,7 @@ impl LocalMember {
             && !self.proposals.is_partitioned
             && self.effects.sessions.is_cleanup_complete();
         debug_assert!(
-            !may_serve || self.state_machine.owns_its_store(),
+            !may_serve || self.state_machine.serves_own_session_store(),
             "each session store has one owner: this node serves clients, but another node owns its store"
         );
         let until = if may_serve { end.until } else { Monotonic(0) };
@@ -420,20 +424,23 @@ impl ConsensusHandler for LocalMember {
             let _ = reply.send(refusal.map_or(Ok(()), Err));
         }
         if let Some(sequence) = applied.own_sequence
-            && let Some(barrier) = self.proposals.applied(sequence, &applied.refused)
+            && let Some(barrier) = self
+                .proposals
+                .complete_applied_batch(sequence, &applied.refused)
         {
-            self.barriers.logged(index, barrier);
+            self.barriers
+                .record_subscription_changes_logged(index, barrier);
         }
         // A process that is not up yet may be replaying old entries, and must not report old deletions as new.
         if self.proposals.is_up {
-            for (store, owner) in sole_copies.lost_in(self.state_machine.state()) {
+            for (store, owner) in sole_copies.stores_lost_in_state(self.state_machine.state()) {
                 self.report_deleted_store(store, owner);
             }
         }
         self.perform(applied.changes);
         if self.proposals.is_up && !admitted.is_empty() {
             let now = UnixTime(self.effects.routing.clock.read().system_ms / 1_000);
-            for command in consume_token_commands_for_old_admissions(
+            for command in commands_to_count_token_uses_of_release_0_1(
                 self.state_machine.state(),
                 &admitted,
                 now,
@@ -448,7 +455,7 @@ impl ConsensusHandler for LocalMember {
         self.confirmed_rounds.push(round);
     }
 
-    fn install(&mut self, index: u64) -> Option<ClusterState> {
+    fn install_snapshot(&mut self, index: u64) -> Option<ClusterState> {
         let state = self.snapshots.take(index)?;
         self.replace_state(state);
         Some(self.state_machine.state().clone())

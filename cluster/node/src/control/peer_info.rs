@@ -80,7 +80,7 @@ impl PeerInfo {
             };
             self.channel.send(node, &frame);
         }
-        self.channel.send(node, &self.trust());
+        self.channel.send(node, &self.trusted_certificates_frame());
         self.channel.send(node, &self.clock_frame());
     }
 
@@ -130,7 +130,7 @@ impl PeerInfo {
 
     /// Repeats the addresses of this node from time to time. Call it while the node is not up: the leader may only know
     /// its earlier addresses, and other nodes can only pass on the new ones once they know this node.
-    pub fn repeat_addresses(&mut self, addresses: Vec<String>, now: Instant) {
+    pub fn resend_own_addresses_to_peers(&mut self, addresses: Vec<String>, now: Instant) {
         if now - *self.addresses_sent.get_or_insert(now) >= ADDRESS_REPORT_INTERVAL {
             self.addresses_sent = Some(now);
             // The metadata log of a new node has no members yet.
@@ -143,7 +143,8 @@ impl PeerInfo {
 
     /// Sends the list of trusted certificate authorities to all other members.
     pub fn announce_trust(&self, state: &ClusterState) {
-        self.channel.send_to_all(state, &self.trust());
+        self.channel
+            .send_to_all(state, &self.trusted_certificates_frame());
     }
 
     /// Records the system time of another node. Returns how much further that node's clock has advanced than this
@@ -254,8 +255,8 @@ impl PeerInfo {
         ControlFrame::Clock { unix_ms }
     }
 
-    fn trust(&self) -> ControlFrame {
-        let trust = self.credentials.trust();
+    fn trusted_certificates_frame(&self) -> ControlFrame {
+        let trust = self.credentials.trusted_authorities();
         let certificates = trust.certificates().iter();
         ControlFrame::Trust {
             certificates: certificates.map(|it| it.to_vec()).collect(),

@@ -56,11 +56,11 @@ pub(crate) enum ServiceChange {
 }
 
 /// Publishes the [`NodeState`] to all threads.
-pub(crate) struct Service(watch::Sender<NodeState>);
+pub(crate) struct NodeStatePublisher(watch::Sender<NodeState>);
 
-impl Service {
+impl NodeStatePublisher {
     pub fn new() -> Self {
-        Service(watch::Sender::new(NodeState::Starting))
+        NodeStatePublisher(watch::Sender::new(NodeState::Starting))
     }
 
     pub fn subscribe(&self) -> watch::Receiver<NodeState> {
@@ -68,7 +68,7 @@ impl Service {
     }
 
     /// Sets this node's state to removed from the cluster. The state never changes afterwards.
-    pub fn remove(&self) {
+    pub fn mark_node_removed(&self) {
         self.0.send_replace(NodeState::Removed);
     }
 
@@ -77,11 +77,11 @@ impl Service {
     }
 
     /// Updates the state after a check whether this node may serve clients.
-    pub fn update(&self, serves: bool) -> Option<ServiceChange> {
+    pub fn update(&self, may_serve_clients: bool) -> Option<ServiceChange> {
         let before = *self.0.borrow();
         let state = match before {
             NodeState::Removed => NodeState::Removed,
-            _ if serves => NodeState::Ready,
+            _ if may_serve_clients => NodeState::Ready,
             NodeState::Ready | NodeState::Disconnected => NodeState::Disconnected,
             NodeState::Starting => NodeState::Starting,
         };
@@ -102,19 +102,19 @@ mod tests {
 
     #[test]
     fn a_removed_node_never_serves_again() {
-        let service = Service::new();
+        let service = NodeStatePublisher::new();
         assert_eq!(service.update(false), None);
         assert_eq!(service.update(true), None);
         assert_eq!(service.update(false), Some(ServiceChange::Interrupted));
         assert_eq!(service.update(true), Some(ServiceChange::Resumed));
-        service.remove();
+        service.mark_node_removed();
         assert_eq!(service.update(true), None);
         assert_eq!(*service.subscribe().borrow(), NodeState::Removed);
     }
 
     #[tokio::test]
     async fn a_disconnected_node_becomes_ready_later() {
-        let service = Service::new();
+        let service = NodeStatePublisher::new();
         service.update(true);
         service.update(false);
         let ready = tokio::spawn(wait_until_ready(service.subscribe()));
@@ -122,7 +122,7 @@ mod tests {
         assert!(!ready.is_finished());
         service.update(true);
         assert_eq!(ready.await.expect("no panic"), Ok(()));
-        service.remove();
+        service.mark_node_removed();
         let ready = wait_until_ready(service.subscribe()).await;
         assert_eq!(ready, Err(ReadyError::Removed));
     }

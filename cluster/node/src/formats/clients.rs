@@ -9,7 +9,7 @@ use super::id;
 use crate::clients::members::rendezvous_node;
 use crate::clients::session_directory::SessionDirectory;
 use crate::node::inbox::process_number;
-use crate::serving::relay::{confirm_description, read_description, send_description};
+use crate::serving::relay::{acknowledge_client_header, read_description, send_description};
 
 /// Checks the encoding of the header (address, listener, login) that a node sends ahead of a relayed client's packets.
 #[tokio::test]
@@ -71,13 +71,13 @@ async fn client_descriptions_match_version_1() {
 }
 
 #[tokio::test]
-async fn client_descriptions_of_version_2_are_confirmed() {
+async fn relayed_client_headers_of_version_2_are_acknowledged_with_one_byte() {
     let text = r#"{"listener":"a","address":null,"username":null,"expires":null,"attributes":[],"rules":null,"data":null,"confirm":true}"#;
     let written = [&(text.len() as u32).to_be_bytes(), text.as_bytes()].concat();
     let mut stream = join(&written[..], Vec::new());
     let (_, needs_confirmation) = read_description(&mut stream).await.expect("a client");
     assert!(needs_confirmation);
-    confirm_description(&mut stream).await;
+    acknowledge_client_header(&mut stream).await;
     assert_eq!(stream.writer(), &[1]);
 }
 

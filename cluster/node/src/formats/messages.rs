@@ -106,7 +106,7 @@ fn messages_between_nodes_have_fixed_bytes() {
 }
 
 #[test]
-fn older_nodes_get_the_retain_flag_only_if_it_has_no_wrong_effect() {
+fn older_nodes_get_no_retain_flag_that_would_make_them_store_an_unretained_message() {
     let (plain, none, _) = messages()[0];
     let message = MessageParts {
         retain: true,

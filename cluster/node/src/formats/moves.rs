@@ -7,12 +7,13 @@ use dunlin_time::WallTime;
 
 use super::golden::{expect_kinds, golden};
 use crate::frames::moves::{
-    HeldSession, HoldRequest, MoveFrame, RelayPosition, TopicAlias, put_entry, read_entries,
+    FreezeSessionsRequest, FrozenSessionState, MoveFrame, RelayPosition, TopicAlias, put_entry,
+    read_entries,
 };
 
 #[test]
 fn move_frames_have_fixed_bytes() {
-    let request = HoldRequest {
+    let request = FreezeSessionsRequest {
         began_at: 300,
         relays: vec![RelayPosition {
             id: 7,
@@ -21,7 +22,7 @@ fn move_frames_have_fixed_bytes() {
         spare: 2,
         bridges: vec!["b".into()],
     };
-    let session = HeldSession {
+    let session = FrozenSessionState {
         record: vec![18],
         now_ms: 300,
         relay: 7,

@@ -21,18 +21,18 @@ pub(crate) enum MoveFrame {
     /// Asks the source to hold sessions for a move. The source responds with a `Session` for each session that can
     /// move.
     Hold {
-        request: HoldRequest,
+        request: FreezeSessionsRequest,
     },
     /// Like `Hold`, and allows the source to send the backlogs of sessions by pages, up to `free_bytes` in total.
     HoldWithBacklogs {
-        request: HoldRequest,
+        request: FreezeSessionsRequest,
         free_bytes: u64,
     },
     /// Announces that the target must `Fetch` the backlog of the `Session` that follows this frame.
     HasBacklog {},
     /// State of a session without its queue.
     Session {
-        session: HeldSession,
+        session: FrozenSessionState,
     },
     /// Asks the node that the sessions are leaving to take them out of their shared subscriptions.
     LeaveGroups {},
@@ -73,7 +73,7 @@ pub(crate) enum MoveFrame {
 
 /// Request of a move's target node that the source node freeze (hold) sessions, so that they can be transferred.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct HoldRequest {
+pub(crate) struct FreezeSessionsRequest {
     /// Log index at which the move began.
     pub began_at: u64,
     /// Paused relays of the target's clients.
@@ -95,7 +95,7 @@ pub(crate) struct RelayPosition {
 
 /// State of a session that the source node of a move has frozen (held) for the transfer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct HeldSession {
+pub(crate) struct FrozenSessionState {
     /// Snapshot of the session without its queue, as in the store's log.
     pub record: Vec<u8>,
     /// Wall-clock time of the source, to which the times in `record` refer.
@@ -134,9 +134,9 @@ wire_enum! {
 }
 
 wire_struct! {
-    HoldRequest { began_at relays spare bridges }
+    FreezeSessionsRequest { began_at relays spare bridges }
     RelayPosition { id forwarded_bytes }
-    HeldSession { record now_ms relay sent_bytes aliases }
+    FrozenSessionState { record now_ms relay sent_bytes aliases }
     TopicAlias { alias topic }
 }
 

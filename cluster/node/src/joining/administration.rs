@@ -28,7 +28,7 @@ pub(crate) async fn activate_token(
     token: &JoinToken,
     nodes: u16,
 ) -> Result<(), ProposeError> {
-    let now = unix_time(credentials.cluster_time());
+    let now = unix_time(credentials.majority_clock_time());
     credentials.created_tokens.add(TokenHash(token.hash()), now);
     add_token(metadata, token, nodes, now).await
 }

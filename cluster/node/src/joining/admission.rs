@@ -27,14 +27,14 @@ const MAX_ATTEMPTS: u16 = MAX_TOKEN_NODES + 1;
 /// Issues certificates to members, to their failover instances, and to nodes with a valid join
 /// token.
 #[derive(Clone)]
-pub(crate) struct AdmissionRegistrar {
+pub(crate) struct NodeCertificateIssuer {
     credentials: Arc<NodeCredentials>,
     metadata: MetadataHandle,
 }
 
-impl AdmissionRegistrar {
+impl NodeCertificateIssuer {
     pub fn new(credentials: Arc<NodeCredentials>, metadata: MetadataHandle) -> Self {
-        AdmissionRegistrar {
+        NodeCertificateIssuer {
             credentials,
             metadata,
         }
@@ -44,7 +44,7 @@ impl AdmissionRegistrar {
         &self,
         request: CertificateRequest,
     ) -> Result<CertificateResponse, AdmissionError> {
-        let trust = self.credentials.trust();
+        let trust = self.credentials.trusted_authorities();
         let authority = self.credentials.authority();
         let authority = authority.ok_or(AdmissionError::NotAVoter)?;
         let node = match request.applicant {
@@ -54,8 +54,11 @@ impl AdmissionRegistrar {
             }
             Applicant::New(token) => {
                 let token = TokenHash(token);
-                let now = self.credentials.created_tokens.current_time_from_age(token);
-                let now = now.unwrap_or_else(|| unix_time(self.credentials.cluster_time()));
+                let now = self
+                    .credentials
+                    .created_tokens
+                    .creation_time_plus_elapsed(token);
+                let now = now.unwrap_or_else(|| unix_time(self.credentials.majority_clock_time()));
                 admit_node(&self.metadata, token, &request.details, now).await?
             }
         };
@@ -89,13 +92,13 @@ impl AdmissionRegistrar {
     }
 }
 
-impl CertificateIssuer for AdmissionRegistrar {
+impl CertificateIssuer for NodeCertificateIssuer {
     fn issue(
         &self,
         request: CertificateRequest,
     ) -> BoxFuture<Result<CertificateResponse, IssueError>> {
         let registrar = self.clone();
-        Box::pin(async move { Ok(AdmissionRegistrar::issue(&registrar, request).await?) })
+        Box::pin(async move { Ok(NodeCertificateIssuer::issue(&registrar, request).await?) })
     }
 }
 

@@ -192,13 +192,13 @@ impl NodeCredentials {
     }
 
     /// Returns the time that the clocks of most reachable members show.
-    pub(crate) fn cluster_time(&self) -> SystemTime {
+    pub(crate) fn majority_clock_time(&self) -> SystemTime {
         self.clock.time(&self.identity(), SystemTime::now())
     }
 
     /// Returns the time that this node uses as the current time when it replaces its own certificate or the authority.
     pub(crate) fn renewal_time(&self) -> SystemTime {
-        let now = self.cluster_time();
+        let now = self.majority_clock_time();
         let identity = self.identity();
         // A clock that was never set must not be used: with its own certificate dated 1970, the node would accept every
         // expired certificate.
@@ -212,11 +212,11 @@ impl NodeCredentials {
     /// Returns the time that this node uses as the current time when it issues certificates to other nodes, and when it
     /// ends the trust in replaced authorities.
     pub(crate) fn issue_time(&self) -> SystemTime {
-        self.identity().plausible_time(self.cluster_time())
+        self.identity().plausible_time(self.majority_clock_time())
     }
 
     /// Returns the certificate authorities that this node trusts.
-    pub fn trust(&self) -> TrustBundle {
+    pub fn trusted_authorities(&self) -> TrustBundle {
         self.trust.load().without_expired(self.issue_time())
     }
 

@@ -29,8 +29,9 @@ use crate::settings::Settings;
 
 /// Interval between attempts to join or create a cluster.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// Time for which a new node waits before it resolves the names of its seeds. An orchestrator publishes the names shortly
-/// after it has started the nodes, and DNS servers cache the response to an earlier query, often for 30 seconds.
+/// Time for which a new node waits before it resolves the names of its seeds. An orchestrator publishes the names
+/// shortly after it has started the nodes, and DNS servers cache the response to an earlier query, often for 30
+/// seconds.
 const NAME_PUBLICATION_DELAY: Duration = Duration::from_secs(3);
 /// Interval between log messages about seed nodes that do not respond.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
@@ -40,7 +41,7 @@ const NEW_NODE_RESPONSE: &str = "in no cluster yet: ";
 
 /// Separator in [`NEW_NODE_RESPONSE`] between the node's temporary ID and the discriminant of its [`InitialData`],
 /// which says whether the node already has data. Releases before 0.3.0 send neither separator nor discriminant.
-const INITIAL_DATA_PREFIX: &str = ", data ";
+const NEW_NODE_RESPONSE_DATA_SEPARATOR: &str = ", data ";
 
 /// Kind of data that a node's directory contains before the node is in a cluster. A node with data is preferred as the
 /// creator of the cluster, so that the cluster has the existing sessions and users from its start.
@@ -95,7 +96,7 @@ pub async fn join_or_bootstrap(
             match request_join(&settings.directory, seed, &token, &node).await {
                 Ok(()) => joined = true,
                 Err(error) => {
-                    let response = SeedResponse::parse(error.to_string());
+                    let response = SeedResponse::from_join_error_text(error.to_string());
                     responses.insert(seed.as_str(), response);
                 }
             }
@@ -146,9 +147,9 @@ enum SeedResponse {
 }
 
 impl SeedResponse {
-    fn parse(error: String) -> Self {
+    fn from_join_error_text(error: String) -> Self {
         match error.split_once(NEW_NODE_RESPONSE) {
-            Some((_, text)) => match text.split_once(INITIAL_DATA_PREFIX) {
+            Some((_, text)) => match text.split_once(NEW_NODE_RESPONSE_DATA_SEPARATOR) {
                 Some((id, data)) => SeedResponse::NewNode(id.into(), data.parse().ok()),
                 None => SeedResponse::NewNode(text.into(), None),
             },
@@ -221,7 +222,7 @@ struct NewNode(NodeId, InitialData);
 impl CertificateIssuer for NewNode {
     fn issue(&self, _: CertificateRequest) -> BoxFuture<Result<CertificateResponse, IssueError>> {
         let response = format!(
-            "{NEW_NODE_RESPONSE}{}{INITIAL_DATA_PREFIX}{}",
+            "{NEW_NODE_RESPONSE}{}{NEW_NODE_RESPONSE_DATA_SEPARATOR}{}",
             self.0, self.1 as u8
         );
         Box::pin(async { Err(response.into()) })
@@ -254,8 +255,9 @@ mod tests {
 
     #[test]
     fn a_node_with_data_bootstraps_unless_a_seed_is_too_old_to_know_this() {
-        let new =
-            |number, data| SeedResponse::parse(format!("in no cluster yet: {}{data}", id(number)));
+        let new = |number, data| {
+            SeedResponse::from_join_error_text(format!("in no cluster yet: {}{data}", id(number)))
+        };
         let mut all = BTreeMap::from([("a:1", new(7, ", data 2")), ("b:1", new(5, ", data 1"))]);
         assert!(is_first_of_new_nodes(id(5), &all) && !is_first_of_new_nodes(id(7), &all));
         all.insert("c:1", new(6, ", data 0"));
@@ -266,12 +268,14 @@ mod tests {
 
     #[test]
     fn only_the_first_node_bootstraps_and_only_if_all_are_new() {
-        let new = |number| SeedResponse::parse(format!("seed: {NEW_NODE_RESPONSE}{}", id(number)));
+        let new = |number| {
+            SeedResponse::from_join_error_text(format!("seed: {NEW_NODE_RESPONSE}{}", id(number)))
+        };
         let all = BTreeMap::from([("a:1", new(7)), ("b:1", new(5))]);
         assert!(is_first_of_new_nodes(id(7), &all));
         assert!(!is_first_of_new_nodes(id(5), &all));
         assert_eq!(describe_awaited_seeds(&all), ["a:1"]);
-        let failed = SeedResponse::parse("b:1: no answer".into());
+        let failed = SeedResponse::from_join_error_text("b:1: no answer".into());
         let unresponsive = BTreeMap::from([("a:1", new(7)), ("b:1", failed)]);
         assert!(!is_first_of_new_nodes(id(7), &unresponsive));
         assert_eq!(describe_awaited_seeds(&unresponsive), ["b:1: no answer"]);

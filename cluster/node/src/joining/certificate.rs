@@ -44,7 +44,7 @@ pub(crate) async fn keep_valid(
     let mut refusals = RefusalBackoff::default();
     let mut renewed_at: Option<Instant> = None;
     loop {
-        let (identity, trust) = (authority.identity(), authority.trust());
+        let (identity, trust) = (authority.identity(), authority.trusted_authorities());
         let issuer = authority.authority();
         let wanted = issuer.is_some().then(|| trust.clone());
         if shown != wanted && *identity.trust() == trust {
@@ -163,7 +163,7 @@ async fn obtain_renewed_identity(
         None => renew_via_any_member(&member_addresses(metadata).await, identity).await?,
     };
     authority.update_trust(next.trust());
-    let next = next.with_trust(authority.trust());
+    let next = next.with_trust(authority.trusted_authorities());
     if next.is_signed_by_newest() {
         tracing::info!("renewed the cluster certificate of this node");
         Ok(next)

@@ -34,7 +34,7 @@ impl CreatedTokens {
 
     /// Returns the time at which this process created a token plus the time elapsed since, or `None` if another process
     /// created it. Checking the token's expiry against this time is unaffected by later changes of the system clock.
-    pub fn current_time_from_age(&self, token: TokenHash) -> Option<UnixTime> {
+    pub fn creation_time_plus_elapsed(&self, token: TokenHash) -> Option<UnixTime> {
         let (created_at, boot_ms) = *self.0.lock().get(&token)?;
         let age_ms = boot_time_ms().saturating_sub(boot_ms);
         Some(UnixTime(created_at.0 + age_ms / 1_000))

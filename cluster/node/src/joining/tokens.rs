@@ -45,11 +45,13 @@ pub(crate) async fn add_token(
 ) -> Result<(), ProposeError> {
     let token = TokenHash(token.hash());
     let expires = UnixTime(now.0 + TOKEN_LIFETIME.as_secs());
-    match add_token_seats(metadata, token, nodes, TIME_BEFORE_ALL_EXPIRIES, expires).await {
+    match add_token_hash_per_allowed_node(metadata, token, nodes, TIME_BEFORE_ALL_EXPIRIES, expires)
+        .await
+    {
         // The log is full of tokens. Old ones can pile up, because a process only revokes a token after it has seen it
         // for a whole day. So retry with the real time, which makes the command delete the expired tokens.
         Err(ProposeError::Refused(Refusal::LimitReached)) => {
-            add_token_seats(metadata, token, nodes, now, expires).await
+            add_token_hash_per_allowed_node(metadata, token, nodes, now, expires).await
         }
         result => result,
     }
@@ -57,7 +59,7 @@ pub(crate) async fn add_token(
 
 /// Adds one hash (seat) to the metadata log for each node that a join token admits, and deletes the tokens that have
 /// expired at `now`.
-async fn add_token_seats(
+async fn add_token_hash_per_allowed_node(
     metadata: &MetadataHandle,
     token: TokenHash,
     nodes: u16,
@@ -65,7 +67,7 @@ async fn add_token_seats(
     expires: UnixTime,
 ) -> Result<(), ProposeError> {
     let add = |number| Command::AddToken {
-        token: seat_hash(token, number),
+        token: hash_for_nth_token_use(token, number),
         now,
         expires,
     };
@@ -124,7 +126,7 @@ pub(crate) fn look_up(
     }
     let mut seats = (0..MAX_TOKEN_NODES)
         .rev()
-        .map(|number| seat_hash(token, number));
+        .map(|number| hash_for_nth_token_use(token, number));
     match seats.find(is_valid) {
         Some(seat) => Ok(TokenMatch::Seat(seat)),
         None if is_valid(&used_marker_hash(token)) => Err(TokenError::Used),
@@ -164,7 +166,7 @@ pub(crate) fn admitted_nodes(proposal: &Proposal) -> Vec<(NodeId, TokenHash)> {
 /// Returns commands that reduce a join token's remaining uses by one for each node that was admitted by a member
 /// running release 0.1.0, because that release doesn't count uses. `state` is the cluster state after the log entry
 /// that admitted these nodes.
-pub(crate) fn consume_token_commands_for_old_admissions(
+pub(crate) fn commands_to_count_token_uses_of_release_0_1(
     state: &ClusterState,
     admitted: &[(NodeId, TokenHash)],
     now: UnixTime,
@@ -196,7 +198,7 @@ pub(crate) fn derive_node_id(token: TokenHash, applicant: NodeId) -> NodeId {
 
 /// Returns the hash that stands in the metadata log for use `number` of a join token. Each such hash (a seat) admits
 /// one node. Use 0 has the hash of the token itself, the only one that release 0.1.0 knows.
-fn seat_hash(token: TokenHash, number: u16) -> TokenHash {
+fn hash_for_nth_token_use(token: TokenHash, number: u16) -> TokenHash {
     match number {
         0 => token,
         _ => derive_hash("dunlin seat", token, number.into()),
@@ -267,7 +269,7 @@ mod tests {
             };
             log.0.apply(2, up).expect("a member");
             let add = |number| Command::AddToken {
-                token: seat_hash(TOKEN, number),
+                token: hash_for_nth_token_use(TOKEN, number),
                 now: NOW,
                 expires: UnixTime(2_000),
             };
@@ -347,7 +349,7 @@ mod tests {
             // Every member newer than version 0.1.0 proposes the commands that use up the seat.
             // Repeated commands have no effect.
             let commands =
-                consume_token_commands_for_old_admissions(&log.0, &admitted_nodes(&batch), NOW);
+                commands_to_count_token_uses_of_release_0_1(&log.0, &admitted_nodes(&batch), NOW);
             assert_eq!(commands.len(), 2);
             log.write(commands.clone());
             log.write(commands);
@@ -367,7 +369,7 @@ mod tests {
         };
         log.write(commands);
         assert_eq!(
-            consume_token_commands_for_old_admissions(&log.0, &admitted_nodes(&batch), NOW),
+            commands_to_count_token_uses_of_release_0_1(&log.0, &admitted_nodes(&batch), NOW),
             []
         );
     }
@@ -422,7 +424,7 @@ mod tests {
         };
         log.write(vec![join]);
         assert_eq!(
-            consume_token_commands_for_old_admissions(&log.0, &[(id(2), TOKEN)], NOW),
+            commands_to_count_token_uses_of_release_0_1(&log.0, &[(id(2), TOKEN)], NOW),
             []
         );
     }
@@ -431,8 +433,11 @@ mod tests {
     #[test]
     fn derived_hashes_match_version_1() {
         let hex = |hash: &[u8]| -> String { hash.iter().map(|it| format!("{it:02x}")).collect() };
-        assert_eq!(hex(&seat_hash(TOKEN, 0).0), "01".repeat(32));
-        assert_eq!(hex(&seat_hash(TOKEN, 1).0[..8]), "d04346d556be1a10");
+        assert_eq!(hex(&hash_for_nth_token_use(TOKEN, 0).0), "01".repeat(32));
+        assert_eq!(
+            hex(&hash_for_nth_token_use(TOKEN, 1).0[..8]),
+            "d04346d556be1a10"
+        );
         assert_eq!(hex(&used_marker_hash(TOKEN).0[..8]), "ad1318c1fd6fe89b");
         assert_eq!(derive_node_id(TOKEN, id(7)).to_string(), "22cfac2f1271db54");
     }

@@ -39,7 +39,7 @@ impl SubscriptionBarriers {
 
     /// Records that the log entry at `index` contains all changes of this node's subscriptions up
     /// to this barrier.
-    pub fn logged(&mut self, index: u64, barrier: Barrier) {
+    pub fn record_subscription_changes_logged(&mut self, index: u64, barrier: Barrier) {
         debug_assert!(
             barrier >= self.logged,
             "subscriptions are logged in their order: {barrier:?} follows {:?}",
@@ -63,8 +63,8 @@ impl SubscriptionBarriers {
     }
 
     /// Sends the reply once all current subscriptions of this node are in the metadata log.
-    pub fn reply_when_logged(&mut self, reply: oneshot::Sender<()>) {
-        let newest = self.interests.last_announced();
+    pub fn reply_when_subscriptions_logged(&mut self, reply: oneshot::Sender<()>) {
+        let newest = self.interests.last_subscription_change_number();
         if newest > self.logged {
             self.waiters.push((newest, reply));
         } else {
@@ -76,7 +76,7 @@ impl SubscriptionBarriers {
     /// Wakes clients whose new subscriptions are now known to all nodes that are up. `applied`
     /// contains the index of the last log entry that each of these nodes has applied, including
     /// this node.
-    pub fn release(&mut self, applied: &[u64]) {
+    pub fn release_subacks(&mut self, applied: &[u64]) {
         let by_all = applied.iter().copied().min().unwrap_or_default();
         while let Some((index, barrier)) = self.unapplied.pop_front_if(|(at, _)| *at <= by_all) {
             debug_assert!(
@@ -98,14 +98,14 @@ mod tests {
     fn a_client_waits_until_the_slowest_node_knows_its_subscription() {
         let interests = Arc::new(InterestTable::new());
         let mut barriers = SubscriptionBarriers::new(interests.clone());
-        barriers.logged(10, Barrier(1));
-        barriers.logged(12, Barrier(2));
+        barriers.record_subscription_changes_logged(10, Barrier(1));
+        barriers.record_subscription_changes_logged(12, Barrier(2));
         let waits = |barrier| interests.acknowledged.wake_at(barrier, Waker::noop());
-        barriers.release(&[12, 9, 12]);
+        barriers.release_subacks(&[12, 9, 12]);
         assert!(waits(1));
-        barriers.release(&[12, 11, 12]);
+        barriers.release_subacks(&[12, 11, 12]);
         assert!(!waits(1) && waits(2));
-        barriers.release(&[12]);
+        barriers.release_subacks(&[12]);
         assert!(!waits(2));
     }
 }

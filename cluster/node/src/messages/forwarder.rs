@@ -74,7 +74,9 @@ impl Forwarder {
             Qos::AtLeastOnce if envelope.stamp.is_some() => DeliveryClass::Retained,
             // The message was published with QoS 1, but the node's subscribers only get it with QoS 0. Such messages
             // never enter the queue for an unresponsive node, so this one is sent over the link.
-            Qos::AtLeastOnce if qos == Qos::AtMostOnce && link.is_queueing(self.thread) => {
+            Qos::AtLeastOnce
+                if qos == Qos::AtMostOnce && link.must_queue_qos_1_messages(self.thread) =>
+            {
                 DeliveryClass::Awaited
             }
             Qos::AtLeastOnce => DeliveryClass::Queued,
@@ -94,7 +96,7 @@ impl Forwarder {
             None => Default::default(),
         };
         let put = |out: &mut Vec<u8>| {
-            if self.routing.is_version_4() {
+            if self.routing.is_cluster_version_at_least_4() {
                 put_message(message, envelope, now, out);
             } else {
                 put_message_before_version_4(message, envelope, now, out);
@@ -182,7 +184,7 @@ impl Forwarder {
         let others = group.store_count();
         let next = groups.next_node(group, me).filter(|_| tries < u8::MAX);
         if next.is_none() || usize::from(visited) >= others {
-            if let Some(queue) = groups.queue_of_unreachable(group, message.qos) {
+            if let Some(queue) = groups.queue_for_unreachable_member_node(group, message.qos) {
                 return ShareOutcome::Queue(queue);
             }
             let needs_second_round = others > 1 && message.qos != Qos::AtMostOnce;
@@ -284,7 +286,7 @@ impl ports::Forwarder for Forwarder {
             let is_up = link.is_some_and(|link| link.is_up());
             match offline_destination(store, is_up) {
                 Some(destination) => {
-                    link.inspect(|link| link.wait_for_switch());
+                    link.inspect(|link| link.block_during_mode_change());
                     forwarded.offline.push(destination);
                 }
                 None => {
@@ -323,7 +325,7 @@ impl ports::Forwarder for Forwarder {
             if let StoreAction::Queue(_) = store.action
                 && let Some(link) = self.routing.links.load().get(&NodeId(store.node))
             {
-                link.wait_for_qos_2(self.thread, publisher, &mut acks);
+                link.add_waiter_for_qos_2_confirmations(self.thread, publisher, &mut acks);
             }
         }
         acks
@@ -367,7 +369,7 @@ impl ports::Forwarder for Forwarder {
         let links = &self.routing.links;
         links.reconnects.connection_ended(client_id, |acks| {
             for link in links.load().values().filter(|link| link.is_responsive()) {
-                link.wait_for_publisher(self.thread, publisher, acks);
+                link.track_unconfirmed_messages_of(self.thread, publisher, acks);
             }
         });
     }

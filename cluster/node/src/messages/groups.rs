@@ -28,7 +28,7 @@ const BUSY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Maximum weight of a node when a shared subscription distributes messages by a hash key, such as the topic. A node's
 /// weight is its number of connected members.
-const MAX_KEY_WEIGHT: u32 = 256;
+const MAX_NODE_WEIGHT_IN_KEY_HASHING: u32 = 256;
 
 /// All shared subscriptions with members on other nodes.
 pub(crate) struct RemoteGroups {
@@ -90,7 +90,7 @@ impl Default for StoreState {
 impl GroupStore {
     /// Rates this store as the destination of a shared subscription's next message: 0 if a member is available, 1 if
     /// its node responds, 2 if the message would have to be queued, and `None` if it would never be delivered.
-    fn rank(&self, clock: Clock) -> Option<u8> {
+    fn destination_rank(&self, clock: Clock) -> Option<u8> {
         let is_responsive = self.link.is_responsive();
         match () {
             () if is_responsive && self.is_available(clock) => Some(0),
@@ -118,7 +118,7 @@ impl GroupStore {
 
     /// Returns the members that can get a message now.
     fn counts(&self, clock: Clock) -> MemberCounts {
-        if self.rank(clock) != Some(0) {
+        if self.destination_rank(clock) != Some(0) {
             return MemberCounts::default();
         }
         MemberCounts {
@@ -146,7 +146,7 @@ impl RemoteGroup {
     }
 
     /// Returns the round-robin position for the next message without advancing it.
-    pub fn current_turn(&self) -> usize {
+    pub fn round_robin_position(&self) -> usize {
         self.next.load(Ordering::Relaxed)
     }
 
@@ -235,7 +235,7 @@ impl RemoteGroups {
         let stores = group.stores.load();
         match stores
             .iter()
-            .filter_map(|store| store.rank(self.clock))
+            .filter_map(|store| store.destination_rank(self.clock))
             .min()
         {
             None => RemoteMembers::None,
@@ -287,7 +287,7 @@ impl RemoteGroups {
         key: ShareKey,
     ) -> Option<usize> {
         let score = |node: NodeId, counts: MemberCounts| {
-            let members = 0..counts.connected.min(MAX_KEY_WEIGHT);
+            let members = 0..counts.connected.min(MAX_NODE_WEIGHT_IN_KEY_HASHING);
             members
                 .map(|it| key.score(node.0.get() ^ (u64::from(it) << 32)))
                 .max()
@@ -334,13 +334,15 @@ impl RemoteGroups {
 
     /// Returns the queue for a down or unresponsive node that has members of the shared subscription. Only considers
     /// nodes whose members would get the message with QoS 1 or 2, because QoS 0 messages are not queued.
-    pub fn queue_of_unreachable(
+    pub fn queue_for_unreachable_member_node(
         &self,
         group: &RemoteGroup,
         qos: Qos,
     ) -> Option<OfflineDestination> {
         let stores = group.stores.load();
-        let mut unreachable = stores.iter().filter(|it| it.rank(self.clock) == Some(2));
+        let mut unreachable = stores
+            .iter()
+            .filter(|it| it.destination_rank(self.clock) == Some(2));
         let store = unreachable.find(|store| qos.min(store.qos()) != Qos::AtMostOnce)?;
         Some(group.destination(store, qos.min(store.qos())))
     }
@@ -383,7 +385,7 @@ impl RemoteGroups {
         turn: usize,
     ) -> Option<(&'s GroupStore, u8)> {
         let in_turn = (0..stores.len()).map(|step| &stores[turn.wrapping_add(step) % stores.len()]);
-        let ranked = in_turn.filter_map(|store| Some((store, store.rank(self.clock)?)));
+        let ranked = in_turn.filter_map(|store| Some((store, store.destination_rank(self.clock)?)));
         ranked.min_by_key(|(_, rank)| *rank)
     }
 

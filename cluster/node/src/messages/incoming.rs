@@ -22,10 +22,10 @@ use tokio::time::Instant;
 use crate::frames::messages::{BatchHeader, encode_busy, read_message};
 use crate::messages::confirmations::{PendingConfirmation, confirm};
 use crate::messages::forwarder::Forwarder;
-use crate::messages::link::PEER_THREAD;
-use crate::messages::pauses::{FilledQueue, pause_publishers};
+use crate::messages::link::REFORWARDING_THREAD_NUMBER;
+use crate::messages::pauses::{QueueFilledByRemotePublisher, pause_publishers};
 use crate::messages::routing_table::RoutingTable;
-use crate::messages::sparse_publishers::SparsePublishers;
+use crate::messages::sparse_publishers::ConfirmationDelayHeuristic;
 
 /// Delivers batches of messages from other nodes. Each thread that serves its own connections to other nodes (message
 /// paths) has an instance. One more instance handles the batches that arrive on the main connection to each node.
@@ -41,17 +41,17 @@ pub(crate) struct Incoming {
     /// forwarded more than once.
     confirmations: [UnboundedSender<PendingConfirmation>; 2],
     /// Channel to the task that pauses publishers on other nodes.
-    filled_queues: UnboundedSender<FilledQueue>,
+    filled_queues: UnboundedSender<QueueFilledByRemotePublisher>,
 }
 
 /// State of each lane of each other node. A lane is an ordered sequence of batches.
-type Lanes = HashMap<(NodeId, u16), ReceivingLane>;
+type Lanes = HashMap<(NodeId, u16), IncomingBatchSequence>;
 
 #[derive(Default)]
-struct ReceivingLane {
+struct IncomingBatchSequence {
     /// Sender's epoch and sequence number of the last received batch that needs a confirmation.
     last: (Epoch, u64),
-    publishers: SparsePublishers,
+    publishers: ConfirmationDelayHeuristic,
     /// Received messages above QoS 0 that are still being added to the queues of their very many recipients. The next
     /// batch confirmation to the sending node waits until they are complete.
     incomplete: Vec<Published>,
@@ -111,8 +111,10 @@ impl Incoming {
     }
 
     /// Creates another instance, for a thread that runs message paths. See [`Incoming::new`].
-    pub fn for_other_thread(&self) -> (Self, impl Future<Output = ()> + Send + 'static) {
-        let forwarder = Forwarder::new(self.routing.clone(), PEER_THREAD);
+    pub fn new_receiver_and_confirmation_task(
+        &self,
+    ) -> (Self, impl Future<Output = ()> + Send + 'static) {
+        let forwarder = Forwarder::new(self.routing.clone(), REFORWARDING_THREAD_NUMBER);
         let (router, routing) = (self.router.clone(), self.routing.clone());
         Self::new(self.me, router, routing, self.transport.clone(), forwarder)
     }
@@ -135,7 +137,12 @@ impl Incoming {
         // A node that was cut off repeats its unconfirmed batches before it learns of its failover. The publishers of
         // these messages have sent them again to the store's new owner, so accepting the batches would deliver QoS 2
         // messages twice.
-        if header.number > 0 && self.routing.links.is_replaced(from, header.epoch) {
+        if header.number > 0
+            && self
+                .routing
+                .links
+                .was_store_failed_over_in(from, header.epoch)
+        {
             return Ok(());
         }
         let (state, lanes) = &mut *self.state.lock();
@@ -145,7 +152,7 @@ impl Incoming {
             lane.last = (header.epoch, header.number);
         }
         let mut commit = Commit::default();
-        let was_forwarded = header.thread / 2 == PEER_THREAD;
+        let was_forwarded = header.thread / 2 == REFORWARDING_THREAD_NUMBER;
         // Whether the confirmation may wait for later batches. An empty or repeated batch asks for a confirmation.
         let mut may_wait = is_new && header.number > 0 && reply.is_some() && !messages.is_empty();
         if is_new {
@@ -157,7 +164,7 @@ impl Incoming {
                     .latency_us(from, now.monotonic, &*self.transport),
             };
             let now = now.wall;
-            may_wait = may_wait && lane.publishers.add_batch(us);
+            may_wait = may_wait && lane.publishers.record_batch_and_check_high_rate(us);
             state
                 .dispatch
                 .counters()
@@ -171,7 +178,9 @@ impl Incoming {
                 may_wait = may_wait
                     && message.qos == Qos::AtLeastOnce
                     && envelope.shared.is_none()
-                    && lane.publishers.add_message(message.publisher);
+                    && lane
+                        .publishers
+                        .record_message_and_check_rare_publisher(message.publisher);
                 let mut published = match envelope.shared {
                     None if repeats.is_redundant(&message) => continue,
                     None => {
@@ -226,13 +235,13 @@ impl Incoming {
     /// Pauses a publisher on another node if its message has filled the queue of a client that makes progress.
     fn pause_if_full(&self, session: Arc<Session>, node: NodeId, publisher: u64) {
         let queue = FullQueue::Local(session.clone());
-        if self.routing.is_version_4()
+        if self.routing.is_cluster_version_at_least_4()
             && queue
                 .wait_until(&self.router, WaitLevel::Full, None)
                 .is_some()
         {
             // Sending fails only during shutdown.
-            let _ = self.filled_queues.send(FilledQueue {
+            let _ = self.filled_queues.send(QueueFilledByRemotePublisher {
                 session,
                 node,
                 publisher,

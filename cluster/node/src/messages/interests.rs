@@ -49,7 +49,7 @@ impl SubscriberCount {
 }
 
 impl FilterInterest {
-    fn interest(&self) -> Interest {
+    fn highest_subscribed_qos(&self) -> Interest {
         Interest {
             clean: self.clean.highest_qos(),
             persistent: self.persistent.highest_qos(),
@@ -102,11 +102,11 @@ impl InterestTable {
     /// changed, and the barrier after which all nodes know the subscription.
     pub fn add(&self, filter: &str, added: LocalInterest) -> (bool, Barrier) {
         let mut counts = self.filters.entry(filter.into()).or_default();
-        let before = counts.interest();
+        let before = counts.highest_subscribed_qos();
         let count = counts.subscriber_count_mut(added.is_persistent);
         count.sessions += u32::from(!added.replaces);
         count.qos = count.qos.max(added.qos as u8);
-        let is_new = counts.interest() != before;
+        let is_new = counts.highest_subscribed_qos() != before;
         if is_new {
             counts.barrier = self.announce(filter);
         }
@@ -125,7 +125,7 @@ impl InterestTable {
             return false;
         }
         count.qos = 0;
-        if entry.get().interest() == Interest::default() {
+        if entry.get().highest_subscribed_qos() == Interest::default() {
             entry.remove();
         } else {
             drop(entry)
@@ -154,7 +154,7 @@ impl InterestTable {
     }
 
     /// Returns the sequence number of the latest subscription change that was queued for announcement to other nodes.
-    pub fn last_announced(&self) -> Barrier {
+    pub fn last_subscription_change_number(&self) -> Barrier {
         Barrier(self.changes.lock().count)
     }
 
@@ -174,7 +174,9 @@ impl InterestTable {
         filters.dedup();
         let interest = |filter: &str| {
             let counts = self.filters.get(filter);
-            counts.map_or(Interest::default(), |counts| counts.interest())
+            counts.map_or(Interest::default(), |counts| {
+                counts.highest_subscribed_qos()
+            })
         };
         let each = filters.into_iter();
         let each = each.map(|filter| {

@@ -20,8 +20,8 @@ pub(super) const MAX_BATCH_BYTES: usize = 256 << 10;
 /// Space for the header in front of the messages of a batch, so that a large batch needs no copy.
 const HEADER_SPACE: usize = 40;
 
-/// Calls of [`Lane::missing_confirmation`] (10 per second) after which a missing confirmation is
-/// requested again.
+/// Calls of [`OutgoingBatchLane::tick_and_build_confirmation_request`] (10 per second) after which a missing
+/// confirmation is requested again.
 const TICKS_BEFORE_CONFIRMATION_REQUEST: u32 = 10;
 /// Number of 100 ms ticks without a confirmation after which the receiving node counts as unresponsive.
 const TICKS_BEFORE_UNRESPONSIVE: u32 = 20;
@@ -55,7 +55,7 @@ pub(crate) enum LinkMode {
 }
 
 #[derive(Default)]
-pub(super) struct Lane {
+pub(super) struct OutgoingBatchLane {
     /// Encoded messages for the next batch, after [`HEADER_SPACE`] unused bytes.
     pending_messages: Vec<u8>,
     /// Header of the next batch.
@@ -71,7 +71,7 @@ pub(super) struct Lane {
     /// Whether a batch that needs no confirmation was sent after the last batch that needs one.
     has_unnumbered: bool,
     /// For a lane of large messages: sequence number of the batch of small messages that must be confirmed before this
-    /// lane's next batch is sent. [`Lane::release`] reports these confirmations.
+    /// lane's next batch is sent. [`OutgoingBatchLane::record_small_batch_confirmed`] reports these confirmations.
     held_until: u64,
     released: u64,
     /// Number of the last batch that needs a confirmation.
@@ -82,7 +82,7 @@ pub(super) struct Lane {
     qos_2_publishers: VecDeque<(SessionId, u64)>,
     /// Number of unconfirmed batches that were sent over the current connection.
     sent: usize,
-    /// Number of calls of [`Lane::missing_confirmation`] since the last confirmation.
+    /// Number of calls of [`OutgoingBatchLane::tick_and_build_confirmation_request`] since the last confirmation.
     ticks_without_confirmation: u32,
     /// Whether this lane's messages are currently sent, queued or held back. Follows the mode of the link to the node
     /// if the lane carries QoS 1 messages that can be queued, and is always `Direct` otherwise.
@@ -99,7 +99,7 @@ struct Batch {
     node_waiters: AckWaiters,
 }
 
-impl Lane {
+impl OutgoingBatchLane {
     /// Returns whether the unconfirmed batches exceed their size limit. The lane then only accepts messages that a
     /// publisher waits for.
     pub fn is_full(&self) -> bool {
@@ -108,7 +108,7 @@ impl Lane {
 
     /// Returns whether the unconfirmed batches exceed their size limit without counting the oldest batch, which may
     /// exceed the limit by itself.
-    pub fn is_full_without_oldest_batch(&self) -> bool {
+    pub fn is_full_ignoring_oldest_batch(&self) -> bool {
         let first = self.unconfirmed.front().map_or(0, |it| it.frame.len());
         self.unconfirmed_bytes - first > MAX_UNCONFIRMED_BYTES
     }
@@ -131,7 +131,7 @@ impl Lane {
 
     /// Returns the sequence number of a batch whose confirmation covers all messages that were added so far. If no such
     /// batch exists yet, the next batch is given a sequence number for this purpose.
-    pub fn number_all_batches(&mut self) -> u64 {
+    pub fn batch_number_covering_all_messages(&mut self) -> u64 {
         if self.has_unnumbered || self.has_pending_messages() {
             self.number_next_batch()
         } else {
@@ -144,20 +144,21 @@ impl Lane {
     }
 
     /// Holds back the next batch and all later ones until the paired lane for small messages has had its batch with the
-    /// sequence number `number` confirmed, which the caller reports with [`Lane::release`].
-    pub fn hold_until(&mut self, number: u64) {
+    /// sequence number `number` confirmed, which the caller reports with
+    /// [`OutgoingBatchLane::record_small_batch_confirmed`].
+    pub fn hold_until_small_batch_confirmed(&mut self, number: u64) {
         self.held_until = number;
     }
 
     /// Reports that the paired lane for small messages is confirmed up to the batch with the sequence number `number`.
     /// Batches of this lane that were held back for those batches can then be sent.
-    pub fn release(&mut self, number: u64) {
+    pub fn record_small_batch_confirmed(&mut self, number: u64) {
         self.released = number;
     }
 
     /// Makes `acks` wait for the confirmation of all messages that were added so far, if any is missing.
     pub fn wait_for_all(&mut self, acks: &Arc<PendingAcks>, awaited: AwaitedConfirmation) {
-        if self.number_all_batches() > self.last {
+        if self.batch_number_covering_all_messages() > self.last {
             self.add_waiter(acks, awaited);
         } else if let Some(last) = self.unconfirmed.back_mut() {
             acks.add();
@@ -191,7 +192,11 @@ impl Lane {
     }
 
     /// Makes `acks` wait for the confirmation of the QoS 2 messages of `publisher`, if any is missing.
-    pub fn wait_for_qos_2(&mut self, publisher: SessionId, acks: &mut Option<Arc<PendingAcks>>) {
+    pub fn add_waiter_for_qos_2_confirmations(
+        &mut self,
+        publisher: SessionId,
+        acks: &mut Option<Arc<PendingAcks>>,
+    ) {
         if self.qos_2_publishers.iter().any(|it| it.0 == publisher) {
             self.wait_for_all(acks.get_or_insert_default(), AwaitedConfirmation::Node);
         }
@@ -343,7 +348,7 @@ impl Lane {
     /// Advances the confirmation timeout by one tick. Call it every 100 ms. If a confirmation is overdue, returns the
     /// lane number and a frame that requests it again: the header of the last batch without its messages. This is
     /// needed because the other node drops a confirmation if its send buffer is full.
-    pub fn missing_confirmation(&mut self) -> Option<(u16, Bytes)> {
+    pub fn tick_and_build_confirmation_request(&mut self) -> Option<(u16, Bytes)> {
         let last = self.unconfirmed.back()?;
         self.ticks_without_confirmation += 1;
         let is_due = self

@@ -30,7 +30,7 @@ use crate::frames::control::BulkFrame;
 use crate::frames::encode;
 use crate::frames::messages::BatchHeader;
 use crate::messages::lane::AwaitedConfirmation;
-use crate::messages::split_lane::{LARGE_LANE_BIT, SplitLane};
+use crate::messages::split_lane::{LARGE_MESSAGE_LANE_BIT, SplitLane};
 
 pub(crate) use crate::messages::lane::{AckWaiters, LinkMode};
 pub(crate) use crate::messages::split_lane::LaneKey;
@@ -38,7 +38,7 @@ pub(crate) use crate::messages::split_lane::LaneKey;
 /// Thread number in the header of batches whose messages came from another node, or were rerouted. The receiver
 /// recognises such batches by this number and confirms them without waiting for further nodes, so that no two nodes
 /// wait for each other.
-pub(crate) const PEER_THREAD: u16 = 0;
+pub(crate) const REFORWARDING_THREAD_NUMBER: u16 = 0;
 /// Thread number of the first worker. The other workers follow, and then all other threads.
 pub(crate) const FIRST_WORKER_THREAD: u16 = 1;
 
@@ -121,11 +121,11 @@ impl Link {
 
     /// Records that a failover has given the linked node's session store to another node. `epoch` is the last epoch in
     /// which the linked node served the store.
-    pub fn set_replaced(&self, epoch: Epoch) {
+    pub fn record_store_failover(&self, epoch: Epoch) {
         self.replaced_epoch.store(epoch.0, Ordering::Relaxed);
     }
 
-    pub fn is_replaced(&self, epoch: Epoch) -> bool {
+    pub fn was_store_failed_over_in(&self, epoch: Epoch) -> bool {
         self.replaced_epoch.load(Ordering::Relaxed) == epoch.0
     }
 
@@ -136,7 +136,7 @@ impl Link {
     }
 
     /// Returns the random ID that identified the linked node's process in the metadata log when the node last came up.
-    pub fn process(&self) -> u64 {
+    pub fn peer_process_id(&self) -> u64 {
         self.process.load(Ordering::Relaxed)
     }
 
@@ -158,9 +158,11 @@ impl Link {
         let mut lanes = self.lanes[usize::from(number)].lock();
         // Messages that are passed on from another node never use the separate lane for large messages: the receiver
         // recognises them by their lane number, which would be different there.
-        let large = key.filter(|key| header.thread != PEER_THREAD && lanes.is_for_large_lane(key));
+        let large = key.filter(|key| {
+            header.thread != REFORWARDING_THREAD_NUMBER && lanes.needs_large_message_connection(key)
+        });
         let is_full = match large {
-            Some(_) => lanes.is_large_lane_full(),
+            Some(_) => lanes.is_large_message_buffer_full(),
             None => lanes.small.is_full(),
         };
         let is_awaited = acks.is_some() && class != DeliveryClass::AtMostOnce;
@@ -199,7 +201,7 @@ impl Link {
     }
 
     /// Makes `acks` wait until all QoS 1 messages published so far are confirmed by the node, or in the queue for it.
-    pub fn wait_until_confirmed_or_queued(&self, acks: &Arc<PendingAcks>) {
+    pub fn track_unconfirmed_qos_1_messages(&self, acks: &Arc<PendingAcks>) {
         let lanes = &self.lanes[2 * usize::from(FIRST_WORKER_THREAD)..];
         self.add_waiters(lanes, |lane, awaited| {
             if let AwaitedConfirmation::Queue = awaited {
@@ -209,23 +211,28 @@ impl Link {
     }
 
     /// Makes `acks` wait until the node has confirmed the messages that `publisher` has published on a thread.
-    pub fn wait_for_publisher(&self, thread: u16, publisher: SessionId, acks: &Arc<PendingAcks>) {
+    pub fn track_unconfirmed_messages_of(
+        &self,
+        thread: u16,
+        publisher: SessionId,
+        acks: &Arc<PendingAcks>,
+    ) {
         let lanes = &self.lanes[2 * usize::from(thread)..][..2];
         self.add_waiters(lanes, |lane, awaited| {
-            lane.wait_for_publisher(publisher, acks, awaited)
+            lane.track_unconfirmed_messages_of(publisher, acks, awaited)
         });
     }
 
-    /// Makes `acks` wait until the node has confirmed the messages of [`DeliveryClass::ExactlyOnce`] that `publisher` has
-    /// published on a thread. Creates `acks` only if a confirmation is missing.
-    pub fn wait_for_qos_2(
+    /// Makes `acks` wait until the node has confirmed the messages of [`DeliveryClass::ExactlyOnce`] that `publisher`
+    /// has published on a thread. Creates `acks` only if a confirmation is missing.
+    pub fn add_waiter_for_qos_2_confirmations(
         &self,
         thread: u16,
         publisher: SessionId,
         acks: &mut Option<Arc<PendingAcks>>,
     ) {
         let mut lane = self.lanes[2 * usize::from(thread) + 1].lock();
-        lane.wait_for_qos_2(publisher, acks);
+        lane.add_waiter_for_qos_2_confirmations(publisher, acks);
         if acks.is_some() {
             self.flush_lane(&mut lane);
         }
@@ -272,7 +279,7 @@ impl Link {
 
     fn send_frame(&self, lane: u16, frame: Bytes) -> Result<(), SendError> {
         let path = match (lane / 2).checked_sub(FIRST_WORKER_THREAD) {
-            _ if lane & LARGE_LANE_BIT != 0 => MessagePath::Large,
+            _ if lane & LARGE_MESSAGE_LANE_BIT != 0 => MessagePath::Large,
             // Threads that aren't workers have numbers after those of the workers. The transport has no connection for
             // these numbers, and sends their frames on stream 0 of the main connection.
             Some(worker) => MessagePath::Worker(worker),
@@ -285,7 +292,10 @@ impl Link {
     /// Handles the node's confirmation of all batches up to `number` in a lane. `epoch` is the
     /// local node's epoch in which it sent them.
     pub fn confirmed(&self, epoch: Epoch, thread: u16, number: u64) {
-        let Some(lane) = self.lanes.get(usize::from(thread & !LARGE_LANE_BIT)) else {
+        let Some(lane) = self
+            .lanes
+            .get(usize::from(thread & !LARGE_MESSAGE_LANE_BIT))
+        else {
             return;
         };
         let mut lane = lane.lock();
@@ -299,7 +309,7 @@ impl Link {
 
     /// Marks all unconfirmed batches as unsent after the connection has broken. They are sent first
     /// over the next one.
-    pub fn disconnected(&self) {
+    pub fn handle_connection_lost(&self) {
         self.lanes
             .iter()
             .for_each(|lane| lane.lock().disconnected());
@@ -350,19 +360,19 @@ impl Link {
     }
 
     /// Returns whether QoS 1 messages of this thread must be queued instead of sent to the node.
-    pub fn is_queueing(&self, thread: u16) -> bool {
+    pub fn must_queue_qos_1_messages(&self, thread: u16) -> bool {
         match self.mode() {
             LinkMode::Direct => false,
-            // The caller with `PEER_THREAD` may already hold the lock of its lane (its sequence of batches). So use the
-            // mode of the whole link instead of the lane's copy, to avoid a deadlock.
-            mode if thread == PEER_THREAD => mode == LinkMode::Queued,
+            // The caller with `REFORWARDING_THREAD_NUMBER` may already hold the lock of its lane (its sequence of
+            // batches). So use the mode of the whole link instead of the lane's copy, to avoid a deadlock.
+            mode if thread == REFORWARDING_THREAD_NUMBER => mode == LinkMode::Queued,
             _ => self.lanes[2 * usize::from(thread)].lock().mode() == LinkMode::Queued,
         }
     }
 
     /// Blocks while another thread changes the link's mode, which can move unconfirmed messages from the link to the
     /// queue for the node. Call it before a QoS 1 message is added to that queue, so that it comes after them.
-    pub fn wait_for_switch(&self) {
+    pub fn block_during_mode_change(&self) {
         drop(self.switching.lock());
     }
 
@@ -374,8 +384,11 @@ impl Link {
     /// Returns whether the node has not confirmed messages for too long.
     pub fn is_unresponsive(&self) -> bool {
         let mut lanes = self.lanes.iter();
-        let large_bytes = lanes.clone().map(|lane| lane.lock().large_bytes()).sum();
-        lanes.any(|lane| lane.lock().is_unresponsive(large_bytes))
+        let unconfirmed_large_message_bytes = lanes
+            .clone()
+            .map(|lane| lane.lock().unconfirmed_large_message_bytes())
+            .sum();
+        lanes.any(|lane| lane.lock().is_unresponsive(unconfirmed_large_message_bytes))
     }
 
     /// Starts queueing QoS 1 messages for the node instead of sending them. Passes each unconfirmed batch of QoS 1
@@ -383,16 +396,19 @@ impl Link {
     /// that wait until the messages are queued, and those that wait until the receiving node has stored them.
     pub fn start_queueing(&self, requeue_batch: impl FnMut(&[u8])) -> (AckWaiters, AckWaiters) {
         let _switching = self.switching.lock();
-        self.switch_to_queued(requeue_batch)
+        self.switch_to_queued_delivery(requeue_batch)
     }
 
-    fn switch_to_queued(&self, mut requeue_batch: impl FnMut(&[u8])) -> (AckWaiters, AckWaiters) {
+    fn switch_to_queued_delivery(
+        &self,
+        mut requeue_batch: impl FnMut(&[u8]),
+    ) -> (AckWaiters, AckWaiters) {
         self.set_mode(LinkMode::Queued);
         let (mut waiters, mut node_waiters) = Default::default();
         for lane in self.lanes.iter().step_by(2) {
             let mut lane = lane.lock();
             self.flush_lane(&mut lane);
-            lane.take(&mut requeue_batch, &mut waiters, &mut node_waiters);
+            lane.drain_unconfirmed_batches(&mut requeue_batch, &mut waiters, &mut node_waiters);
             // The lock has blocked the sending thread until now, so its next messages are queued
             // after the earlier ones.
             lane.set_mode(LinkMode::Queued);
@@ -406,11 +422,11 @@ impl Link {
         let _switching = self.switching.lock();
         self.epoch.store(0, Ordering::Relaxed);
         self.has_missed_retained.store(false, Ordering::Relaxed);
-        let (mut waiters, mut node_waiters) = self.switch_to_queued(&mut requeue_batch);
+        let (mut waiters, mut node_waiters) = self.switch_to_queued_delivery(&mut requeue_batch);
         for lane in self.lanes.iter().skip(1).step_by(2) {
             let mut lane = lane.lock();
             self.flush_lane(&mut lane);
-            lane.take(&mut requeue_batch, &mut waiters, &mut node_waiters);
+            lane.drain_unconfirmed_batches(&mut requeue_batch, &mut waiters, &mut node_waiters);
         }
         waiters.append(&mut node_waiters);
         waiters

@@ -61,24 +61,28 @@ impl Links {
     }
 
     /// Returns whether a failover has given the session store that `node` served in `epoch` to another node.
-    pub fn is_replaced(&self, node: NodeId, epoch: Epoch) -> bool {
+    pub fn was_store_failed_over_in(&self, node: NodeId, epoch: Epoch) -> bool {
         let links = self.load();
-        links.get(&node).is_some_and(|link| link.is_replaced(epoch))
+        links
+            .get(&node)
+            .is_some_and(|link| link.was_store_failed_over_in(epoch))
     }
 
     /// Returns the node whose latest process has the random ID `process`, and the node's epoch unless it is down.
     pub fn find_process(&self, process: u64) -> Option<(NodeId, Option<Epoch>)> {
         let links = self.load();
-        let link = links.values().find(|link| link.process() == process)?;
+        let link = links
+            .values()
+            .find(|link| link.peer_process_id() == process)?;
         Some((link.node, link.epoch()))
     }
 
-    /// Returns confirmations that are complete once all QoS 1 messages published so far are confirmed by their nodes, or
-    /// in the queues for them.
-    pub fn wait_until_confirmed_or_queued(&self) -> Arc<PendingAcks> {
+    /// Returns confirmations that are complete once all QoS 1 messages published so far are confirmed by their nodes,
+    /// or in the queues for them.
+    pub fn track_unconfirmed_qos_1_messages(&self) -> Arc<PendingAcks> {
         let acks = Arc::default();
         for link in self.load().values() {
-            link.wait_until_confirmed_or_queued(&acks);
+            link.track_unconfirmed_qos_1_messages(&acks);
         }
         acks
     }

@@ -23,12 +23,12 @@ use crate::frames::messages::encode_pause;
 pub(crate) const PAUSE_DURATION: Duration = Duration::from_secs(1);
 /// Interval at which requests to pause publishers are sent to their nodes again, before the pauses expire. Stalled
 /// subscribers are detected at the same interval.
-pub(crate) const RENEWAL_INTERVAL: Duration = Duration::from_millis(250);
+pub(crate) const PAUSE_RENEWAL_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum number of publishers in one frame.
 const MAX_PUBLISHERS_PER_FRAME: usize = 4096;
 
 /// Report that a message from another node has filled a queue.
-pub(super) struct FilledQueue {
+pub(super) struct QueueFilledByRemotePublisher {
     pub session: Arc<Session>,
     pub node: NodeId,
     /// Number of the publisher's session on its node.
@@ -43,7 +43,7 @@ struct QueueWithPausedPublishers {
     publishers: BTreeMap<NodeId, BTreeSet<u64>>,
 }
 
-struct Pauses {
+struct RemotePublisherPauses {
     router: Arc<Router>,
     transport: Arc<dyn Transport>,
     // Full session queues with paused publishers. The number of entries is bounded, because each paused publisher has
@@ -55,10 +55,10 @@ struct Pauses {
 pub(super) async fn pause_publishers(
     router: Arc<Router>,
     transport: Arc<dyn Transport>,
-    mut filled: UnboundedReceiver<FilledQueue>,
+    mut filled: UnboundedReceiver<QueueFilledByRemotePublisher>,
 ) {
     let queues = BTreeMap::new();
-    let mut pauses = Pauses {
+    let mut pauses = RemotePublisherPauses {
         router,
         transport,
         queues,
@@ -69,7 +69,7 @@ pub(super) async fn pause_publishers(
         tokio::select! {
             biased;
             () = sleep_until(renew_at), if has_pauses => {
-                renew_at = Instant::now() + RENEWAL_INTERVAL;
+                renew_at = Instant::now() + PAUSE_RENEWAL_INTERVAL;
                 pauses.renew();
             }
             next = filled.recv() => match next {
@@ -81,14 +81,14 @@ pub(super) async fn pause_publishers(
     }
 }
 
-impl Pauses {
+impl RemotePublisherPauses {
     fn add(
         &mut self,
-        FilledQueue {
+        QueueFilledByRemotePublisher {
             session,
             node,
             publisher,
-        }: FilledQueue,
+        }: QueueFilledByRemotePublisher,
     ) {
         let paused = self
             .queues
@@ -144,8 +144,8 @@ impl QueueWithPausedPublishers {
 }
 
 fn send(transport: &dyn Transport, to: NodeId, level: Option<WaitLevel>, publishers: &[u64]) {
-    // Errors are ignored: requests to pause are repeated every `RENEWAL_INTERVAL`, and if the request to end a pause is
-    // lost, the pause expires.
+    // Errors are ignored: requests to pause are repeated every `PAUSE_RENEWAL_INTERVAL`, and if the request to end a
+    // pause is lost, the pause expires.
     let _ = transport.send(
         to,
         Channel::Messages,

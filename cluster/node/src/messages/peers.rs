@@ -9,7 +9,7 @@ use dunlin_peer::Transport;
 use dunlin_router::{Recipients, Router};
 
 use crate::frames::messages::BatchHeader;
-use crate::messages::link::{Link, PEER_THREAD};
+use crate::messages::link::{Link, REFORWARDING_THREAD_NUMBER};
 use crate::messages::reroute::Rerouter;
 use crate::messages::routing_table::RoutingTable;
 
@@ -80,7 +80,7 @@ impl Peers {
     }
 
     /// Starts to send messages to another node, after the metadata log has marked it as up in a new epoch.
-    pub fn set_up(&self, node: NodeId, epoch: Epoch, state: &ClusterState) {
+    pub fn handle_node_up(&self, node: NodeId, epoch: Epoch, state: &ClusterState) {
         self.connect(node, state);
         if let Some(link) = self.routing.links.get(node) {
             self.reroute_unconfirmed(&link, Some(epoch), state);
@@ -114,13 +114,16 @@ impl Peers {
         let (link, interest) = match owner {
             // A node that has got its store back still has routes to the failover instance that served it.
             Some(owner) if owner == self.me && serves(owner) => (
-                Some(self.link_for_unserved_store(store)),
+                Some(self.queue_only_link_for_offline_store(store)),
                 Interest::default(),
             ),
             Some(owner) if serves(owner) => (self.routing.links.get(owner), interest),
             // No node serves the session store, so use a placeholder link that only queues messages. For a removed
             // store, the placeholder is only needed as an argument of the call that deletes the route.
-            _ => (Some(self.link_for_unserved_store(store)), interest),
+            _ => (
+                Some(self.queue_only_link_for_offline_store(store)),
+                interest,
+            ),
         };
         if let Some(link) = link {
             self.routing.set_route(store, &link, filter, interest);
@@ -148,7 +151,7 @@ impl Peers {
                 && member.status == MemberStatus::Down
                 && let Some(link) = self.routing.links.get(before)
             {
-                link.set_replaced(member.epoch);
+                link.record_store_failover(member.epoch);
             }
             for (filter, interest) in store.interests() {
                 self.set_route(id, filter, interest, state);
@@ -157,7 +160,7 @@ impl Peers {
     }
 
     /// Returns the link for a session store that no node serves. The link only queues messages.
-    fn link_for_unserved_store(&mut self, store: StoreId) -> Arc<Link> {
+    fn queue_only_link_for_offline_store(&mut self, store: StoreId) -> Arc<Link> {
         let new = || {
             let link = Link::new(self.me, store, self.transport.clone(), self.threads);
             link.start_queueing(|_| ());
@@ -197,7 +200,7 @@ impl Peers {
     /// Queues messages for nodes that are up but unresponsive, so that publishers do not wait for
     /// these nodes. Does nothing unless this node and the nodes that respond are a majority, because
     /// otherwise this node is probably the one that is disconnected.
-    pub fn queue_for_unresponsive_nodes(&self) {
+    pub fn start_queueing_for_unresponsive_nodes(&self) {
         let links = self.routing.links.load();
         let (silent, others): (Vec<_>, Vec<_>) =
             links.values().partition(|link| link.is_unresponsive());
@@ -215,7 +218,9 @@ impl Peers {
             let (waiters, node_waiters) = link.start_queueing(|batch| rerouter.reroute(batch));
             let sent =
                 link.send_retained_values(self.header(), &rerouter.take_retained_values(), true);
-            rerouter.finish().confirm_both(waiters, node_waiters, sent);
+            rerouter
+                .finish()
+                .notify_queue_and_node_waiters(waiters, node_waiters, sent);
         }
     }
 
@@ -227,7 +232,7 @@ impl Peers {
     }
 
     /// Sends messages that could not be sent before because links were full.
-    pub fn retry(&self) {
+    pub fn retry_unsent_messages(&self) {
         self.routing
             .links
             .load()
@@ -238,7 +243,7 @@ impl Peers {
     fn header(&self) -> BatchHeader {
         BatchHeader {
             epoch: self.routing.links.own_epoch(),
-            thread: PEER_THREAD,
+            thread: REFORWARDING_THREAD_NUMBER,
             ..BatchHeader::default()
         }
     }

@@ -38,7 +38,8 @@ pub(crate) fn plan(
                 let qos = |subscribed| delivery_qos(subscribed, request.message.qos);
                 store.clean = store.clean.max(qos(route.interest.clean));
                 store.persistent = store.persistent.max(qos(route.interest.persistent));
-                store.action = store_action(routing, store, &route.link, thread, request);
+                store.action =
+                    choose_delivery_to_store(routing, store, &route.link, thread, request);
             }
             Route::Store(_) => {}
         }
@@ -71,7 +72,7 @@ fn delivery_qos(subscribed: Option<u8>, published: Qos) -> Option<Qos> {
 }
 
 /// Decides how the subscribers in a session store get a message.
-fn store_action(
+fn choose_delivery_to_store(
     routing: &RoutingTable,
     store: &StoreDelivery,
     link: &Link,
@@ -81,9 +82,9 @@ fn store_action(
     let is_up = link.is_up();
     let queued = match request.message.qos {
         Qos::AtMostOnce => None,
-        Qos::AtLeastOnce if is_up && !link.is_queueing(thread) => None,
+        Qos::AtLeastOnce if is_up && !link.must_queue_qos_1_messages(thread) => None,
         Qos::AtLeastOnce => {
-            link.wait_for_switch();
+            link.block_during_mode_change();
             offline_destination(store, is_up)
         }
         // The message is queued with QoS 2 even if no subscriber has QoS 2. All QoS 2 messages of a publisher thus take
@@ -152,7 +153,7 @@ fn plan_group(
         }
         // Before cluster version 4, nodes don't announce how many members they have, so a connected local member gets
         // the message.
-        LocalMembers::Connected(_) if !routing.is_version_4() => return None,
+        LocalMembers::Connected(_) if !routing.is_cluster_version_at_least_4() => return None,
         LocalMembers::Connected(counts) if strategy == ShareStrategy::Local && counts.ready > 0 => {
             return None;
         }
@@ -161,7 +162,9 @@ fn plan_group(
     };
     let turn = match strategy.key(request.message) {
         Some(key) => groups.pick_by_key(group, (routing.me, local), key),
-        None if request.is_preview => groups.pick_round_robin(group, local, group.current_turn()),
+        None if request.is_preview => {
+            groups.pick_round_robin(group, local, group.round_robin_position())
+        }
         None => groups.pick_round_robin(group, local, group.next_turn()),
     }?;
     let qos = request.message.qos;

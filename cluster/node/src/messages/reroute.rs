@@ -17,7 +17,7 @@ use crate::frames::messages::{
     Envelope, MessageFrame, put_message, read_message, read_message_frame,
 };
 use crate::messages::forwarder::Forwarder;
-use crate::messages::link::{AckWaiters, PEER_THREAD};
+use crate::messages::link::{AckWaiters, REFORWARDING_THREAD_NUMBER};
 use crate::messages::routing_table::RoutingTable;
 
 /// Finds new destinations for messages that another node has not confirmed because it is down or
@@ -45,7 +45,7 @@ impl Rerouter {
     ) -> Self {
         Rerouter {
             dispatch: router.dispatch_for_peers(router.metrics().register_thread()),
-            forwarder: Forwarder::new(routing.clone(), PEER_THREAD),
+            forwarder: Forwarder::new(routing.clone(), REFORWARDING_THREAD_NUMBER),
             routing: routing.clone(),
             store,
             recipients,
@@ -171,7 +171,7 @@ impl RerouteCompletion {
 
     /// Notifies the publishers in `waiters` once all rerouted messages are durable. Those in `node_waiters` have
     /// published retained messages, and also wait for `sent`, the unresponsive node's confirmation of these messages.
-    pub fn confirm_both(
+    pub fn notify_queue_and_node_waiters(
         self,
         mut waiters: AckWaiters,
         node_waiters: AckWaiters,

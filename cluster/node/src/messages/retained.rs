@@ -134,7 +134,7 @@ impl RetainedSync {
             (RetainedState::Ready, false) => {
                 return self.propose_state(member.store, RetainedState::Loading);
             }
-            _ => self.copy(state, me, applied, now),
+            _ => self.continue_copying_from_peers(state, me, applied, now),
         };
         let last_progress = *self.last_progress.get_or_insert(now);
         self.may_serve |= is_done || now - last_progress > NO_SOURCE_TIMEOUT;
@@ -169,7 +169,7 @@ impl RetainedSync {
 
     /// Continues copying retained messages from other nodes. Returns whether all messages are
     /// copied.
-    fn copy(
+    fn continue_copying_from_peers(
         &mut self,
         state: &ClusterState,
         me: NodeId,
@@ -190,7 +190,7 @@ impl RetainedSync {
         let know = |(node, _): &(NodeId, bool)| applied.get(node) >= Some(&self.epoch.0);
         if others.iter().all(know) {
             self.unknown_since = None;
-            self.end_preliminary_copy();
+            self.restart_copy_if_started_early();
         } else if now - *self.unknown_since.get_or_insert(now) < PRELIMINARY_COPY_DELAY {
             return false;
         } else {
@@ -244,7 +244,7 @@ impl RetainedSync {
 
     /// Discards the progress of a copy that began before all nodes knew that this node is up, so that copying starts
     /// over. Does nothing while a requested page is on its way.
-    fn end_preliminary_copy(&mut self) {
+    fn restart_copy_if_started_early(&mut self) {
         let is_idle = (self.source.as_ref()).is_none_or(|source| source.requested_at.is_none());
         if self.is_preliminary && is_idle {
             self.is_preliminary = false;

@@ -28,7 +28,7 @@ pub(crate) struct StoreRoute {
 
 impl Route {
     /// Returns the key in the subscription index for the shared subscription with this number.
-    pub fn group_key(number: u32) -> u64 {
+    pub fn index_key_of_shared_subscription(number: u32) -> u64 {
         1 << 32 | u64::from(number)
     }
 }
@@ -39,7 +39,7 @@ impl Target for Route {
     fn key(&self) -> u64 {
         match self {
             Route::Store(route) => route.store.get().into(),
-            Route::Group(group) => Route::group_key(group.number),
+            Route::Group(group) => Route::index_key_of_shared_subscription(group.number),
         }
     }
 }
@@ -70,7 +70,10 @@ pub(crate) fn set_route(
                     index.insert(filter, Route::Group(group.clone()));
                 }
                 GroupChange::Removed(group) => {
-                    index.remove(filter, &Route::group_key(group.number));
+                    index.remove(
+                        filter,
+                        &Route::index_key_of_shared_subscription(group.number),
+                    );
                 }
             },
         );

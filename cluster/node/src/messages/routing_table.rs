@@ -53,7 +53,7 @@ impl RoutingTable {
     /// Returns whether the cluster version is at least 4, from which all nodes support requests to pause publishers and
     /// messages that carry data about their publisher (provenance).
     #[inline]
-    pub fn is_version_4(&self) -> bool {
+    pub fn is_cluster_version_at_least_4(&self) -> bool {
         self.version() >= 4
     }
 

@@ -12,7 +12,7 @@ use dunlin_session::SessionId;
 /// delayed in order to combine them. With longer gaps, a delay would rarely save a confirmation.
 const MAX_MEAN_GAP_US: u64 = 2_000;
 /// Longest time between two batches in microseconds that counts for the mean, so that the mean adapts quickly.
-const MAX_COUNTED_GAP_US: u64 = 8 * MAX_MEAN_GAP_US;
+const MAX_BATCH_GAP_IN_MEAN_US: u64 = 8 * MAX_MEAN_GAP_US;
 /// Minimum time in microseconds for which a publisher is remembered.
 const PUBLISHER_TRACKING_PERIOD_US: u64 = 100_000;
 /// Maximum number of publishers that are remembered per period. Further publishers don't count as sparse.
@@ -20,7 +20,7 @@ const MAX_PUBLISHERS: usize = 1_024;
 
 /// Measures the rate of one sequence of message batches from another node, and remembers its recent publishers.
 /// Confirmations are only delayed if batches are frequent and each publisher publishes rarely (is sparse).
-pub(super) struct SparsePublishers {
+pub(super) struct ConfirmationDelayHeuristic {
     last_batch_us: u64,
     mean_gap_us: u64,
     period_start_us: u64,
@@ -28,11 +28,11 @@ pub(super) struct SparsePublishers {
     previous: HashSet<SessionId>,
 }
 
-impl Default for SparsePublishers {
+impl Default for ConfirmationDelayHeuristic {
     fn default() -> Self {
-        SparsePublishers {
+        ConfirmationDelayHeuristic {
             last_batch_us: 0,
-            mean_gap_us: MAX_COUNTED_GAP_US,
+            mean_gap_us: MAX_BATCH_GAP_IN_MEAN_US,
             period_start_us: 0,
             current: HashSet::new(),
             previous: HashSet::new(),
@@ -40,13 +40,13 @@ impl Default for SparsePublishers {
     }
 }
 
-impl SparsePublishers {
+impl ConfirmationDelayHeuristic {
     /// Records the arrival of a message batch that this node must confirm to its sender. Returns whether batches have
     /// recently arrived so often that it pays to delay the confirmation and combine it with the next ones.
-    pub fn add_batch(&mut self, now_us: u64) -> bool {
+    pub fn record_batch_and_check_high_rate(&mut self, now_us: u64) -> bool {
         let gap_us = now_us.saturating_sub(self.last_batch_us);
         self.last_batch_us = now_us;
-        self.mean_gap_us = (7 * self.mean_gap_us + gap_us.min(MAX_COUNTED_GAP_US)) / 8;
+        self.mean_gap_us = (7 * self.mean_gap_us + gap_us.min(MAX_BATCH_GAP_IN_MEAN_US)) / 8;
         if now_us >= self.period_start_us + PUBLISHER_TRACKING_PERIOD_US {
             self.period_start_us = now_us;
             std::mem::swap(&mut self.current, &mut self.previous);
@@ -57,7 +57,7 @@ impl SparsePublishers {
 
     /// Records a message of the last batch. Returns whether its publisher is sparse, that is, has not published
     /// recently. The result is `true` at most once in 100 ms for each publisher.
-    pub fn add_message(&mut self, publisher: SessionId) -> bool {
+    pub fn record_message_and_check_rare_publisher(&mut self, publisher: SessionId) -> bool {
         self.current.len() < MAX_PUBLISHERS
             && self.current.insert(publisher)
             && !self.previous.contains(&publisher)
@@ -70,10 +70,12 @@ mod tests {
 
     /// Returns the number of batches whose confirmation may wait. The publishers take turns with one message each.
     fn count_sparse(batches: u64, gap_us: u64, publishers: u64) -> usize {
-        let mut lane = SparsePublishers::default();
+        let mut lane = ConfirmationDelayHeuristic::default();
         let may_wait = |number: &u64| {
-            lane.add_batch(number * gap_us)
-                && lane.add_message(SessionId::from_u64(number % publishers))
+            lane.record_batch_and_check_high_rate(number * gap_us)
+                && lane.record_message_and_check_rare_publisher(SessionId::from_u64(
+                    number % publishers,
+                ))
         };
         (0..batches).filter(may_wait).count()
     }

@@ -15,19 +15,21 @@ use dunlin_router::ports::PendingAcks;
 use dunlin_session::SessionId;
 
 use crate::frames::messages::BatchHeader;
-use crate::messages::lane::{AckWaiters, AwaitedConfirmation, Lane, LinkMode, MAX_BATCH_BYTES};
+use crate::messages::lane::{
+    AckWaiters, AwaitedConfirmation, LinkMode, MAX_BATCH_BYTES, OutgoingBatchLane,
+};
 
 /// Bit in the number of a lane for large messages. The other bits are the number of the small lane.
-pub(super) const LARGE_LANE_BIT: u16 = 1 << 15;
+pub(super) const LARGE_MESSAGE_LANE_BIT: u16 = 1 << 15;
 
 /// For each this many bytes of unconfirmed large messages, the receiving node gets another 100 ms to confirm small
 /// messages, because the small ones may have to wait for the same disk.
 const BYTES_PER_EXTRA_TIMEOUT_TICK: usize = 1 << 20;
 /// Maximum extension of the timeout for confirming small messages while large ones are in transit, in 100 ms ticks.
-const MAX_EXTRA_TIMEOUT_TICKS: usize = 50;
+const MAX_CONFIRMATION_TIMEOUT_EXTENSION_TICKS: usize = 50;
 /// Slowest accepted transfer rate for large messages, in bytes per 100 ms tick. The timeout for confirming them grows
 /// by one tick for each this many unconfirmed bytes.
-const MIN_LARGE_BYTES_PER_TICK: usize = 10_000;
+const MIN_TRANSFER_BYTES_PER_TICK: usize = 10_000;
 
 /// Properties of a message that decide whether it is sent with the small messages, or separately with the large ones.
 #[derive(Clone, Copy, Debug)]
@@ -38,8 +40,8 @@ pub(crate) struct LaneKey {
 
 #[derive(Default)]
 pub(super) struct SplitLane {
-    pub small: Lane,
-    large: Lane,
+    pub small: OutgoingBatchLane,
+    large: OutgoingBatchLane,
     /// Publishers with unconfirmed messages in the large lane, each with the number of its last batch.
     large_publishers: HashMap<SessionId, u64>,
 }
@@ -48,7 +50,7 @@ impl SplitLane {
     /// Returns whether a message must use the separate connection for large messages, because it is large itself or its
     /// publisher has unconfirmed messages there.
     #[inline]
-    pub fn is_for_large_lane(&self, key: &LaneKey) -> bool {
+    pub fn needs_large_message_connection(&self, key: &LaneKey) -> bool {
         key.payload_bytes > MAX_BATCH_BYTES
             || !self.large_publishers.is_empty()
                 && self.large_publishers.contains_key(&key.publisher)
@@ -56,8 +58,8 @@ impl SplitLane {
 
     /// Returns whether too many bytes of large messages are unconfirmed. Further ones are then only accepted if a
     /// publisher waits for them.
-    pub fn is_large_lane_full(&self) -> bool {
-        self.large.is_full_without_oldest_batch()
+    pub fn is_large_message_buffer_full(&self) -> bool {
+        self.large.is_full_ignoring_oldest_batch()
     }
 
     /// Returns the batch sequence (lane) for large messages, after making sure that it won't overtake earlier small
@@ -66,13 +68,14 @@ impl SplitLane {
         &mut self,
         publisher: SessionId,
         header: BatchHeader,
-    ) -> (&mut Lane, BatchHeader) {
+    ) -> (&mut OutgoingBatchLane, BatchHeader) {
         let number = self.large.number_next_batch();
         if self.large_publishers.insert(publisher, number).is_none() {
             self.small.add(header, |_| ());
-            self.large.hold_until(self.small.number_all_batches());
+            self.large
+                .hold_until_small_batch_confirmed(self.small.batch_number_covering_all_messages());
         }
-        let thread = header.thread | LARGE_LANE_BIT;
+        let thread = header.thread | LARGE_MESSAGE_LANE_BIT;
         (&mut self.large, BatchHeader { thread, ..header })
     }
 
@@ -84,7 +87,7 @@ impl SplitLane {
 
     /// Makes `acks` wait for the confirmation of the messages of `publisher`, without waiting for large messages of
     /// others. Flush afterwards.
-    pub fn wait_for_publisher(
+    pub fn track_unconfirmed_messages_of(
         &mut self,
         publisher: SessionId,
         acks: &Arc<PendingAcks>,
@@ -98,9 +101,15 @@ impl SplitLane {
 
     /// Makes `acks` wait for the confirmation of the QoS 2 messages of `publisher`, both small and large. Call
     /// [`SplitLane::flush`] afterwards, which sends the requests for confirmation.
-    pub fn wait_for_qos_2(&mut self, publisher: SessionId, acks: &mut Option<Arc<PendingAcks>>) {
-        self.small.wait_for_qos_2(publisher, acks);
-        self.large.wait_for_qos_2(publisher, acks);
+    pub fn add_waiter_for_qos_2_confirmations(
+        &mut self,
+        publisher: SessionId,
+        acks: &mut Option<Arc<PendingAcks>>,
+    ) {
+        self.small
+            .add_waiter_for_qos_2_confirmations(publisher, acks);
+        self.large
+            .add_waiter_for_qos_2_confirmations(publisher, acks);
     }
 
     pub fn mode(&self) -> LinkMode {
@@ -111,21 +120,23 @@ impl SplitLane {
         (self.small.mode, self.large.mode) = (mode, mode);
     }
 
-    /// Completes and sends the next batches of both lanes, see [`Lane::flush`].
+    /// Completes and sends the next batches of both lanes, see [`OutgoingBatchLane::flush`].
     pub fn flush(
         &mut self,
         receiver_epoch: Epoch,
         send: impl Fn(u16, Bytes) -> Result<(), SendError>,
     ) {
         self.small.flush(receiver_epoch, &send);
-        self.large.release(self.small.last_confirmed());
+        self.large
+            .record_small_batch_confirmed(self.small.last_confirmed());
         self.large.flush(receiver_epoch, &send);
     }
 
-    /// Sends the waiting batches of both lanes, see [`Lane::send_unsent`].
+    /// Sends the waiting batches of both lanes, see [`OutgoingBatchLane::send_unsent`].
     pub fn send_unsent(&mut self, send: impl Fn(u16, Bytes) -> Result<(), SendError>) {
         self.small.send_unsent(&send);
-        self.large.release(self.small.last_confirmed());
+        self.large
+            .record_small_batch_confirmed(self.small.last_confirmed());
         self.large.send_unsent(&send);
     }
 
@@ -143,7 +154,7 @@ impl SplitLane {
         }
         self.send_unsent(&send);
         for lane in [&mut self.small, &mut self.large] {
-            if let Some((number, frame)) = lane.missing_confirmation() {
+            if let Some((number, frame)) = lane.tick_and_build_confirmation_request() {
                 // If there is no connection, all batches are sent again later.
                 let _ = send(number, frame);
             }
@@ -156,9 +167,9 @@ impl SplitLane {
         self.large.disconnected();
     }
 
-    /// Handles a confirmation for the lane with the number `lane`, see [`Lane::confirm`].
+    /// Handles a confirmation for the lane with the number `lane`, see [`OutgoingBatchLane::confirm`].
     pub fn confirm(&mut self, lane: u16, epoch: Epoch, number: u64) -> AckWaiters {
-        if lane & LARGE_LANE_BIT == 0 {
+        if lane & LARGE_MESSAGE_LANE_BIT == 0 {
             return self.small.confirm(epoch, number);
         }
         let waiters = self.large.confirm(epoch, number);
@@ -168,23 +179,24 @@ impl SplitLane {
     }
 
     /// Returns the size of the unconfirmed batches in the large lane.
-    pub fn large_bytes(&self) -> usize {
+    pub fn unconfirmed_large_message_bytes(&self) -> usize {
         self.large.unconfirmed_bytes()
     }
 
-    /// Returns whether the node has not confirmed messages for too long. `large_bytes` is the size of all large
-    /// messages that it has not confirmed.
-    pub fn is_unresponsive(&self, large_bytes: usize) -> bool {
-        let extra_ticks = (large_bytes / BYTES_PER_EXTRA_TIMEOUT_TICK).min(MAX_EXTRA_TIMEOUT_TICKS);
+    /// Returns whether the node has not confirmed messages for too long. `unconfirmed_large_message_bytes` is the size
+    /// of all large messages that it has not confirmed.
+    pub fn is_unresponsive(&self, unconfirmed_large_message_bytes: usize) -> bool {
+        let extra_ticks = (unconfirmed_large_message_bytes / BYTES_PER_EXTRA_TIMEOUT_TICK)
+            .min(MAX_CONFIRMATION_TIMEOUT_EXTENSION_TICKS);
         self.small.is_unresponsive(extra_ticks)
             || self
                 .large
-                .is_unresponsive(large_bytes / MIN_LARGE_BYTES_PER_TICK)
+                .is_unresponsive(unconfirmed_large_message_bytes / MIN_TRANSFER_BYTES_PER_TICK)
     }
 
     /// Removes all unconfirmed batches and passes them to `keep`, those with small messages first. This preserves each
     /// publisher's order, because after a large message, its later messages also travel with the large ones.
-    pub fn take(
+    pub fn drain_unconfirmed_batches(
         &mut self,
         keep: &mut impl FnMut(&[u8]),
         waiters: &mut AckWaiters,

@@ -91,7 +91,7 @@ pub(crate) trait ConsensusHandler {
     fn leadership_confirmed(&mut self, round: u64);
     /// Replaces the cluster state with the received snapshot of this log index, and returns the new
     /// state. Returns `None` if no such snapshot was received.
-    fn install(&mut self, index: u64) -> Option<ClusterState>;
+    fn install_snapshot(&mut self, index: u64) -> Option<ClusterState>;
     /// Returns the cluster state after the last applied entry.
     fn state(&self) -> &ClusterState;
 }
@@ -158,8 +158,8 @@ impl Consensus {
         self.continue_successor_election();
     }
 
-    /// Handles that the process of a node has exited. If it was the leader, the voters elect another one without waiting
-    /// for their election timeouts.
+    /// Handles that the process of a node has exited. If it was the leader, the voters elect another one without
+    /// waiting for their election timeouts.
     pub fn process_exited(&mut self, node: NodeId) {
         let may_start = self.succession.is_none() && self.recovery.is_none();
         if self.leader() == Some(node) && !self.is_leader() && may_start {
@@ -188,7 +188,7 @@ impl Consensus {
     }
 
     /// Returns whether this process has applied all entries that were committed when it started.
-    pub fn is_current(&self) -> bool {
+    pub fn has_caught_up_since_start(&self) -> bool {
         self.catch_up.is_complete(&self.raw)
     }
 
@@ -239,11 +239,12 @@ impl Consensus {
                 return Ok(Received::TransferRequest);
             }
             MessageType::MsgHeartbeat => {
-                self.heartbeats.correct(&mut self.raw.raft, &mut message);
+                self.heartbeats
+                    .limit_commit_index(&mut self.raw.raft, &mut message);
                 drop(self.raw.step(message));
             }
             MessageType::MsgAppendResponse => {
-                progress::accept_retraction(&mut self.raw.raft, &message);
+                progress::reset_progress_if_follower_lost_entries(&mut self.raw.raft, &message);
                 drop(self.raw.step(message));
             }
             _ if divergence::conflicts_with_committed_entries(&self.raw.raft, &message) => {
@@ -396,7 +397,7 @@ impl Consensus {
             }
             if !ready.snapshot().is_empty() {
                 let metadata = ready.snapshot().get_metadata().clone();
-                let state = handler.install(metadata.index);
+                let state = handler.install_snapshot(metadata.index);
                 let state = state.ok_or_else(|| io::Error::other("snapshot without a state"))?;
                 self.raw.mut_store().install(metadata.clone());
                 self.disk.snapshot(self.raw.store(), &state)?;

@@ -60,7 +60,7 @@ impl UnreplicatedStores {
     }
 
     /// Returns the stores whose data is gone in the next state: they were removed, or assigned to a new, empty node.
-    pub fn lost_in(mut self, next: &ClusterState) -> Vec<(StoreId, NodeId)> {
+    pub fn stores_lost_in_state(mut self, next: &ClusterState) -> Vec<(StoreId, NodeId)> {
         self.0.retain(|&(id, previous_owner)| {
             let Some(store) = next.store(id) else {
                 return true;
@@ -92,7 +92,7 @@ mod tests {
         let mut lost_by = |command| {
             let sole_copies = UnreplicatedStores::of(&state);
             apply_command(&mut state, 1, command);
-            sole_copies.lost_in(&state)
+            sole_copies.stores_lost_in_state(&state)
         };
         for command in [
             Command::AssignStore {

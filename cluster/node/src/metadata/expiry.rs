@@ -35,7 +35,7 @@ pub(crate) struct LeaderContact {
 
 impl LeaderContact {
     /// Records a contact to the leader of a term. `now` must not be earlier than the contact.
-    pub fn record(&mut self, term: u64, now: Instant) {
+    pub fn record_leader_contact(&mut self, term: u64, now: Instant) {
         if term > self.term {
             (self.term, self.earlier) = (term, self.latest);
         } else if term < self.term {
@@ -65,7 +65,7 @@ pub(crate) struct ExpiredLease {
 }
 
 impl ExpiredLease {
-    fn of(member: &Member, state: &ClusterState) -> Self {
+    fn for_member(member: &Member, state: &ClusterState) -> Self {
         ExpiredLease {
             node: member.node.id,
             epoch: member.epoch,
@@ -107,19 +107,21 @@ impl LeaseExpiry {
     }
 
     /// Records a voter's report that `at` was its last contact to any leader of a term before `term`.
-    pub fn record_earlier_contact(&mut self, node: NodeId, term: u64, at: Instant) {
+    pub fn record_contact_with_previous_leader(&mut self, node: NodeId, term: u64, at: Instant) {
         if term == self.term && self.voters.contains(&node) {
             self.earlier_contacts.insert(node, at);
         }
     }
 
-    /// Returns whether the leader may renew a node's lease. A node that is about to be marked as down must come up again
-    /// first.
-    pub fn may_renew(&self, node: NodeId, epoch: Epoch, state: &ClusterState) -> bool {
+    /// Returns whether the leader may renew a node's lease. A node that is about to be marked as down must come up
+    /// again first.
+    pub fn may_renew_lease(&self, node: NodeId, epoch: Epoch, state: &ClusterState) -> bool {
         state.member(node).is_ok_and(|member| {
             member.epoch == epoch
                 && member.status != MemberStatus::Down
-                && self.expired_at(ExpiredLease::of(member, state)).is_none()
+                && self
+                    .expired_at(ExpiredLease::for_member(member, state))
+                    .is_none()
         })
     }
 
@@ -133,7 +135,9 @@ impl LeaseExpiry {
         now: Instant,
     ) -> Vec<ExpiredLease> {
         self.expired.retain(|node, _| state.member(*node).is_ok());
-        let earlier_grants = self.last_earlier_grant().unwrap_or(listening_since);
+        let earlier_grants = self
+            .latest_lease_start_under_previous_leaders()
+            .unwrap_or(listening_since);
         let is_due = |it: &ExpiredLease| {
             if let Some(at) = self.expired_at(*it) {
                 return now - at >= RETRY_INTERVAL;
@@ -141,13 +145,14 @@ impl LeaseExpiry {
             let contact = self.last_contact.get(&it.node).copied();
             let last_grant = contact.map_or(earlier_grants, |at| at.max(earlier_grants));
             let timeout = down_timeout(it.lease);
-            // After an election or a stall, nodes that work get time to reach the leader, even if their leases have expired.
+            // After an election or a stall, nodes that work get time to reach the leader, even if their leases have
+            // expired.
             now - last_grant > timeout && now - listening_since > timeout / 2
         };
         let members = state.members();
         let up = members.filter(|it| it.node.id != me && it.status != MemberStatus::Down);
         let due: Vec<_> = up
-            .map(|it| ExpiredLease::of(it, state))
+            .map(|it| ExpiredLease::for_member(it, state))
             .filter(is_due)
             .collect();
         self.expired
@@ -164,7 +169,7 @@ impl LeaseExpiry {
 
     /// Returns the latest time at which a lease of an earlier leader can have begun, or `None` until a majority of the
     /// voters has reported its last contact to an earlier leader.
-    fn last_earlier_grant(&self) -> Option<Instant> {
+    fn latest_lease_start_under_previous_leaders(&self) -> Option<Instant> {
         let mut contacts: Vec<_> = self.earlier_contacts.values().copied().collect();
         contacts.sort_unstable();
         contacts.get(self.voters.len() / 2).copied()

@@ -119,8 +119,9 @@ impl Lease {
 
     /// Returns the command that writes this node's `cluster.lease` to the metadata log, if the log has a different
     /// duration. Returns it at most once in each epoch. Before proposing it, the caller must make the node stop serving
-    /// at [`Lease::end`], because the leader may then mark the node as down after the new, shorter duration.
-    pub fn announcement(
+    /// at [`Lease::current_lease_end`], because the leader may then mark the node as down after the new, shorter
+    /// duration.
+    pub fn command_to_announce_lease_duration(
         &mut self,
         state: &ClusterState,
         me: NodeId,
@@ -144,8 +145,8 @@ impl Lease {
 
     /// Records a new lease request if one is due, and returns its timestamp (monotonic milliseconds), which the caller
     /// sends to the leader to identify the request. Returns `None` if no request is due yet.
-    pub fn due(&mut self, now: ClockSample) -> Option<u64> {
-        let end = self.own_end(now);
+    pub fn start_request_if_due(&mut self, now: ClockSample) -> Option<u64> {
+        let end = self.end_of_last_granted_lease(now);
         let is_paused = now.system_ms >= end.pause_at_ms && now.monotonic < end.until;
         // Even urgent requests are at least 1 ms apart, because each is identified by its timestamp in milliseconds.
         let interval = if is_paused || self.is_urgent {
@@ -191,7 +192,7 @@ impl Lease {
     /// Records that the clock of another node has advanced by `missed` more than this node's
     /// monotonic clock. This machine may have been suspended for that long, so the time counts
     /// against the lease until a later request is granted.
-    pub fn record_missed_time(&mut self, missed: Duration, now: Monotonic) {
+    pub fn record_suspected_suspension(&mut self, missed: Duration, now: Monotonic) {
         if missed > MIN_CLOCK_MARGIN {
             let known = self.missed.map_or(Duration::ZERO, |(known, _)| known);
             self.missed = Some((known.max(missed), now));
@@ -200,16 +201,21 @@ impl Lease {
 
     /// Returns the end of this node's lease. The lease does not expire while this node is the only
     /// voter, because no other node can become leader.
-    pub fn end(&self, consensus: &Consensus, me: NodeId, now: ClockSample) -> LeaseEnd {
+    pub fn current_lease_end(
+        &self,
+        consensus: &Consensus,
+        me: NodeId,
+        now: ClockSample,
+    ) -> LeaseEnd {
         if consensus.is_leader() && consensus.voters_and_learners().0 == [me] {
             LeaseEnd::NEVER
         } else {
-            self.own_end(now)
+            self.end_of_last_granted_lease(now)
         }
     }
 
     /// Returns the end of the lease that the leader has granted last.
-    fn own_end(&self, now: ClockSample) -> LeaseEnd {
+    fn end_of_last_granted_lease(&self, now: ClockSample) -> LeaseEnd {
         let Some(start) = self.start else {
             return LeaseEnd {
                 until: Monotonic(0),
@@ -235,7 +241,7 @@ impl Lease {
 
     /// Starts a round of heartbeats. If a majority responds, this node is still the leader and can
     /// grant the pending lease requests.
-    pub fn begin_round(&mut self, consensus: &mut Consensus) {
+    pub fn begin_heartbeat_round(&mut self, consensus: &mut Consensus) {
         if self.requests.is_empty() {
             return;
         }
@@ -281,14 +287,16 @@ mod tests {
     fn granted() -> (Lease, &'static ManualClock, Clock) {
         let manual = Box::leak(Box::new(ManualClock::at(WallTime(1_000_000))));
         let (mut lease, clock) = (Lease::new(MINUTE), Clock::manual(manual));
-        let at = lease.due(clock.sample()).expect("the first request");
+        let at = lease
+            .start_request_if_due(clock.sample())
+            .expect("the first request");
         lease.renew(at);
         (lease, manual, clock)
     }
 
     fn state(lease: &Lease, clock: Clock) -> ServiceState {
         let now = clock.sample();
-        match lease.own_end(now) {
+        match lease.end_of_last_granted_lease(now) {
             end if now.monotonic >= end.until => Expired,
             end if now.system_ms >= end.pause_at_ms => Paused,
             _ => Serving,
@@ -299,7 +307,9 @@ mod tests {
     fn a_delayed_grant_does_not_renew_a_released_lease() {
         let (mut lease, manual, clock) = granted();
         manual.advance(MAX_RENEWAL_INTERVAL);
-        let at = lease.due(clock.sample()).expect("the second request");
+        let at = lease
+            .start_request_if_due(clock.sample())
+            .expect("the second request");
         lease.release();
         lease.renew(at);
         assert_eq!(state(&lease, clock), Expired);
@@ -320,10 +330,16 @@ mod tests {
                 (cluster_of_version(version), Lease::new(seconds(configured)));
             lease.update_duration(&state, id(1));
             assert_eq!(lease.duration(), seconds(before));
-            let announcement = lease.announcement(&state, id(1), Epoch(2));
-            assert_eq!(lease.announcement(&state, id(1), Epoch(2)), None);
+            let announcement = lease.command_to_announce_lease_duration(&state, id(1), Epoch(2));
+            assert_eq!(
+                lease.command_to_announce_lease_duration(&state, id(1), Epoch(2)),
+                None
+            );
             // A batch is dropped at the end of its epoch.
-            assert_eq!(lease.announcement(&state, id(1), Epoch(9)), announcement);
+            assert_eq!(
+                lease.command_to_announce_lease_duration(&state, id(1), Epoch(9)),
+                announcement
+            );
             let announced = announcement.map(|command| {
                 apply_command(&mut state, 1, command);
                 lease.update_duration(&state, id(1));
@@ -340,7 +356,7 @@ mod tests {
         lease.duration = Duration::from_secs(5);
         let is_due_after = |lease: &mut Lease, ticks| {
             manual.advance(TICK * ticks);
-            lease.due(clock.sample()).is_some()
+            lease.start_request_if_due(clock.sample()).is_some()
         };
         assert!(!is_due_after(&mut lease, 4));
         assert!(is_due_after(&mut lease, 1));
@@ -363,17 +379,19 @@ mod tests {
         for is_own_clock in [true, false] {
             let (mut lease, manual, clock) = granted();
             manual.advance(MAX_RENEWAL_INTERVAL);
-            let before = lease.due(clock.sample()).expect("a request is due");
+            let before = lease
+                .start_request_if_due(clock.sample())
+                .expect("a request is due");
             if is_own_clock {
                 manual.set_system_clock(clock.system_ms() + 60_000);
             } else {
-                lease.record_missed_time(MINUTE, clock.now().monotonic);
+                lease.record_suspected_suspension(MINUTE, clock.now().monotonic);
             }
             lease.renew(before);
             assert_eq!(state(&lease, clock), Paused);
             manual.advance(TICK);
             let after = lease
-                .due(clock.sample())
+                .start_request_if_due(clock.sample())
                 .expect("a paused node asks at once");
             lease.renew(after);
             assert_eq!(state(&lease, clock), Serving);

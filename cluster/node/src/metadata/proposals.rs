@@ -40,8 +40,8 @@ pub(crate) struct Proposals {
     waiting: VecDeque<Command>,
     /// Channels for the results of waiting commands, one element for each command.
     replies: VecDeque<WaitingReply>,
-    /// Number of the last subscription change (barrier) that the commands in `waiting` announce to the other nodes. `None`
-    /// if they announce none.
+    /// Number of the last subscription change (barrier) that the commands in `waiting` announce to the other nodes.
+    /// `None` if they announce none.
     announced: Option<Barrier>,
     in_flight: Option<InFlightBatch>,
     sequence: u64,
@@ -128,7 +128,7 @@ impl Proposals {
 
     /// Records the sequence number (`barrier`) of the last subscription change among the commands that are waiting to
     /// be proposed. The number is reported back once these commands are in the metadata log.
-    pub fn announce(&mut self, barrier: Barrier) {
+    pub fn record_last_subscription_change(&mut self, barrier: Barrier) {
         self.announced = Some(barrier);
     }
 
@@ -250,7 +250,7 @@ impl Proposals {
     }
 
     /// Handles the log entry that marks this node as up, which starts a new epoch.
-    pub fn up(&mut self, epoch: Epoch, process: u64) {
+    pub fn handle_own_node_up(&mut self, epoch: Epoch, process: u64) {
         debug_assert!(
             epoch >= self.epoch,
             "epochs only grow: {epoch:?} follows {:?}",
@@ -271,14 +271,18 @@ impl Proposals {
 
     /// Handles the log entry that marks this node as down. Waiting commands are proposed once the
     /// node is up again.
-    pub fn down(&mut self) {
+    pub fn handle_own_node_down(&mut self) {
         self.is_up = false;
         self.in_flight = None;
     }
 
     /// Sends the results of this node's batch of commands to their callers, after the batch was applied. `refused`
     /// lists the refused commands. Returns the sequence number of the batch's last subscription change, if any.
-    pub fn applied(&mut self, sequence: u64, refused: &[(usize, Refusal)]) -> Option<Barrier> {
+    pub fn complete_applied_batch(
+        &mut self,
+        sequence: u64,
+        refused: &[(usize, Refusal)],
+    ) -> Option<Barrier> {
         let in_flight = self.in_flight.take_if(|_| sequence == self.sequence)?;
         for (place, reply) in in_flight.replies.into_iter().enumerate() {
             let refusal = refused.iter().find(|(at, _)| *at == place);
@@ -298,11 +302,11 @@ impl Proposals {
     /// Completes this node's pending batch of commands if a received snapshot already includes it. The results of the
     /// commands are then unknown, so their callers must check the cluster state. Returns the sequence number of the
     /// batch's last subscription change, if any.
-    pub fn skipped(&mut self, sequence: u64) -> Option<Barrier> {
+    pub fn complete_batch_included_in_snapshot(&mut self, sequence: u64) -> Option<Barrier> {
         let commands = self.in_flight.as_ref()?.replies.len();
         let unknown: Vec<_> = (0..commands)
             .map(|place| (place, Refusal::AlreadyApplied))
             .collect();
-        self.applied(sequence, &unknown)
+        self.complete_applied_batch(sequence, &unknown)
     }
 }

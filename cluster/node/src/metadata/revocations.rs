@@ -1,6 +1,7 @@
 //! Revocation of leases by the leader, before it appends the removal of their members.
 //!
-//! Other nodes take over the stores and client IDs of a removed member at once, so it must have stopped serving by then.
+//! Other nodes take over the stores and client IDs of a removed member at once, so it must have stopped serving by
+//! then.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -52,7 +53,7 @@ impl Revocations {
     }
 
     /// Returns the members that must be asked to release their leases, with the numbers of the revocations.
-    pub fn unanswered(&self, state: &ClusterState) -> Vec<(NodeId, u64)> {
+    pub fn unanswered_revocation_numbers(&self, state: &ClusterState) -> Vec<(NodeId, u64)> {
         self.by_node
             .iter()
             .filter(|(node, revocation)| !revocation.is_released && is_up(state, **node))
@@ -129,12 +130,12 @@ mod tests {
         let mut revocations = Revocations::default();
         let now = Instant::now();
         revocations.revoke(&[id(2)], &state, now);
-        let (node, earlier) = revocations.unanswered(&state)[0];
+        let (node, earlier) = revocations.unanswered_revocation_numbers(&state)[0];
         revocations.clear();
         revocations.revoke(&[node], &state, now);
         revocations.record_release(node, earlier);
         assert!(!revocations.revoke(&[node], &state, now));
-        let (_, current) = revocations.unanswered(&state)[0];
+        let (_, current) = revocations.unanswered_revocation_numbers(&state)[0];
         revocations.record_release(node, current);
         assert!(revocations.revoke(&[node], &state, now));
     }

@@ -71,7 +71,7 @@ impl SlowDisks {
     }
 
     /// Returns the voter that should replace `leader`, if the disk of the leader is slow and most others are not.
-    pub fn better_leader(
+    pub fn replacement_for_slow_leader(
         &self,
         state: &ClusterState,
         voters: &[NodeId],
@@ -163,8 +163,14 @@ mod tests {
         let state = cluster(1, Some(2));
         let mut disks = decide(&state, &[(1, STALLED)]);
         assert_eq!(disks.excluded, [id(1)].into());
-        assert_eq!(disks.better_leader(&state, &voters(), id(1)), Some(id(2)));
-        assert_eq!(disks.better_leader(&state, &voters(), id(3)), None);
+        assert_eq!(
+            disks.replacement_for_slow_leader(&state, &voters(), id(1)),
+            Some(id(2))
+        );
+        assert_eq!(
+            disks.replacement_for_slow_leader(&state, &voters(), id(3)),
+            None
+        );
         let later = Instant::now() + REPORT_LIFETIME;
         assert_eq!(disks.update(&state, &voters(), later), [id(1)]);
         assert!(disks.excluded.is_empty());
@@ -175,7 +181,10 @@ mod tests {
         let state = cluster(1, None);
         let disks = decide(&state, &[(1, STALLED)]);
         assert!(disks.excluded.is_empty());
-        assert_eq!(disks.better_leader(&state, &voters(), id(1)), Some(id(2)));
+        assert_eq!(
+            disks.replacement_for_slow_leader(&state, &voters(), id(1)),
+            Some(id(2))
+        );
     }
 
     #[test]
@@ -183,7 +192,10 @@ mod tests {
         let state = cluster(1, Some(2));
         let mut disks = decide(&state, &[(1, STALLED), (3, STALLED)]);
         assert!(disks.excluded.is_empty());
-        assert_eq!(disks.better_leader(&state, &voters(), id(1)), None);
+        assert_eq!(
+            disks.replacement_for_slow_leader(&state, &voters(), id(1)),
+            None
+        );
         let (_, now) = disks.reports[&id(1)];
         assert_eq!(disks.update(&state, &voters(), now), [id(1), id(3)]);
     }

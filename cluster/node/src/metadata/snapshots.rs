@@ -37,7 +37,10 @@ impl SnapshotTransfers {
 
     /// Continues to send snapshots until the links are full. Returns the nodes to which a transfer
     /// has ended, and whether all frames were sent.
-    pub fn send(&mut self, transport: &dyn Transport) -> Vec<(NodeId, bool)> {
+    pub fn send_and_report_transfer_success(
+        &mut self,
+        transport: &dyn Transport,
+    ) -> Vec<(NodeId, bool)> {
         let mut ended = Vec::new();
         self.outgoing.retain_mut(|snapshot| {
             while let Some(frame) = snapshot.frames.front() {
@@ -57,7 +60,7 @@ impl SnapshotTransfers {
     }
 
     /// Returns whether a received chunk follows the chunks that have arrived so far.
-    pub fn is_next(&self, chunk: &[u8]) -> bool {
+    pub fn is_next_snapshot_chunk(&self, chunk: &[u8]) -> bool {
         self.incoming.is_next(chunk)
     }
 

@@ -47,7 +47,7 @@ impl StateMachine {
 
     /// Records a failover if another node owns this node's session store. The state must be current.
     pub fn detect_failover(&mut self) {
-        if !self.owns_its_store() {
+        if !self.serves_own_session_store() {
             self.failover = FailoverRecord::from_state(&self.state, self.me);
         }
     }
@@ -106,7 +106,8 @@ impl StateMachine {
         let older = std::mem::replace(&mut self.state, state);
         // Assumes that a node that gets its session store back had a complete replica, because the
         // log entry that named it as the follower may have been replaced by the snapshot.
-        self.has_full_replica |= self.owns_its_store() && !owns_its_store(&older, self.me);
+        self.has_full_replica |=
+            self.serves_own_session_store() && !serves_own_session_store(&older, self.me);
         let mut changes = Vec::new();
         self.state.changes_since(&older, |change| {
             changes.push(change);
@@ -119,8 +120,8 @@ impl StateMachine {
 
     /// Returns whether this node serves its own session store, so that no other node has taken the
     /// store over.
-    pub fn owns_its_store(&self) -> bool {
-        owns_its_store(&self.state, self.me)
+    pub fn serves_own_session_store(&self) -> bool {
+        serves_own_session_store(&self.state, self.me)
     }
 
     /// Updates whether this node has a complete replica of its session store after a change of the
@@ -128,7 +129,7 @@ impl StateMachine {
     fn update_replica_status(&mut self, change: &Change) {
         match change {
             Change::Up { node, epoch } => {
-                let owner = own_store_owner(&self.state, *node);
+                let owner = node_serving_store_of(&self.state, *node);
                 debug_assert!(
                     owner.is_none_or(|owner| owner == *node),
                     "each session store has one owner: {node} is up in {epoch:?}, but {owner:?} serves its store"
@@ -149,13 +150,13 @@ impl StateMachine {
 }
 
 /// Returns whether a node serves its own session store.
-fn owns_its_store(state: &ClusterState, node: NodeId) -> bool {
-    own_store_owner(state, node) == Some(node)
+fn serves_own_session_store(state: &ClusterState, node: NodeId) -> bool {
+    node_serving_store_of(state, node) == Some(node)
 }
 
 /// Returns the node that currently serves the session store of `node`, which is another node after a failover. The
 /// store of a failover instance is the one that it was started to serve.
-fn own_store_owner(state: &ClusterState, node: NodeId) -> Option<NodeId> {
+fn node_serving_store_of(state: &ClusterState, node: NodeId) -> Option<NodeId> {
     let store = state.store(state.member(node).ok()?.store)?;
     Some(store.owner)
 }

@@ -93,7 +93,11 @@ impl ClusterView {
 
     /// Returns the part of `limits.disk_reserve` that the replica of a store may use when this node has no other free
     /// space. Replicas only use the reserve if too few nodes have room for `min_copies` of the store.
-    pub(crate) fn reserve_share(&self, store: StoreId, min_copies: usize) -> ReserveShare {
+    pub(crate) fn disk_reserve_usable_by_replica(
+        &self,
+        store: StoreId,
+        min_copies: usize,
+    ) -> ReserveShare {
         let store = self.state.store(store);
         match store.filter(|store| self.lacks_room_for_copies(store.owner, min_copies)) {
             Some(store) if store.followers.contains(&self.me) => ReserveShare::Half,

@@ -31,11 +31,11 @@ impl Flusher {
     /// Waits until all messages published so far on any node have reached their session stores. Each node first applies
     /// the log entries that this node has applied.
     pub async fn flush(&mut self, node: &Node, router: &Router) -> Result<(), MoveError> {
-        let index = node.moves().applied().reached();
+        let index = node.moves().applied_log_index().reached();
         for stream in &mut self.0 {
             stream.send(MoveFrame::Flush { index }).await?;
         }
-        flush_node(node, router, index).await?;
+        wait_until_published_messages_delivered(node, router, index).await?;
         for stream in &mut self.0 {
             stream.expect(MoveFrame::Done {}, STEP_TIMEOUT).await?;
         }
@@ -45,7 +45,11 @@ impl Flusher {
 
 /// Applies the log up to `index`, and then waits until the messages that were published on this node so far have
 /// reached all their session stores.
-pub(super) async fn flush_node(node: &Node, router: &Router, index: u64) -> Result<(), MoveError> {
+pub(super) async fn wait_until_published_messages_delivered(
+    node: &Node,
+    router: &Router,
+    index: u64,
+) -> Result<(), MoveError> {
     let flush = async {
         node.moves().wait_until_applied(index).await;
         router.wait_for_running_publishes().await;
@@ -60,11 +64,11 @@ pub(super) async fn flush_node(node: &Node, router: &Router, index: u64) -> Resu
         let queued = &node.claims().queued;
         let ends = links.iter().map(|link| link.store.get());
         let ends: Vec<_> = ends
-            .map(|store| (store, queued.last_position(store)))
+            .map(|store| (store, queued.last_queued_message_position(store)))
             .collect();
         for (store, end) in ends {
             loop {
-                let later = queued.last_position(store) - end;
+                let later = queued.last_queued_message_position(store) - end;
                 if count_waiting(router, store)
                     .await
                     .is_some_and(|waiting| waiting as u64 <= later)

@@ -13,7 +13,7 @@ use tokio::time::sleep;
 
 use super::source::{FORCED_MOVE_DELAY, MAX_SESSIONS};
 use super::stream::MoveStream;
-use super::target::{Target, Wanted};
+use super::target::{SessionsToMoveHere, Target};
 use crate::clients::moves::Stores;
 use crate::frames::moves::MoveFrame;
 use crate::node::Node;
@@ -28,13 +28,14 @@ pub const BRIDGE_DELAY: Duration = Duration::from_secs(3);
 /// Moves persistent sessions to this node. Never returns. Must run on the thread of
 /// [`serve_peers`](crate::serve_peers).
 ///
-/// A client's session moves here once this node has relayed the client for the duration that `stay` returns. If that is
-/// `None`, sessions only follow their clients after [`expedite_moves`] or the removal of a node. This node also takes
-/// its share of the sessions of removed nodes. `prepare` must apply this node's access rules to a new session.
+/// A client's session moves here once this node has relayed the client for the duration that `relay_time_before_move`
+/// returns. If that is `None`, sessions only follow their clients after [`expedite_moves`] or the removal of a node.
+/// This node also takes its share of the sessions of removed nodes. `prepare` must apply this node's access rules to a
+/// new session.
 pub async fn move_sessions_here(
     node: Arc<Node>,
     dispatch: Rc<RefCell<Dispatch>>,
-    stay: impl Fn() -> Option<Duration>,
+    relay_time_before_move: impl Fn() -> Option<Duration>,
     prepare: impl Fn(&Arc<Session>) + 'static,
 ) {
     let router = dispatch.borrow().router().clone();
@@ -47,7 +48,7 @@ pub async fn move_sessions_here(
     loop {
         sleep(TICK).await;
         let mut needs_pause = false;
-        let batches = plan(&target, stay())
+        let batches = choose_sessions_to_move_here(&target, relay_time_before_move())
             .await
             .into_iter()
             .map(|(from, wanted)| {
@@ -59,7 +60,9 @@ pub async fn move_sessions_here(
             });
         for (from, batch) in batches.collect::<Vec<_>>() {
             match batch.await {
-                Ok(Ok(count)) => needs_pause |= count > 0 && !node.moves().is_hurrying(),
+                Ok(Ok(count)) => {
+                    needs_pause |= count > 0 && !node.moves().is_move_delay_suspended()
+                }
                 Ok(Err(error)) => {
                     tracing::info!(node = %from, %error, "cannot move persistent sessions from another node to this one, retrying later");
                     needs_pause = true;
@@ -77,7 +80,7 @@ pub async fn move_sessions_here(
 /// For the next minute, makes every node take over the session of a relayed client without the usual delay. Call it
 /// when clients are about to change their nodes. Returns `false` if sessions cannot move at the moment.
 pub async fn expedite_moves(node: &Node) -> bool {
-    let owners = node.moves().stores().owners;
+    let owners = node.moves().cluster_session_stores().owners;
     for owner in owners.iter().filter(|it| **it != node.id()) {
         let call = async {
             MoveStream::open(node, *owner)
@@ -89,15 +92,21 @@ pub async fn expedite_moves(node: &Node) -> bool {
             return false;
         }
     }
-    node.moves().hurry();
+    node.moves().suspend_move_delay();
     !owners.is_empty()
 }
 
 /// Returns the sessions of the next batches, by the node that has them.
-async fn plan(target: &Target, stay: Option<Duration>) -> BTreeMap<NodeId, Wanted> {
+async fn choose_sessions_to_move_here(
+    target: &Target,
+    relay_time_before_move: Option<Duration>,
+) -> BTreeMap<NodeId, SessionsToMoveHere> {
     let (node, moves) = (&target.node, target.node.moves());
-    let (stores, bridges) = (moves.stores(), moves.take_wanted_bridges());
-    let mut batches = BTreeMap::<_, Wanted>::new();
+    let (stores, bridges) = (
+        moves.cluster_session_stores(),
+        moves.take_bridges_to_move_here(),
+    );
+    let mut batches = BTreeMap::<_, SessionsToMoveHere>::new();
     let Some(own) = node.store_id().filter(|it| stores.permanent.contains(it)) else {
         return batches;
     };
@@ -105,16 +114,18 @@ async fn plan(target: &Target, stay: Option<Duration>) -> BTreeMap<NodeId, Wante
         return batches;
     }
     if !stores.abandoned.is_empty() {
-        moves.hurry();
+        moves.suspend_move_delay();
     }
     let directory = node.directory();
-    let stay = if moves.is_hurrying() {
+    let relay_time_before_move = if moves.is_move_delay_suspended() {
         Some(Duration::ZERO)
     } else {
-        stay
+        relay_time_before_move
     };
-    for relay in stay.map_or_else(Vec::new, |stay| {
-        moves.relays.take_waiting(stay, MAX_SESSIONS)
+    for relay in relay_time_before_move.map_or_else(Vec::new, |relay_time_before_move| {
+        moves
+            .relays
+            .take_waiting(relay_time_before_move, MAX_SESSIONS)
     }) {
         if let Some(owner) = directory
             .owner_of_client(&relay.client_id)
@@ -127,7 +138,7 @@ async fn plan(target: &Target, stay: Option<Duration>) -> BTreeMap<NodeId, Wante
         && let Some(owner) = directory.owner(store)
         && let Some(view) = node.view().await
     {
-        let spare = share(
+        let spare = session_count_to_take_over(
             &count_sessions(&view.state),
             &stores,
             own,
@@ -170,7 +181,7 @@ fn count_sessions(state: &ClusterState) -> HashMap<StoreId, u64> {
 /// Returns how many sessions the store `own` should take from `from`, the store of a removed node, so that the stores
 /// of the remaining nodes end up with about the same number. If the move `is_overdue`, the result has a minimum,
 /// because other nodes may be unable to take their share.
-fn share(
+fn session_count_to_take_over(
     counts: &HashMap<StoreId, u64>,
     stores: &Stores,
     own: StoreId,
@@ -217,8 +228,10 @@ mod tests {
             ..Stores::default()
         };
         let counts = HashMap::from([(a, 500), (b, 200), (removed, 200)]);
-        let shares =
-            |is_overdue| [a, b, c].map(|own| share(&counts, &stores, own, removed, is_overdue));
+        let shares = |is_overdue| {
+            [a, b, c]
+                .map(|own| session_count_to_take_over(&counts, &stores, own, removed, is_overdue))
+        };
         assert_eq!(shares(false), [0, 100, 200]);
         assert_eq!(shares(true), [25, 100, 200]);
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use dunlin_peer::LinkStream;
 use dunlin_router::Dispatch;
 
-use super::flush::flush_node;
+use super::flush::wait_until_published_messages_delivered;
 use super::source::{TARGET_TIMEOUT, give_sessions};
 pub use super::stream::MOVE_LISTENER;
 use super::stream::{MoveError, MoveStream};
@@ -31,8 +31,10 @@ async fn serve(
         // The timeout is long, because a stream that only carries `Flush` requests is idle while the target receives
         // long queues from another node.
         match stream.receive(60 * TARGET_TIMEOUT).await? {
-            MoveFrame::Flush { index } => flush_node(node, &router, index).await?,
-            MoveFrame::Hurry {} => node.moves().hurry(),
+            MoveFrame::Flush { index } => {
+                wait_until_published_messages_delivered(node, &router, index).await?
+            }
+            MoveFrame::Hurry {} => node.moves().suspend_move_delay(),
             MoveFrame::Hold { request } => {
                 return give_sessions(node, dispatch, stream, request, 0).await;
             }

@@ -15,7 +15,7 @@ use crate::node::Node;
 ///
 /// Returns the result of the proposal, and the clients whose sessions are in the store afterwards. Never returns if
 /// this node stops before it knows these clients. The next process of this node then determines the outcome.
-pub(super) async fn assign(
+pub(super) async fn assign_sessions_to_store(
     node: &Node,
     store: StoreId,
     clients: &[ClientHash],
@@ -46,7 +46,7 @@ pub(super) async fn assign(
 
 /// Tells the metadata log that `store` no longer has leftover copies of these clients' sessions from a move, once the
 /// deletion of the copies is on disk. No other move of these sessions may begin on this node before the call returns.
-pub(super) async fn forget_copies(
+pub(super) async fn unregister_deleted_session_copies(
     node: &Node,
     router: &Router,
     store: StoreId,

@@ -18,11 +18,13 @@ use dunlin_router::{
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::backlogs::send_part;
-use super::settling::{assign, forget_copies};
+use super::settling::{assign_sessions_to_store, unregister_deleted_session_copies};
 use super::stream::{MoveError, MoveStream, STEP_TIMEOUT};
 use super::transfer::BatchSize;
 use crate::clients::moves::MoveGuard;
-use crate::frames::moves::{HeldSession, HoldRequest, MoveFrame, TopicAlias, put_entry};
+use crate::frames::moves::{
+    FreezeSessionsRequest, FrozenSessionState, MoveFrame, TopicAlias, put_entry,
+};
 use crate::node::Node;
 
 /// Maximum number of sessions in one move.
@@ -45,7 +47,7 @@ struct Source<'a> {
     router: Arc<Router>,
     store: StoreId,
     began_at: u64,
-    held: Vec<Held>,
+    held: Vec<FrozenSession>,
     size: BatchSize,
     /// Readers for the backlogs that are sent from disk in parts, without loading them. The key is the session's index
     /// in `held`.
@@ -55,7 +57,7 @@ struct Source<'a> {
     has_exported: bool,
 }
 
-struct Held {
+struct FrozenSession {
     client: ClientHash,
     departing: DepartingSession,
     connection: Option<ParkedConnection>,
@@ -68,7 +70,7 @@ pub(super) async fn give_sessions(
     node: &Node,
     dispatch: &RefCell<Dispatch>,
     mut stream: MoveStream,
-    request: HoldRequest,
+    request: FreezeSessionsRequest,
     free_bytes: u64,
 ) -> Result<(), MoveError> {
     let mut source = Source {
@@ -82,13 +84,13 @@ pub(super) async fn give_sessions(
         has_exported: false,
     };
     source.hold_connected(&request).await;
-    if let Some(time) = node.moves().abandoned_for(source.store) {
+    if let Some(time) = node.moves().time_movable_after_node_removal(source.store) {
         let is_bridge = |it: &str| it.starts_with(BRIDGE_CLIENT_ID_PREFIX);
         source
             .hold_internal_sessions(&request.bridges, is_bridge)
             .await;
         source
-            .hold_spare(
+            .freeze_additional_sessions(
                 (request.spare as usize).min(MAX_SESSIONS),
                 time > FORCED_MOVE_DELAY,
             )
@@ -103,16 +105,22 @@ pub(super) async fn give_sessions(
     }
     let sent = source.send(&mut stream).await;
     let (router, store) = (source.router.clone(), source.store);
-    let moved = source.settle(dispatch).await;
+    let moved = source
+        .delete_moved_and_resume_other_sessions(dispatch)
+        .await;
     let finished = async { stream.send(sent.map(|()| MoveFrame::Done {})?).await };
     let clients = moved.iter().map(|(client, _)| *client).collect();
-    tokio::join!(finished, forget_copies(node, &router, store, clients)).0
+    tokio::join!(
+        finished,
+        unregister_deleted_session_copies(node, &router, store, clients)
+    )
+    .0
 }
 
 impl Source<'_> {
     /// Locks a client's session for a move. Returns `None` if the session is in use, is not in this node's store, or
     /// was created or moved here after the log index at which the target began this move.
-    fn begin(&self, client_id: &Arc<str>) -> Option<(ClientHash, MoveGuard)> {
+    fn lock_session_for_move(&self, client_id: &Arc<str>) -> Option<(ClientHash, MoveGuard)> {
         let directory = self.node.directory();
         let client = directory.client_hash(client_id)?;
         let session = directory.session(client)?;
@@ -162,7 +170,7 @@ impl Source<'_> {
         );
         debug_assert_eq!(*guard.client_id, *departing.session().client_id);
         self.size.add(departing.session(), departing.transfer());
-        self.held.push(Held {
+        self.held.push(FrozenSession {
             client,
             departing,
             connection,
@@ -170,7 +178,7 @@ impl Source<'_> {
         });
     }
 
-    async fn hold_connected(&mut self, request: &HoldRequest) {
+    async fn hold_connected(&mut self, request: &FreezeSessionsRequest) {
         let moves = self.node.moves();
         let relays = request.relays.iter().take(MAX_SESSIONS);
         let parking: Vec<_> = relays
@@ -178,7 +186,7 @@ impl Source<'_> {
             .collect();
         let (deadline, is_abandoned) = (
             Instant::now() + PARK_TIMEOUT,
-            moves.abandoned_for(self.store).is_some(),
+            moves.time_movable_after_node_removal(self.store).is_some(),
         );
         for parked in parking {
             let Ok(Ok(mut connection)) = timeout_at(deadline, parked).await else {
@@ -187,7 +195,10 @@ impl Source<'_> {
             let session = connection.session.clone();
             // Suspending the connection for the move deletes the backups of its disconnect event on other nodes. Until
             // they confirm this, this node must remain the owner of the client ID, so the session cannot move.
-            if let Some(removed) = self.node.wills().wait_until_removed(&session.client_id)
+            if let Some(removed) = self
+                .node
+                .wills()
+                .pending_will_removal_acks(&session.client_id)
                 && timeout_at(deadline, removed.wait()).await.is_err()
             {
                 continue;
@@ -198,7 +209,7 @@ impl Source<'_> {
             if session.is_stored()
                 && (has_short_queue(&session) || is_abandoned && is_transfer_quick)
                 && let Some(transfer) = self.admit(&session)
-                && let Some(begun) = self.begin(&session.client_id)
+                && let Some(begun) = self.lock_session_for_move(&session.client_id)
             {
                 let inflight = std::mem::take(&mut connection.inflight);
                 self.add(
@@ -212,7 +223,7 @@ impl Source<'_> {
 
     /// Freezes up to `count` sessions of offline clients for the move, in addition to those that the target has named.
     /// If the move `is_overdue`, also disconnects clients with short queues and freezes their sessions.
-    async fn hold_spare(&mut self, count: usize, is_overdue: bool) {
+    async fn freeze_additional_sessions(&mut self, count: usize, is_overdue: bool) {
         let moves = self.node.moves();
         // A move can fail repeatedly, so each client is disconnected only once. A client with a long queue stays
         // connected: it keeps consuming the queue, and the move of a shorter queue is more likely to succeed.
@@ -240,7 +251,7 @@ impl Source<'_> {
         });
         let begun = sessions
             .iter()
-            .filter_map(|it| Some((it, self.begin(&it.client_id)?)));
+            .filter_map(|it| Some((it, self.lock_session_for_move(&it.client_id)?)));
         let begun: Vec<_> = begun.take(count).collect();
         let mut expected = self.size;
         for (session, _) in &begun {
@@ -289,7 +300,7 @@ impl Source<'_> {
                 continue;
             };
             self.node.moves().stop_bridge(client_id);
-            let Some(begun) = self.begin(&client_id.as_str().into()) else {
+            let Some(begun) = self.lock_session_for_move(&client_id.as_str().into()) else {
                 continue;
             };
             if let Some(departing) = DepartingSession::offline(&self.router, client_id, transfer) {
@@ -340,7 +351,7 @@ impl Source<'_> {
     async fn export(&mut self, stream: &mut MoveStream) -> Result<(), MoveError> {
         self.has_exported = true;
         let mut queues = Vec::new();
-        for (Held { departing, .. }, position) in self.held.iter_mut().zip(0..) {
+        for (FrozenSession { departing, .. }, position) in self.held.iter_mut().zip(0..) {
             let is_feed = is_feed_client_id(&departing.session().client_id);
             // A session whose access was revoked does not move. The target may have applied the revocation before its
             // copy of the session existed, so the client would regain access there.
@@ -391,7 +402,10 @@ impl Source<'_> {
 
     /// Determines which sessions have moved to the target, deletes them here and returns them. Resumes the sessions
     /// that stay on this node.
-    async fn settle(mut self, dispatch: &RefCell<Dispatch>) -> Vec<(ClientHash, MoveGuard)> {
+    async fn delete_moved_and_resume_other_sessions(
+        mut self,
+        dispatch: &RefCell<Dispatch>,
+    ) -> Vec<(ClientHash, MoveGuard)> {
         // Rejoin shared subscriptions before waiting for the metadata log, which can take long. If the move fails, the
         // target may delete its copies of the sessions meanwhile, leaving the subscriptions without these members.
         for held in &mut self.held {
@@ -401,7 +415,7 @@ impl Source<'_> {
         }
         let clients: Vec<_> = self.held.iter().map(|it| it.client).collect();
         let staying = if self.has_exported {
-            assign(self.node, self.store, &clients, self.began_at)
+            assign_sessions_to_store(self.node, self.store, &clients, self.began_at)
                 .await
                 .1
         } else {
@@ -451,7 +465,7 @@ fn has_short_queue(session: &Session) -> bool {
     messages <= SHORT_QUEUE.0 && bytes <= SHORT_QUEUE.1
 }
 
-fn describe(held: &Held, router: &Router) -> Option<HeldSession> {
+fn describe(held: &FrozenSession, router: &Router) -> Option<FrozenSessionState> {
     let (mut record, now) = (held.departing.record()?, router.now().wall);
     record.disconnected_at = held
         .connection
@@ -477,7 +491,7 @@ fn describe(held: &Held, router: &Router) -> Option<HeldSession> {
         .aliases
         .into_iter()
         .map(|(alias, topic)| TopicAlias { alias, topic });
-    Some(HeldSession {
+    Some(FrozenSessionState {
         record,
         now_ms: now.0,
         relay: held.connection.as_ref().map_or(0, |it| it.relay_id),

@@ -19,15 +19,17 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::backlogs;
 use super::flush::Flusher;
-use super::settling::{assign, forget_copies};
+use super::settling::{assign_sessions_to_store, unregister_deleted_session_copies};
 use super::stream::{MoveError, MoveStream, STEP_TIMEOUT};
 use crate::clients::moves::MoveGuard;
 use crate::clients::requests::ConflictPolicy;
-use crate::frames::moves::{HeldSession, HoldRequest, MoveFrame, RelayPosition, read_entries};
+use crate::frames::moves::{
+    FreezeSessionsRequest, FrozenSessionState, MoveFrame, RelayPosition, read_entries,
+};
 use crate::node::Node;
 
 /// Maximum time for a relay to reach the end of its client's current packet.
-const PAUSE_TIMEOUT: Duration = Duration::from_millis(200);
+const RELAY_PAUSE_TIMEOUT: Duration = Duration::from_millis(200);
 /// Maximum time for the source to confirm that it has deleted the moved sessions with their queues. If this time passes
 /// without the confirmation, the target disconnects the sessions' clients.
 const DELETION_TIMEOUT: Duration = Duration::from_secs(8);
@@ -48,11 +50,11 @@ pub(super) struct Target {
 
 /// Sessions to move from one node.
 #[derive(Default)]
-pub(super) struct Wanted {
+pub(super) struct SessionsToMoveHere {
     pub relays: Vec<OpenRelay>,
     /// Number of sessions to take from the store of a removed node, besides those named by `relays` and `bridges`.
     pub spare: u64,
-    /// See [`HoldRequest::bridges`].
+    /// See [`FreezeSessionsRequest::bridges`].
     pub bridges: Vec<String>,
 }
 
@@ -98,12 +100,15 @@ impl Target {
     pub async fn take_sessions(
         self: &Rc<Self>,
         from: NodeId,
-        wanted: Wanted,
+        wanted: SessionsToMoveHere,
     ) -> Result<usize, MoveError> {
         let (node, moves) = (&self.node, self.node.moves());
         // Read the applied log index before the owners of the stores. If an owner changes after that index, the
         // metadata log refuses the move, so an outdated list of owners does no harm.
-        let (began_at, owners) = (moves.applied().reached(), moves.stores().owners);
+        let (began_at, owners) = (
+            moves.applied_log_index().reached(),
+            moves.cluster_session_stores().owners,
+        );
         let store = node.store_id().filter(|_| owners.contains(&from));
         let mut batch = Batch {
             target: self,
@@ -123,7 +128,8 @@ impl Target {
         let (result, assigned) = match batch.copy(offers).await {
             Ok(clients) if clients.is_empty() => (Ok(()), HashSet::new()),
             Ok(clients) => {
-                let (result, assigned) = assign(node, batch.store, &clients, began_at).await;
+                let (result, assigned) =
+                    assign_sessions_to_store(node, batch.store, &clients, began_at).await;
                 (result.map_err(MoveError::from), assigned)
             }
             Err(error) => (Err(error), HashSet::new()),
@@ -220,11 +226,11 @@ impl Batch<'_> {
     async fn request(
         &mut self,
         began_at: u64,
-        wanted: Wanted,
+        wanted: SessionsToMoveHere,
     ) -> Result<Vec<(Offer, SessionRecord)>, MoveError> {
         let Target { node, router, .. } = self.target;
         let pausing: Vec<_> = wanted.relays.into_iter().map(OpenRelay::pause).collect();
-        let (deadline, mut paused) = (Instant::now() + PAUSE_TIMEOUT, Vec::new());
+        let (deadline, mut paused) = (Instant::now() + RELAY_PAUSE_TIMEOUT, Vec::new());
         for relay in pausing {
             if let Ok(Ok(relay)) = timeout_at(deadline, relay).await {
                 paused.push(relay);
@@ -234,7 +240,7 @@ impl Batch<'_> {
             id: it.id,
             forwarded_bytes: it.forwarded_bytes,
         });
-        let request = HoldRequest {
+        let request = FreezeSessionsRequest {
             began_at,
             relays: relays.collect(),
             spare: wanted.spare,
@@ -424,7 +430,7 @@ impl Batch<'_> {
     async fn finish(mut self, target: &Rc<Target>, assigned: &HashSet<ClientHash>) {
         // This node also has copies of the sessions whose move has failed. The originals must rejoin their shared
         // subscriptions before these copies are deleted, so that the subscriptions always have a member.
-        let has_source_finished = self.finish_source(assigned).await.is_ok();
+        let has_source_finished = self.finish_move_on_source_node(assigned).await.is_ok();
         let mut guards = Vec::new();
         for (_, copy) in self
             .copies
@@ -439,19 +445,23 @@ impl Batch<'_> {
             "each assigned session has a copy"
         );
         if self.has_shared_subscriptions() {
-            self.collect_passed_on().await;
+            self.wait_for_forwarded_shared_messages().await;
         }
         for mut copy in self.copies.into_values() {
             copy.arriving.adopt_queue().await;
             spawn_local(target.clone().open(copy, has_source_finished));
         }
         self.listed.retain(|client| !assigned.contains(client));
-        forget_copies(&target.node, &target.router, self.store, self.listed).await;
+        unregister_deleted_session_copies(&target.node, &target.router, self.store, self.listed)
+            .await;
     }
 
     /// Tells the source node that the move is over, and waits until it has deleted the sessions `assigned` to this node
     /// and resumed the sessions that stay with it.
-    async fn finish_source(&mut self, assigned: &HashSet<ClientHash>) -> Result<(), MoveError> {
+    async fn finish_move_on_source_node(
+        &mut self,
+        assigned: &HashSet<ClientHash>,
+    ) -> Result<(), MoveError> {
         let time = if assigned.is_empty() {
             STEP_TIMEOUT
         } else {
@@ -463,7 +473,7 @@ impl Batch<'_> {
 
     /// Waits for messages of shared subscriptions that reached the source node after the moved sessions had left, and
     /// that it forwards to this node. They can then be sorted into the sessions' queues ahead of newer messages.
-    async fn collect_passed_on(&mut self) {
+    async fn wait_for_forwarded_shared_messages(&mut self) {
         // A flush waits until all messages in transit have made one hop. These messages need two: from the publisher's
         // node to the sessions' old node, and from there to this node. If a flush fails, they still arrive, but
         // possibly after newer ones.
@@ -474,7 +484,7 @@ impl Batch<'_> {
 }
 
 /// Decodes the state of a session, and converts its times to the clock of this node.
-fn read_record(session: &HeldSession, now: WallTime) -> Result<SessionRecord, DecodeError> {
+fn read_record(session: &FrozenSessionState, now: WallTime) -> Result<SessionRecord, DecodeError> {
     let (mut reader, mut record) = (RecordReader(&session.record), None);
     while !reader.0.is_empty() {
         match (Change::read(&mut reader, &mut Vec::new()), &mut record) {

@@ -29,7 +29,7 @@ use crate::joining::authority::NodeCredentials;
 use crate::messages::forwarder::Forwarder;
 use crate::messages::incoming::Incoming;
 use crate::messages::interests::InterestTable;
-use crate::messages::link::PEER_THREAD;
+use crate::messages::link::REFORWARDING_THREAD_NUMBER;
 use crate::messages::peers::Peers;
 use crate::messages::routing_table::RoutingTable;
 use crate::metadata::consensus::{Consensus, RestoredRaftLog};
@@ -117,7 +117,7 @@ impl NodeBuilder {
             router.clone(),
             routing.clone(),
             transport.clone(),
-            Forwarder::new(routing.clone(), PEER_THREAD),
+            Forwarder::new(routing.clone(), REFORWARDING_THREAD_NUMBER),
         );
         // The `OnceLock` is still empty, so setting it cannot fail.
         let _ = inbox.receiver.messages.set(MessageHandler {

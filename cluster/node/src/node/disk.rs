@@ -43,12 +43,12 @@ impl Node {
                     .send(peer.node, Channel::Control, 0, encode(&frame));
             }
         }
-        self.close_if_expired();
+        self.disconnect_clients_if_lease_expired();
     }
 
     /// Disconnects the clients if this node's lease (its permission to serve clients) has expired while the metadata
     /// thread, which normally does this, is blocked on the disk. Idle clients would otherwise stay connected.
-    fn close_if_expired(&self) {
+    fn disconnect_clients_if_lease_expired(&self) {
         let Some(router) = self.router.upgrade() else {
             return;
         };

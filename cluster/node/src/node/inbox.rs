@@ -158,7 +158,7 @@ impl PathHandler for PathReceiver {
         // Workers never wait here, because they start after the node is built.
         let messages = self.receiver.messages.wait();
         let incoming = self.incoming.get_or_init(|| {
-            let (incoming, confirmations) = messages.incoming.for_other_thread();
+            let (incoming, confirmations) = messages.incoming.new_receiver_and_confirmation_task();
             tokio::spawn(confirmations);
             incoming
         });
@@ -176,7 +176,7 @@ impl LinkHandler for TransportReceiver {
         if let Some(messages) = self.messages.get()
             && let Some(link) = messages.routing.links.load().get(&peer)
         {
-            link.disconnected();
+            link.handle_connection_lost();
         }
         let _ = self.events.send(MetadataEvent::Disconnected(peer));
     }

@@ -54,7 +54,7 @@ impl ports::Cluster for Node {
     fn publisher_ended(&self, client_id: &Arc<str>, publisher: SessionId, is_persistent: bool) {
         // Only keep the client ID if this node is sure to own it. For a persistent session, that requires a new
         // connection that has claimed the ID and is ending the session, because an offline client's ID has no owner.
-        if !is_persistent || self.claims.attaching.has(client_id) {
+        if !is_persistent || self.claims.attaching.has_guard_for(client_id) {
             self.claims
                 .keep_client_id_while_queued(client_id, publisher);
         }
@@ -100,7 +100,8 @@ impl ports::Cluster for Node {
         will: Option<Will>,
         identity: Option<Arc<str>>,
     ) -> Option<Arc<PendingAcks>> {
-        self.wills.connected(client_id, will, identity)
+        self.wills
+            .register_will_on_connect(client_id, will, identity)
     }
 
     fn publish_will(
@@ -110,11 +111,12 @@ impl ports::Cluster for Node {
         will: &Will,
         earlier_messages: Option<Arc<PendingAcks>>,
     ) {
-        self.wills.due(client_id, publisher, will, earlier_messages);
+        self.wills
+            .start_publishing_will(client_id, publisher, will, earlier_messages);
     }
 
     fn discard_will(&self, client_id: &Arc<str>) {
-        self.wills.discard(client_id);
+        self.wills.discard_will_unless_due(client_id);
     }
 
     fn save_presence(&self, client_id: &Arc<str>, record: &[u8]) -> Option<Arc<PendingAcks>> {
@@ -132,8 +134,12 @@ impl ports::Cluster for Node {
         record: &[u8],
         earlier_messages: Option<Arc<PendingAcks>>,
     ) {
-        self.wills
-            .disconnect_due(client_id, publisher, record, earlier_messages);
+        self.wills.start_publishing_disconnect_event(
+            client_id,
+            publisher,
+            record,
+            earlier_messages,
+        );
     }
 
     fn has_due_disconnect(&self, client_id: &str) -> bool {
@@ -146,7 +152,7 @@ impl ports::Cluster for Node {
 
     fn wait_for_earlier_connections(&self, client_id: &str) -> Option<Arc<PendingAcks>> {
         // A will is only published after the earlier messages of its client.
-        let wills = self.wills.wait_until_removed(client_id);
+        let wills = self.wills.pending_will_removal_acks(client_id);
         wills.or_else(|| {
             self.routing
                 .links
@@ -167,7 +173,7 @@ impl ports::Cluster for Node {
 
     fn remote_counts(&self, subscription: &str) -> MemberCounts {
         let group = self.routing.groups.get(subscription);
-        let group = group.filter(|_| self.routing.is_version_4());
+        let group = group.filter(|_| self.routing.is_cluster_version_at_least_4());
         group.map_or_else(MemberCounts::default, |it| self.routing.groups.counts(&it))
     }
 

@@ -17,8 +17,8 @@ const STORE_ID_TIMEOUT: Duration = Duration::from_secs(2);
 const STORE_ID_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 impl Node {
-    /// Receives another node's log over a stream, see [`receive`](dunlin_replication::ReplicaStreams::receive). `open` gets
-    /// the store, and whether it is this node's own one.
+    /// Receives another node's log over a stream, see [`receive`](dunlin_replication::ReplicaStreams::receive). `open`
+    /// gets the store, and whether it is this node's own one.
     ///
     /// # Errors
     /// Fails like that method, or if this node doesn't know its own store yet.
@@ -34,7 +34,7 @@ impl Node {
         let own = self.wait_for_store_id().await?;
         let open = async move |store: StoreId| open(store, store == own).await;
         let share = async |store| match self.view().await {
-            Some(view) => view.reserve_share(store, min_copies),
+            Some(view) => view.disk_reserve_usable_by_replica(store, min_copies),
             None => ReserveShare::Nothing,
         };
         let latest = async |store| Some(self.view().await?.state.store(store)?.incarnation);

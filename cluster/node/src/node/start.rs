@@ -14,7 +14,7 @@ use tokio::runtime::Builder;
 
 use super::Node;
 use crate::control::event_loop::Metadata;
-use crate::joining::admission::AdmissionRegistrar;
+use crate::joining::admission::NodeCertificateIssuer;
 use crate::joining::authority::NodeCredentials;
 use crate::joining::certificate;
 use crate::joining::membership::Membership;
@@ -68,7 +68,7 @@ impl Node {
             .flatten();
         repair_at_start(&credentials);
         let credentials = Arc::new(credentials);
-        let registrar = AdmissionRegistrar::new(credentials.clone(), requests.clone());
+        let registrar = NodeCertificateIssuer::new(credentials.clone(), requests.clone());
         let quic = QuicTransport::start_with_paths(
             settings.listen,
             identity.clone(),

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 /// Stream from another node, with the description of its client that was read from the start of the stream.
-pub(crate) struct DescribedStream {
+pub(crate) struct StreamWithClientHeader {
     pub stream: LinkStream,
     pub client: PreAuthenticated,
     pub needs_confirmation: bool,
@@ -16,7 +16,7 @@ pub(crate) struct DescribedStream {
 /// address and login) has been read. Each queue is taken once, by the task that serves it.
 pub(crate) struct IncomingStreams {
     opened: Mutex<Option<UnboundedReceiver<LinkStream>>>,
-    described: Mutex<Option<UnboundedReceiver<DescribedStream>>>,
+    described: Mutex<Option<UnboundedReceiver<StreamWithClientHeader>>>,
 }
 
 impl IncomingStreams {
@@ -29,11 +29,11 @@ impl IncomingStreams {
 
     /// Returns the queue of streams whose header is still unread, and a sender into which the caller puts each stream
     /// after reading its header. Returns `None` after the first call.
-    pub fn take_opened(
+    pub fn take_streams_awaiting_header(
         &self,
     ) -> Option<(
         UnboundedReceiver<LinkStream>,
-        UnboundedSender<DescribedStream>,
+        UnboundedSender<StreamWithClientHeader>,
     )> {
         let opened = self.opened.lock().take()?;
         let (sender, described) = unbounded_channel();
@@ -41,7 +41,7 @@ impl IncomingStreams {
         Some((opened, sender))
     }
 
-    pub fn take_described(&self) -> Option<UnboundedReceiver<DescribedStream>> {
+    pub fn take_streams_with_header(&self) -> Option<UnboundedReceiver<StreamWithClientHeader>> {
         self.described.lock().take()
     }
 }

@@ -8,7 +8,7 @@ use crate::frames::control::NodeMemory;
 use crate::problems::problem::{ClusterProblem, ClusterProblemKind};
 
 /// Reports each node that would run short of memory if it served the stores whose replicas it keeps.
-pub(super) fn find(
+pub(super) fn find_failover_memory_shortages(
     state: &ClusterState,
     memory: &BTreeMap<NodeId, NodeMemory>,
 ) -> Vec<ClusterProblem> {
@@ -53,8 +53,8 @@ mod tests {
     use super::*;
     use crate::testing::{apply_command, cluster_of_version, id};
 
-    /// Returns the problems if node 1 keeps the replicas of `owners`. All nodes have a limit of 1,000 MiB, and those with
-    /// a size in MiB have reported it.
+    /// Returns the problems if node 1 keeps the replicas of `owners`. All nodes have a limit of 1,000 MiB, and those
+    /// with a size in MiB have reported it.
     fn problems(owners: &[u64], sizes: &[u64]) -> Vec<ClusterProblem> {
         let mut state = cluster_of_version(4);
         for owner in owners {
@@ -72,7 +72,7 @@ mod tests {
             own_bytes: size << 20,
             limit_bytes: 1_000 << 20,
         });
-        find(&state, &(1..).map(id).zip(memory).collect())
+        find_failover_memory_shortages(&state, &(1..).map(id).zip(memory).collect())
     }
 
     #[test]

@@ -28,7 +28,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const QUEUED_MESSAGES_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Interval between checks whether the queued messages of a client are delivered.
-const QUEUED_MESSAGES_INTERVAL: Duration = Duration::from_millis(10);
+const QUEUED_MESSAGES_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Ends the sessions in the queue of [`Node::take_evictions`] while the node is running, mostly
 /// because their clients have moved to other nodes. Only the first call has an effect. A node that
@@ -125,13 +125,13 @@ async fn end_session(
         // A node that does not confirm the will in time must not block the client's new connection.
         let _ = timeout(CONFIRMATION_TIMEOUT, acks.wait()).await;
     }
-    if let Some(removed) = node.wills().wait_until_removed(client_id) {
+    if let Some(removed) = node.wills().pending_will_removal_acks(client_id) {
         // No timeout: a backup node could otherwise publish the will after the client has connected again.
         removed.wait().await;
     }
     let delivered = async {
         while eviction.request.is_some() && node.claims().queued.contains(client_id) {
-            sleep(QUEUED_MESSAGES_INTERVAL).await;
+            sleep(QUEUED_MESSAGES_POLL_INTERVAL).await;
         }
     };
     // After a timeout, the response tells the other node that messages of the client are still queued here.

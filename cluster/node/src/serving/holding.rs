@@ -1,8 +1,8 @@
 //! Holds the CONNECT of a client whose session is about to be served again.
 //!
-//! A session is unavailable for a moment when its node hangs, fails or stops on purpose, when its store moves to another
-//! process, and while its node starts. A client that is refused then would pause before its next attempt, often for
-//! seconds.
+//! A session is unavailable for a moment when its node hangs, fails or stops on purpose, when its store moves to
+//! another process, and while its node starts. A client that is refused then would pause before its next attempt, often
+//! for seconds.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -50,7 +50,7 @@ impl SessionLocator for HoldingSessionLocator {
                     Err(_) => {
                         needs_session
                             && (was_remote || is_remote())
-                            && directory.is_expected_back(client_id)
+                            && directory.is_session_available_soon(client_id)
                     }
                 };
                 if !is_temporary || node.not_ready_reason().is_some() {

@@ -26,9 +26,12 @@ pub(super) async fn end_orphans(
     loop {
         let mut scan = OnlineScan::default();
         while let Some(mut clients) = scan.next_page(&router) {
-            clients.retain(|it| is_responsible(&node, it));
+            clients.retain(|it| must_check_online_state_of(&node, it));
             sleep(PAGE_INTERVAL).await;
-            for client_id in clients.iter().filter(|it| is_responsible(&node, it)) {
+            for client_id in clients
+                .iter()
+                .filter(|it| must_check_online_state_of(&node, it))
+            {
                 // Try to become the owner of the client ID. This fails if the client is connected, or if another node
                 // is already publishing the client's disconnect event.
                 let claim = timeout(
@@ -50,7 +53,7 @@ pub(super) async fn end_orphans(
 
 /// Returns whether this node must check if a client is wrongly reported as online. This is the task of the node with
 /// the client's persistent session or, without such a session, of the client ID's coordinator if it knows no owner.
-fn is_responsible(node: &Node, client_id: &str) -> bool {
+fn must_check_online_state_of(node: &Node, client_id: &str) -> bool {
     node.not_ready_reason().is_none()
         && !node.moves().is_moving(client_id)
         && match node.directory().owner_of_client(client_id) {

@@ -13,7 +13,7 @@ const TICK: Duration = Duration::from_millis(50);
 
 /// Gives up this node's ownership of a client ID once other nodes have acknowledged all queued messages that the client
 /// has published. The client can then be served by any node. Never returns.
-pub(super) async fn release_delivered_clients(node: Arc<Node>, router: Arc<Router>) {
+pub(super) async fn release_client_ids_after_queue_delivery(node: Arc<Node>, router: Arc<Router>) {
     let queued = &node.claims().queued;
     loop {
         queued.wait_for_undelivered().await;
@@ -24,7 +24,10 @@ pub(super) async fn release_delivered_clients(node: Arc<Node>, router: Arc<Route
             let Ok(Some(waiting)) = timeout(TICK, count_waiting(&router, store)).await else {
                 continue;
             };
-            for client_id in queued.set_delivered(store, added.saturating_sub(waiting as u64)) {
+            for client_id in queued.mark_delivered_and_take_finished_clients(
+                store,
+                added.saturating_sub(waiting as u64),
+            ) {
                 node.release_if_unused(&client_id);
             }
         }

@@ -10,7 +10,7 @@ use dunlin_router::Router;
 use tokio::time::{sleep, timeout};
 
 use crate::frames::messages::encode_refusal;
-use crate::messages::pauses::RENEWAL_INTERVAL;
+use crate::messages::pauses::PAUSE_RENEWAL_INTERVAL;
 use crate::node::Node;
 
 /// Maximum number of filters in one frame.
@@ -29,7 +29,7 @@ pub(super) async fn announce_refusals(node: Arc<Node>, router: Arc<Router>) {
             node.broadcast_if_version_4(&encode_refusal(part));
         }
         // The delay lets many new filters share one announcement.
-        sleep(RENEWAL_INTERVAL / 10).await;
-        let _ = timeout(RENEWAL_INTERVAL, router.wait_for_refused_filter()).await;
+        sleep(PAUSE_RENEWAL_INTERVAL / 10).await;
+        let _ = timeout(PAUSE_RENEWAL_INTERVAL, router.wait_for_refused_filter()).await;
     }
 }

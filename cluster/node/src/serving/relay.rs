@@ -4,9 +4,9 @@
 //! session. It sends a description of the client and then the client's bytes, starting with
 //! CONNECT.
 //!
-//! From cluster version 2, CONNECT is only sent after the other node has confirmed the description. That node orders the
-//! connection by the arrival of the description. So a client that has given up in the meantime, and has connected to
-//! another node, can't take the session from its newer connection.
+//! From cluster version 2, CONNECT is only sent after the other node has confirmed the description. That node orders
+//! the connection by the arrival of the description. So a client that has given up in the meantime, and has connected
+//! to another node, can't take the session from its newer connection.
 
 use std::future::Future;
 use std::io;
@@ -37,7 +37,7 @@ const FRAMING: Framing = Framing {
     stall_timeout: None,
 };
 /// Timeout for receiving the description of a relayed client from another node, or its confirmation.
-const DESCRIPTION_TIMEOUT: Duration = Duration::from_secs(5);
+const CLIENT_HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Byte with which a node confirms that it has read the [`ClientDescription`] at the start of a relayed client's
 /// stream.
 const CONFIRMATION: u8 = 1;
@@ -94,12 +94,12 @@ async fn open_client_relay(
 ) -> io::Result<LinkStream> {
     let mut stream = node.open_stream(to).await?;
     let description = ClientDescription {
-        confirm: node.claims().is_version_2(),
+        confirm: node.claims().is_cluster_version_at_least_2(),
         ..ClientDescription::from_client(client)
     };
     description.write(&mut stream).await?;
     if description.confirm {
-        timeout(DESCRIPTION_TIMEOUT, stream.read_u8()).await??;
+        timeout(CLIENT_HEADER_TIMEOUT, stream.read_u8()).await??;
     }
     Ok(stream)
 }
@@ -159,7 +159,8 @@ struct ClientDescription {
     tenant: Option<String>,
 }
 
-/// Permissions, indexed by their number in the [`ClientDescription`] that is sent to the node with the client's session.
+/// Permissions, indexed by their number in the [`ClientDescription`] that is sent to the node with the client's
+/// session.
 const PERMISSIONS: [Permission; 4] = [
     Permission::Deny,
     Permission::Read,
@@ -241,7 +242,7 @@ impl ClientDescription {
 }
 
 /// Reads the header of a stream from another node, which has the relayed client's listener, address, login and access
-/// rules. Also returns whether that node waits for [`confirm_description`].
+/// rules. Also returns whether that node waits for [`acknowledge_client_header`].
 pub(crate) async fn read_description(
     stream: &mut (impl AsyncRead + Unpin),
 ) -> Result<(PreAuthenticated, bool), String> {
@@ -250,7 +251,7 @@ pub(crate) async fn read_description(
         let description: ClientDescription = serde_json::from_slice(&bytes)?;
         io::Result::Ok(description)
     };
-    let description = timeout(DESCRIPTION_TIMEOUT, read)
+    let description = timeout(CLIENT_HEADER_TIMEOUT, read)
         .await
         .map_err(|_| "timed out waiting for the client description".to_owned())?;
     let description = description.map_err(|error| error.to_string())?;
@@ -258,7 +259,7 @@ pub(crate) async fn read_description(
     Ok((description.into_client()?, needs_confirmation))
 }
 
-pub(crate) async fn confirm_description(stream: &mut (impl AsyncWrite + Unpin)) {
+pub(crate) async fn acknowledge_client_header(stream: &mut (impl AsyncWrite + Unpin)) {
     // If the client has given up, its connection ends at the first read.
     let _ = stream.write_u8(CONFIRMATION).await;
 }

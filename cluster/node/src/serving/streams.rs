@@ -11,13 +11,13 @@ use tokio::io::{join, split};
 use tokio::task::spawn_local;
 
 use crate::node::Node;
-use crate::node::streams::DescribedStream;
-use crate::serving::relay::{confirm_description, read_description};
+use crate::node::streams::StreamWithClientHeader;
+use crate::serving::relay::{acknowledge_client_header, read_description};
 
 /// From now on, passes each stream from another node to `serve` if its header names `listener`. All other streams are
 /// queued until [`accept_relayed_clients`] runs. Call it once, before that function.
 pub fn divert_streams(node: &Node, listener: &'static str, serve: impl Fn(LinkStream) + 'static) {
-    read_descriptions(node, move |described| {
+    start_reading_stream_headers(node, move |described| {
         if *described.client.listener != *listener {
             return Some(described);
         }
@@ -32,15 +32,15 @@ pub async fn accept_relayed_clients<E: Display + 'static>(
     node: Arc<Node>,
     accept: Rc<impl Fn(Box<dyn ByteStream>, PreAuthenticated) -> Result<(), E> + 'static>,
 ) {
-    read_descriptions(&node, Some);
-    let Some(mut streams) = node.incoming_streams().take_described() else {
+    start_reading_stream_headers(&node, Some);
+    let Some(mut streams) = node.incoming_streams().take_streams_with_header() else {
         return;
     };
     while let Some(mut described) = streams.recv().await {
         let accept = accept.clone();
         spawn_local(async move {
             if described.needs_confirmation {
-                confirm_description(&mut described.stream).await;
+                acknowledge_client_header(&mut described.stream).await;
             }
             let (reader, writer) = split(described.stream);
             if let Err(error) = accept(Box::new(join(reader, writer)), described.client) {
@@ -52,11 +52,11 @@ pub async fn accept_relayed_clients<E: Display + 'static>(
 
 /// Starts a task that reads the header (listener and client) of each stream that another node opens, unless the task
 /// already runs. `filter` either consumes a stream, or returns it to be queued for [`accept_relayed_clients`].
-fn read_descriptions(
+fn start_reading_stream_headers(
     node: &Node,
-    filter: impl Fn(DescribedStream) -> Option<DescribedStream> + 'static,
+    filter: impl Fn(StreamWithClientHeader) -> Option<StreamWithClientHeader> + 'static,
 ) {
-    let Some((mut opened, queue)) = node.incoming_streams().take_opened() else {
+    let Some((mut opened, queue)) = node.incoming_streams().take_streams_awaiting_header() else {
         return;
     };
     let describe = Rc::new(async move |mut stream: LinkStream| {
@@ -64,7 +64,7 @@ fn read_descriptions(
             Ok(description) => description,
             Err(error) => return log_failure(&error),
         };
-        if let Some(described) = filter(DescribedStream {
+        if let Some(described) = filter(StreamWithClientHeader {
             stream,
             client,
             needs_confirmation,

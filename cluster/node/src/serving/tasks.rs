@@ -13,7 +13,7 @@ use tokio::task::spawn_local;
 use crate::node::Node;
 use crate::serving::evictions::run_evictions;
 use crate::serving::orphans::end_orphans;
-use crate::serving::queued_clients::release_delivered_clients;
+use crate::serving::queued_clients::release_client_ids_after_queue_delivery;
 use crate::serving::refusals::announce_refusals;
 use crate::serving::streams::accept_relayed_clients;
 use crate::serving::tenants::report_usage;
@@ -34,7 +34,10 @@ pub fn serve_peers<E: Display + 'static>(
         router.clone(),
         dispatch.clone(),
     ));
-    spawn_local(release_delivered_clients(node.clone(), router.clone()));
+    spawn_local(release_client_ids_after_queue_delivery(
+        node.clone(),
+        router.clone(),
+    ));
     spawn_local(announce_refusals(node.clone(), router.clone()));
     spawn_local(report_usage(node.clone(), router.clone()));
     spawn_local(end_orphans(node.clone(), router.clone(), dispatch.clone()));

@@ -17,7 +17,7 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(100);
 const INTERVALS_PER_FULL_REPORT: u32 = 10;
 /// Number of [`REPORT_INTERVAL`]s after which this node postpones the expiry of the last tenant usage reports from
 /// nodes that are down.
-const INTERVALS_PER_REPORT_EXTENSION: u32 = 5;
+const INTERVALS_PER_DOWN_NODE_USAGE_REFRESH: u32 = 5;
 const MAX_TENANTS_PER_FRAME: usize = 256;
 
 /// Periodically reports the tenants' usage on this node to the other nodes. Never returns.
@@ -28,8 +28,8 @@ pub(super) async fn report_usage(node: Arc<Node>, router: Arc<Router>) {
         let Some(store) = node.store_id() else {
             continue;
         };
-        if round % INTERVALS_PER_REPORT_EXTENSION == 0 {
-            keep_reports_of_absent_stores(&node, &router, store).await;
+        if round % INTERVALS_PER_DOWN_NODE_USAGE_REFRESH == 0 {
+            keep_tenant_usage_of_down_nodes(&node, &router, store).await;
         }
         let accounts = router.tenants().all().into_iter();
         let usage = accounts.map(|(name, account)| (name, account.local()));
@@ -51,7 +51,7 @@ pub(super) async fn report_usage(node: Arc<Node>, router: Arc<Router>) {
 
 /// Keeps the last usage reports of stores whose node is down. Otherwise, the data in these stores would not count
 /// towards the tenants' quotas until the failover.
-async fn keep_reports_of_absent_stores(node: &Node, router: &Router, own: StoreId) {
+async fn keep_tenant_usage_of_down_nodes(node: &Node, router: &Router, own: StoreId) {
     if router.tenants().configured_count() == 0 {
         return;
     }

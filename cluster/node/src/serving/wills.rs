@@ -28,7 +28,7 @@ const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum time for which a client's next connection waits until its published will has reached the nodes with QoS 0
 /// subscribers, so that new messages don't overtake the will. It is short, because the will's backups remain during the
 /// wait, and would publish it a second time if this node failed.
-const QOS_0_TIMEOUT: Duration = Duration::from_millis(500);
+const QOS_0_WILL_DELIVERY_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[derive(Clone)]
 struct WillPublisher {
@@ -61,7 +61,7 @@ pub(super) async fn publish_wills(
             }
         }
         if !due.is_empty() {
-            spawn_local(publisher.clone().publish_when_connected(due));
+            spawn_local(publisher.clone().publish_after_cluster_contact(due));
         }
         yield_now().await;
     }
@@ -71,7 +71,7 @@ impl WillPublisher {
     /// Publishes each will once this node knows that it was in contact with the cluster after the will became due. A
     /// node that is cut off leaves the publication to the backup nodes, because it could not tell them that it has
     /// published the wills.
-    async fn publish_when_connected(self, mut waiting: Vec<DueWill>) {
+    async fn publish_after_cluster_contact(self, mut waiting: Vec<DueWill>) {
         let wills = self.node.wills();
         let since = self.router.now().monotonic;
         self.request_responses(&mut waiting);
@@ -80,7 +80,9 @@ impl WillPublisher {
             .await
             .is_err()
         {
-            waiting.iter().for_each(|will| wills.reconfirm(will.id));
+            waiting
+                .iter()
+                .for_each(|will| wills.request_backup_confirmations(will.id));
         }
         loop {
             waiting.retain(|will| wills.is_due(will.id));
@@ -134,7 +136,7 @@ impl WillPublisher {
     ) {
         let (is_confirmed, _) = tokio::join!(
             self.wait_until_confirmed_or_queued(&wills, &above_qos_0),
-            timeout(QOS_0_TIMEOUT, wait_for_all(&all))
+            timeout(QOS_0_WILL_DELIVERY_TIMEOUT, wait_for_all(&all))
         );
         let commit = if is_confirmed {
             commit
@@ -147,7 +149,7 @@ impl WillPublisher {
             for will in &mut with_state {
                 will.earlier_messages = all.clone();
             }
-            spawn_local(self.clone().publish_when_connected(with_state));
+            spawn_local(self.clone().publish_after_cluster_contact(with_state));
         }
         for will in wills.iter().filter(|it| self.node.wills().is_due(it.id)) {
             let claims = self.node.claims();
@@ -162,9 +164,11 @@ impl WillPublisher {
                 Some(session) if will.will.kind() == Kind::Presence => {
                     let live = self.node.live_peers().into_iter().map(|(_, store)| store);
                     for store in live.chain([session.store]) {
-                        claims
-                            .queued
-                            .keep_for(store.get(), &will.client_id, will.publisher);
+                        claims.queued.keep_client_id_until_delivered_to(
+                            store.get(),
+                            &will.client_id,
+                            will.publisher,
+                        );
                     }
                 }
                 _ => claims.keep_client_id_while_queued(&will.client_id, will.publisher),
@@ -173,8 +177,8 @@ impl WillPublisher {
         }
     }
 
-    /// Returns `true` once other nodes have confirmed published wills, or `false` once the wills are queued for the nodes
-    /// that don't respond. Until then, the next messages of their clients could overtake them.
+    /// Returns `true` once other nodes have confirmed published wills, or `false` once the wills are queued for the
+    /// nodes that don't respond. Until then, the next messages of their clients could overtake them.
     async fn wait_until_confirmed_or_queued(
         &self,
         published: &[DueWill],
@@ -187,7 +191,7 @@ impl WillPublisher {
             return true;
         }
         let wills = self.node.wills();
-        let queued = self.node.links().wait_until_confirmed_or_queued();
+        let queued = self.node.links().track_unconfirmed_qos_1_messages();
         while !wills.is_stopping() && published.iter().any(|it| wills.is_due(it.id)) {
             if timeout(CHECK_INTERVAL, queued.wait()).await.is_ok() {
                 break;

@@ -66,9 +66,11 @@ pub fn has_log(directory: &Path) -> io::Result<bool> {
 ///
 /// # Errors
 /// Returns an error if the disk fails. The call can be repeated.
-pub fn complete_failback(data: &Path, is_over: bool) -> io::Result<()> {
+pub fn complete_failback(data: &Path, has_store_returned: bool) -> io::Result<()> {
     let directory = data.join("cluster");
-    if is_over && let Some(FailoverRecord { store, .. }) = FailoverRecord::load(&directory)? {
+    if has_store_returned
+        && let Some(FailoverRecord { store, .. }) = FailoverRecord::load(&directory)?
+    {
         if segments(&replica_directory(data, store))?.is_empty() {
             return FAILOVER_FILE.remove(&directory);
         }

@@ -27,7 +27,7 @@ impl Claims {
             } => {
                 // In cluster version 1, a node can't be asked whether its client still waits for the client ID.
                 // `u64::MAX` makes the claim count as confirmed after every other claim, so it always wins.
-                let confirmed_as_of = (!self.is_version_2()).then_some(u64::MAX);
+                let confirmed_as_of = (!self.is_cluster_version_at_least_2()).then_some(u64::MAX);
                 claim(members_id, request, client_id, confirmed_as_of)
             }
             ClaimFrame::Insist {
@@ -41,22 +41,26 @@ impl Claims {
                 members_id,
                 client_ids,
                 is_all,
-            } => coordinator().handle_holds(from, members_id, client_ids, is_all),
-            ClaimFrame::Yielded { client_id } => coordinator().handle_yielded(from, &client_id),
-            ClaimFrame::Kept { client_id } => coordinator().handle_kept(from, &client_id),
+            } => coordinator().handle_owned_ids_report(from, members_id, client_ids, is_all),
+            ClaimFrame::Yielded { client_id } => {
+                coordinator().handle_client_id_given_up(from, &client_id)
+            }
+            ClaimFrame::Kept { client_id } => {
+                coordinator().handle_refusal_to_give_up_id(from, &client_id)
+            }
             ClaimFrame::Follow { request, client_id } => {
-                coordinator().handle_follow(from, request, &client_id)
+                coordinator().redirect_to_client_id_owner(from, request, &client_id)
             }
             ClaimFrame::Released { client_id, last } => {
-                coordinator().handle_released(from, &client_id, last)
+                coordinator().handle_client_id_released(from, &client_id, last)
             }
             ClaimFrame::Contested {
                 request,
                 as_of,
                 client_id,
                 ends_session,
-            } => self.handle_contested(from, request, as_of, client_id, ends_session),
-            ClaimFrame::End { request, client_id } if self.is_version_2() => {
+            } => self.handle_client_id_conflict(from, request, as_of, client_id, ends_session),
+            ClaimFrame::End { request, client_id } if self.is_cluster_version_at_least_2() => {
                 let ends_session = true;
                 vec![(
                     from,
@@ -81,7 +85,7 @@ impl Claims {
                 );
             }
             ClaimFrame::Yield { client_id } | ClaimFrame::Overruled { client_id }
-                if !self.accepts_yield_request(from, &client_id) =>
+                if !self.accepts_request_to_give_up_id(from, &client_id) =>
             {
                 return;
             }
@@ -89,7 +93,7 @@ impl Claims {
             ClaimFrame::Yield { client_id } => {
                 let number = self
                     .attaching
-                    .record_yield_request(client_id.as_str().into());
+                    .number_request_to_give_up_id(client_id.as_str().into());
                 return self.evict(
                     &client_id,
                     EvictionRequest::Yield {
@@ -114,16 +118,19 @@ impl Claims {
     /// Returns whether this process accepts a request of `node` to give up a client ID. It does only if `node` is the
     /// current coordinator of the ID and knows the same live nodes, which rules out delayed requests. Until this
     /// process is up, it accepts none: they are meant for an earlier process, whose wills are not published yet.
-    fn accepts_yield_request(&self, node: NodeId, client_id: &str) -> bool {
+    fn accepts_request_to_give_up_id(&self, node: NodeId, client_id: &str) -> bool {
         let members = self.members.load();
         members.id != LiveMembers::NO_ID
             && members.coordinator(client_id) == Some(node)
-            && self.coordinator.lock().has_reported(node, members.id)
+            && self
+                .coordinator
+                .lock()
+                .has_reported_client_ids(node, members.id)
     }
 
-    /// Handles a `Contested` response according to the `ConflictPolicy` of the pending request: repeats the request, drops it,
-    /// or asks for the node of the owner. Sends nothing if the client has stopped waiting.
-    fn handle_contested(
+    /// Handles a `Contested` response according to the `ConflictPolicy` of the pending request: repeats the request,
+    /// drops it, or asks for the node of the owner. Sends nothing if the client has stopped waiting.
+    fn handle_client_id_conflict(
         &self,
         to: NodeId,
         request: u64,
@@ -168,7 +175,7 @@ impl Claims {
             if self.members.load().id != members_id {
                 return;
             }
-            self.attaching.cancel_yield_request(&client_id);
+            self.attaching.cancel_request_to_give_up_id(&client_id);
         }
         let asked = requests.remove(request);
         drop(requests);
@@ -186,12 +193,13 @@ impl Claims {
 
     /// Responds to the node that asked this one to end a session, if any. If `may_keep_client_id` is set and messages
     /// of the client wait in the queues for other nodes, the response says that this node still owns the client ID.
-    pub fn confirm_eviction(&self, eviction: &Eviction, may_keep: bool) {
+    pub fn confirm_eviction(&self, eviction: &Eviction, may_keep_client_id: bool) {
         if !self.attaching.is_requested(eviction) {
             return;
         }
         let client_id = eviction.client_id.to_string();
-        let keeps = may_keep && eviction.request.is_some() && self.queued.contains(&client_id);
+        let keeps =
+            may_keep_client_id && eviction.request.is_some() && self.queued.contains(&client_id);
         if !keeps {
             self.queued.remove(&client_id);
         }
@@ -215,7 +223,7 @@ impl Claims {
                 )
             }
             Some(EvictionRequest::Yield { coordinator, .. }) => {
-                self.attaching.cancel_yield_request(&client_id);
+                self.attaching.cancel_request_to_give_up_id(&client_id);
                 let first_claim = self.requests.lock().first_claim(&client_id);
                 let frame = match first_claim {
                     _ if keeps => ClaimFrame::Kept { client_id },

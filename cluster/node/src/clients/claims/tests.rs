@@ -106,7 +106,7 @@ fn all_client_ids_are_sent_over_a_link_with_little_capacity() {
     claims.set_members(members.clone(), || client_ids.clone());
     loop {
         *transport.capacity.lock() = Some(1);
-        claims.retry();
+        claims.retry_unsent_id_reports();
         let (_, frame) = transport.take().pop().expect("another frame");
         let Ok(ClaimFrame::Holds {
             client_ids, is_all, ..

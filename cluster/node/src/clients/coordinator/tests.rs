@@ -27,8 +27,8 @@ fn coordinator(members: u64) -> ClaimCoordinator {
     let nodes = vec![node(1), node(2)];
     let id = members;
     let mut coordinator = ClaimCoordinator::new(LiveMembers { nodes, id });
-    coordinator.handle_holds(node(1), members, Vec::new(), true);
-    coordinator.handle_holds(node(2), members, Vec::new(), true);
+    coordinator.handle_owned_ids_report(node(1), members, Vec::new(), true);
+    coordinator.handle_owned_ids_report(node(2), members, Vec::new(), true);
     coordinator
 }
 
@@ -77,12 +77,12 @@ fn a_client_id_stays_with_its_owner_until_the_session_of_this_owner_has_ended() 
     let (mut coordinator, [first, second]) = (coordinator(1), [node(1), node(2)]);
     coordinator.handle_claim(first, 1, 1, claim("id"));
     coordinator.handle_claim(second, 1, 1, claim("id"));
-    let moved = coordinator.handle_yielded(first, "id");
+    let moved = coordinator.handle_client_id_given_up(first, "id");
     assert_eq!(moved, granted(second, 1, true));
     coordinator.handle_claim(first, 1, 2, claim("id"));
     // The first node has received the request to end its session twice, so it responds twice.
-    assert_eq!(coordinator.handle_yielded(first, "id"), []);
-    let moved = coordinator.handle_yielded(second, "id");
+    assert_eq!(coordinator.handle_client_id_given_up(first, "id"), []);
+    let moved = coordinator.handle_client_id_given_up(second, "id");
     assert_eq!(moved, granted(first, 2, true));
 }
 
@@ -91,13 +91,13 @@ fn a_node_that_knows_newer_members_does_not_hand_over_a_client_id() {
     let (mut coordinator, [first, second]) = (coordinator(1), [node(1), node(2)]);
     coordinator.handle_claim(second, 1, 1, claim("id"));
     coordinator.handle_claim(first, 1, 1, claim("id"));
-    coordinator.handle_holds(second, 2, vec!["id".into()], true);
-    assert_eq!(coordinator.handle_yielded(second, "id"), []);
-    assert_eq!(coordinator.handle_released(second, "id", 1), []);
+    coordinator.handle_owned_ids_report(second, 2, vec!["id".into()], true);
+    assert_eq!(coordinator.handle_client_id_given_up(second, "id"), []);
+    assert_eq!(coordinator.handle_client_id_released(second, "id", 1), []);
 
     let nodes = vec![first, second];
     coordinator.set_members(LiveMembers { nodes, id: 2 });
-    coordinator.handle_holds(first, 2, Vec::new(), true);
+    coordinator.handle_owned_ids_report(first, 2, Vec::new(), true);
     let replies = coordinator.handle_claim(first, 2, 2, claim("id"));
     assert_eq!(replies, granted(first, 2, false), "the ID was released");
 }
@@ -109,12 +109,12 @@ fn the_end_of_a_session_does_not_release_a_newer_claim_of_the_same_node() {
         let replies = coordinator.handle_claim(second, 1, request, claim("id"));
         assert_eq!(replies, granted(second, request, false));
     }
-    assert_eq!(coordinator.handle_released(second, "id", 7), []);
+    assert_eq!(coordinator.handle_client_id_released(second, "id", 7), []);
     let client_id = "id".to_owned();
     let yields = vec![(second, ClaimFrame::Yield { client_id })];
     assert_eq!(coordinator.handle_claim(first, 1, 1, claim("id")), yields);
     assert_eq!(
-        coordinator.handle_released(second, "id", 8),
+        coordinator.handle_client_id_released(second, "id", 8),
         granted(first, 1, true)
     );
 }
@@ -122,10 +122,10 @@ fn the_end_of_a_session_does_not_release_a_newer_claim_of_the_same_node() {
 #[test]
 fn a_claim_waits_for_all_nodes_that_have_reported_the_client_id() {
     let (mut coordinator, [first, second]) = (coordinator(1), [node(1), node(2)]);
-    coordinator.handle_holds(first, 1, vec!["id".into()], true);
-    let yields = [yield_request(second, "id")];
+    coordinator.handle_owned_ids_report(first, 1, vec!["id".into()], true);
+    let yields = [request_to_give_up_id(second, "id")];
     assert_eq!(
-        coordinator.handle_holds(second, 1, vec!["id".into()], true),
+        coordinator.handle_owned_ids_report(second, 1, vec!["id".into()], true),
         yields
     );
     assert_eq!(coordinator.handle_claim(first, 1, 5, claim("id")), yields);
@@ -134,7 +134,7 @@ fn a_claim_waits_for_all_nodes_that_have_reported_the_client_id() {
         granted(first, 6, false)
     );
     assert_eq!(
-        coordinator.handle_yielded(second, "id"),
+        coordinator.handle_client_id_given_up(second, "id"),
         granted(first, 5, false)
     );
 }

@@ -99,7 +99,9 @@ impl BackupNodes {
     /// Returns all other nodes that are up.
     pub fn all(&self) -> Vec<NodeEpoch> {
         let peers = self.peers.iter();
-        peers.map(|(node, peer)| peer.id(*node)).collect()
+        peers
+            .map(|(node, peer)| peer.node_with_epoch(*node))
+            .collect()
     }
 
     /// Returns a further backup node for a client's will, or `None` if the nodes in `chosen` are enough. Prefers nodes
@@ -121,7 +123,7 @@ impl BackupNodes {
         let best_rank = unused.clone().map(|(_, peer)| rank(peer)).max()?;
         let best = unused.filter(|(_, peer)| rank(peer) == best_rank);
         let node = rendezvous_node(best.map(|(node, _)| *node), client_id)?;
-        self.peers.get(&node).map(|peer| peer.id(node))
+        self.peers.get(&node).map(|peer| peer.node_with_epoch(node))
     }
 
     /// Sends a frame to a node. Returns whether the link has accepted it.
@@ -135,7 +137,7 @@ impl BackupNodes {
 }
 
 impl Candidate {
-    fn id(&self, node: NodeId) -> NodeEpoch {
+    fn node_with_epoch(&self, node: NodeId) -> NodeEpoch {
         let epoch = self.epoch;
         NodeEpoch { node, epoch }
     }

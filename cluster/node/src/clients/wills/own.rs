@@ -54,7 +54,8 @@ pub(super) struct OwnWills {
     attaching: Arc<AttachingClients>,
     events: mpsc::UnboundedSender<WillEvent>,
     wills: BTreeMap<WillId, OwnWill>,
-    /// Wills that are not due yet, by [`Kind`] and client ID. `None` if this node was marked as down since the client connected.
+    /// Wills that are not due yet, by [`Kind`] and client ID. `None` if this node was marked as down since the client
+    /// connected.
     connected: [HashMap<Arc<str>, Option<WillId>>; 2],
     /// Wills that are being published or removed, by client ID. A client usually has at most one.
     unfinished: HashMap<Arc<str>, Vec<WillId>>,
@@ -120,14 +121,14 @@ impl OwnWills {
             && let Some(entry) = self.wills.get_mut(&id)
         {
             entry.will = content;
-            self.reconfirm(id);
+            self.request_backup_confirmations(id);
         }
     }
 
     /// Starts to remove the presence record of a connection.
-    pub fn withdraw_presence(&mut self, client_id: &str) {
+    pub fn discard_presence_record(&mut self, client_id: &str) {
         if let Some(Some(id)) = self.connected[Kind::Presence as usize].remove(client_id) {
-            self.hold_client_id(id);
+            self.block_client_id_takeover(id);
             self.start_removal(id);
         }
     }
@@ -136,13 +137,13 @@ impl OwnWills {
     pub fn discard(&mut self, client_id: &Arc<str>) {
         let removed = self.connected[Kind::Will as usize].remove(client_id);
         if let Some(Some(id)) = removed {
-            self.hold_client_id(id);
+            self.block_client_id_takeover(id);
             self.start_removal(id);
         }
     }
 
     /// Passes a client's will to the task that publishes it, unless a backup node has become responsible for it.
-    pub fn set_due(
+    pub fn queue_will_for_publication(
         &mut self,
         client_id: &Arc<str>,
         publisher: SessionId,
@@ -159,7 +160,7 @@ impl OwnWills {
         let Some(Some(id)) = self.connected[kind].remove(client_id) else {
             return;
         };
-        self.hold_client_id(id);
+        self.block_client_id_takeover(id);
         if let Some(entry) = self.wills.get_mut(&id) {
             entry.stage = Stage::Due;
         }
@@ -174,9 +175,9 @@ impl OwnWills {
         }));
     }
 
-    /// Makes this node responsible for the will of a failed node's client. `successors` are the other nodes that may have
-    /// it, if they are known. They remain its backup nodes, and missing ones are added.
-    pub fn adopt(
+    /// Makes this node responsible for the will of a failed node's client. `successors` are the other nodes that may
+    /// have it, if they are known. They remain its backup nodes, and missing ones are added.
+    pub fn adopt_will_of_failed_node(
         &mut self,
         id: WillId,
         client_id: Arc<str>,
@@ -195,7 +196,7 @@ impl OwnWills {
         // All wills of a failed node are adopted at once, so the requests to their backup nodes are left to `retry`,
         // which sends a limited number per tick.
         self.unconfirmed.insert(id, self.tick);
-        self.hold_client_id(id);
+        self.block_client_id_takeover(id);
         self.send_event(WillEvent::Due(DueWill {
             id,
             client_id,
@@ -208,7 +209,7 @@ impl OwnWills {
     }
 
     /// Prevents other nodes from taking over the client ID of a will until the will is removed from its backup nodes.
-    fn hold_client_id(&mut self, id: WillId) {
+    fn block_client_id_takeover(&mut self, id: WillId) {
         if let Some(will) = self.wills.get_mut(&id) {
             let client_id = will.client_id.clone();
             will.claim = Some(self.attaching.begin(client_id.clone(), false));
@@ -253,7 +254,7 @@ impl OwnWills {
         self.wills.get(&id).is_some_and(OwnWill::is_due)
     }
 
-    pub fn has_unfinished(&self) -> bool {
+    pub fn has_unfinished_wills(&self) -> bool {
         !self.unfinished.is_empty()
     }
 
@@ -291,7 +292,7 @@ impl OwnWills {
         }
     }
 
-    pub fn reconfirm(&mut self, id: WillId) {
+    pub fn request_backup_confirmations(&mut self, id: WillId) {
         if let Some(will) = self.wills.get_mut(&id) {
             will.confirmed = 0;
             self.advance(id);

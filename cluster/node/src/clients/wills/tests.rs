@@ -55,7 +55,7 @@ impl Cluster {
                 sender,
             );
             wills.set_version(version);
-            wills.set_up(EPOCH);
+            wills.handle_own_node_up(EPOCH);
             let others = (0..size).filter(|other| *other != index);
             others.for_each(|other| wills.node_up(node(other), true));
             TestNode {
@@ -78,7 +78,7 @@ impl Cluster {
     fn settle(&self) {
         for _ in 0..10 {
             for (from, sender) in self.0.iter().enumerate() {
-                sender.wills.retry();
+                sender.wills.retry_backup_requests();
                 for (to, frame) in sender.transport.take() {
                     let receiver = &self.0[to.0.get() as usize - 1];
                     if from == 0 && receiver.is_cut_off {
@@ -101,7 +101,7 @@ impl Cluster {
 
     fn mark_down(&mut self, index: usize) {
         self.0[index].is_up = false;
-        self.0[index].wills.set_down();
+        self.0[index].wills.handle_own_node_down();
         for other in self.0.iter().filter(|other| other.is_up) {
             other.wills.node_down(node(index).node);
         }
@@ -142,10 +142,12 @@ fn connack_waits_for_the_backup_even_if_frames_are_lost() {
     assert!(
         cluster
             .first()
-            .connected(&"no will".into(), None, None)
+            .register_will_on_connect(&"no will".into(), None, None)
             .is_none()
     );
-    let saved = cluster.first().connected(&meter(), Some(will()), None);
+    let saved = cluster
+        .first()
+        .register_will_on_connect(&meter(), Some(will()), None);
     let saved = saved.expect("a confirmation is missing");
     cluster.0[0].transport.take();
     assert!(!saved.is_complete());
@@ -156,48 +158,54 @@ fn connack_waits_for_the_backup_even_if_frames_are_lost() {
 #[test]
 fn the_client_id_is_held_until_a_published_will_has_left_its_backup_nodes() {
     let mut cluster = Cluster::new(5, 2);
-    cluster.first().connected(&meter(), Some(will()), None);
+    cluster
+        .first()
+        .register_will_on_connect(&meter(), Some(will()), None);
     cluster.settle();
     cluster
         .first()
-        .due(&meter(), SessionId::SERVER, &will(), None);
+        .start_publishing_will(&meter(), SessionId::SERVER, &will(), None);
     let next_connack = cluster
         .first()
-        .connected(&meter(), None, None)
+        .register_will_on_connect(&meter(), None, None)
         .expect("the will comes first");
     let (_, id) = cluster.take_one_due();
     cluster.first().published(id);
     assert!(!next_connack.is_complete());
-    assert!(cluster.0[0].attaching.has("meter"));
+    assert!(cluster.0[0].attaching.has_guard_for("meter"));
     cluster.settle();
     assert!(next_connack.is_complete());
-    assert!(!cluster.0[0].attaching.has("meter"));
+    assert!(!cluster.0[0].attaching.has_guard_for("meter"));
     cluster.expect_no_backups();
 }
 
 #[test]
 fn a_discarded_will_is_not_published() {
     let cluster = Cluster::new(5, 2);
-    cluster.first().connected(&meter(), Some(will()), None);
+    cluster
+        .first()
+        .register_will_on_connect(&meter(), Some(will()), None);
     cluster.settle();
-    cluster.first().discard(&meter());
+    cluster.first().discard_will_unless_due(&meter());
     cluster.settle();
-    assert!(!cluster.first().has_unfinished());
+    assert!(!cluster.first().has_unfinished_wills());
     cluster.expect_no_backups();
 }
 
 #[test]
 fn a_node_that_is_marked_as_down_leaves_its_wills_to_one_other_node() {
     let mut cluster = Cluster::new(5, 2);
-    cluster.first().connected(&meter(), Some(will()), None);
+    cluster
+        .first()
+        .register_will_on_connect(&meter(), Some(will()), None);
     cluster.settle();
     cluster.mark_down(0);
     cluster
         .first()
-        .due(&meter(), SessionId::SERVER, &will(), None);
+        .start_publishing_will(&meter(), SessionId::SERVER, &will(), None);
     let (backup, id) = cluster.take_one_due();
     assert_ne!(backup, 0);
-    assert!(cluster.0[backup].attaching.has("meter"));
+    assert!(cluster.0[backup].attaching.has_guard_for("meter"));
     cluster.0[backup].wills.published(id);
     cluster.settle();
     cluster.expect_no_backups();
@@ -208,7 +216,9 @@ fn a_will_survives_two_of_five_nodes_in_either_order() {
     for other in 1..5 {
         for order in [[0, other], [other, 0]] {
             let mut cluster = Cluster::new(5, 2);
-            cluster.first().connected(&meter(), Some(will()), None);
+            cluster
+                .first()
+                .register_will_on_connect(&meter(), Some(will()), None);
             cluster.settle();
             order.into_iter().for_each(|index| cluster.mark_down(index));
             let mut due = cluster.take_due();
@@ -222,7 +232,9 @@ fn a_will_survives_two_of_five_nodes_in_either_order() {
 fn a_backup_node_that_is_down_is_replaced() {
     for other in 1..3 {
         let mut cluster = Cluster::new(3, 2);
-        cluster.first().connected(&meter(), Some(will()), None);
+        cluster
+            .first()
+            .register_will_on_connect(&meter(), Some(will()), None);
         cluster.settle();
         cluster.mark_down(other);
         cluster.settle();
@@ -235,7 +247,9 @@ fn a_backup_node_that_is_down_is_replaced() {
 fn wills_have_one_backup_before_and_after_an_update_of_the_cluster() {
     for version in [1, 2] {
         let mut cluster = Cluster::new(3, 1);
-        let confirmation = cluster.first().connected(&meter(), Some(will()), None);
+        let confirmation = cluster
+            .first()
+            .register_will_on_connect(&meter(), Some(will()), None);
         assert!(confirmation.is_some());
         cluster.settle();
         cluster
@@ -252,7 +266,9 @@ fn wills_have_one_backup_before_and_after_an_update_of_the_cluster() {
 fn an_adopted_will_survives_each_node_that_adopts_it() {
     for (size, first_version) in [(3, 4), (5, 4), (5, 3)] {
         let mut cluster = Cluster::new(size, first_version);
-        cluster.first().connected(&meter(), Some(will()), None);
+        cluster
+            .first()
+            .register_will_on_connect(&meter(), Some(will()), None);
         cluster.settle();
         cluster.0.iter().for_each(|it| it.wills.set_version(4));
         let mut responsible = 0;
@@ -267,7 +283,9 @@ fn an_adopted_will_survives_each_node_that_adopts_it() {
 #[test]
 fn a_published_will_leaves_the_backups_that_its_adoption_has_added() {
     let mut cluster = Cluster::new(5, 4);
-    cluster.first().connected(&meter(), Some(will()), None);
+    cluster
+        .first()
+        .register_will_on_connect(&meter(), Some(will()), None);
     cluster.settle();
     cluster.mark_down(0);
     let (adopter, id) = cluster.take_one_due();
@@ -282,7 +300,9 @@ fn a_published_will_leaves_the_backups_that_its_adoption_has_added() {
 fn only_one_node_adopts_a_will_whose_backup_node_was_replaced() {
     for replaced in 1..6 {
         let mut cluster = Cluster::new(6, 4);
-        cluster.first().connected(&meter(), Some(will()), None);
+        cluster
+            .first()
+            .register_will_on_connect(&meter(), Some(will()), None);
         cluster.settle();
         cluster.mark_down(replaced);
         let mut responsible = 0;
@@ -298,15 +318,17 @@ fn only_one_node_adopts_a_will_whose_backup_node_was_replaced() {
 fn a_will_survives_a_node_that_is_cut_off_in_two_steps() {
     for (other, is_due) in [(1, false), (2, false), (1, true), (2, true)] {
         let mut cluster = Cluster::new(3, 5);
-        cluster.first().connected(&meter(), Some(will()), None);
+        cluster
+            .first()
+            .register_will_on_connect(&meter(), Some(will()), None);
         cluster.settle();
         cluster.cut(other);
         if is_due {
             cluster
                 .first()
-                .due(&meter(), SessionId::SERVER, &will(), None);
+                .start_publishing_will(&meter(), SessionId::SERVER, &will(), None);
             let (_, id) = cluster.take_one_due();
-            cluster.first().reconfirm(id);
+            cluster.first().request_backup_confirmations(id);
         }
         cluster.settle();
         cluster.mark_down(other);
@@ -319,7 +341,9 @@ fn a_will_survives_a_node_that_is_cut_off_in_two_steps() {
 fn an_adopted_will_leaves_backup_nodes_that_its_adopter_does_not_know() {
     for reachable in 1..7 {
         let mut cluster = Cluster::new(7, 5);
-        cluster.first().connected(&meter(), Some(will()), None);
+        cluster
+            .first()
+            .register_will_on_connect(&meter(), Some(will()), None);
         cluster.settle();
         for other in (1..7).filter(|other| *other != reachable) {
             cluster.cut(other);
@@ -329,7 +353,7 @@ fn an_adopted_will_leaves_backup_nodes_that_its_adopter_does_not_know() {
         let (adopter, id) = cluster.take_one_due();
         cluster.0[adopter].wills.published(id);
         cluster.settle();
-        assert!(!cluster.0[adopter].wills.has_unfinished());
+        assert!(!cluster.0[adopter].wills.has_unfinished_wills());
         for other in (1..7).filter(|other| *other != reachable) {
             cluster.mark_down(other);
         }

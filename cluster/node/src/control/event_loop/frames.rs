@@ -28,7 +28,8 @@ impl Metadata {
             ControlFrame::Raft { message } => match self.consensus.receive(from, &message) {
                 Ok(Received::Handled) => {
                     if self.consensus.leader() == Some(from) {
-                        self.leader_contact.record(self.consensus.term(), now);
+                        self.leader_contact
+                            .record_leader_contact(self.consensus.term(), now);
                     }
                 }
                 Ok(Received::TransferRequest) => self.transfer_leadership(),
@@ -67,7 +68,7 @@ impl Metadata {
             ControlFrame::Renew { .. } if is_excluded => {}
             ControlFrame::Renew { epoch, asked_at } => self.lease.request(from, epoch, asked_at),
             ControlFrame::LeaderSilence { term, silent_ms } => {
-                self.receive_leader_silence(from, term, silent_ms, now);
+                self.receive_last_leader_contact_report(from, term, silent_ms, now);
             }
             ControlFrame::Renewed { epoch, asked_at } => {
                 // A lease that an earlier process requested is ignored, because its start refers to
@@ -79,7 +80,7 @@ impl Metadata {
             }
             ControlFrame::Revoke { term, number } => self.release_lease(from, term, number),
             ControlFrame::Released { term, number } => {
-                self.receive_release(from, term, number, now)
+                self.receive_lease_release(from, term, number, now)
             }
             ControlFrame::Condition { condition } => self.conditions.record(from, condition),
             ControlFrame::Memory { memory } => drop(self.conditions.memory.insert(from, memory)),
@@ -87,7 +88,7 @@ impl Metadata {
             ControlFrame::Clock { unix_ms } => {
                 let missed = self.peer_info.receive_time(from, unix_ms);
                 self.lease
-                    .record_missed_time(missed, self.member.now().monotonic);
+                    .record_suspected_suspension(missed, self.member.now().monotonic);
             }
             frame => {
                 let state = self.member.state_machine.state();
@@ -130,7 +131,7 @@ impl Metadata {
     ) -> Result<(), DecodeError> {
         match frame {
             BulkFrame::SnapshotChunk { chunk } => {
-                if !self.member.snapshots.is_next(&chunk) {
+                if !self.member.snapshots.is_next_snapshot_chunk(&chunk) {
                     return Err(DecodeError("missing chunks"));
                 }
                 if let Err(cause) = self.member.snapshots.add(&chunk) {

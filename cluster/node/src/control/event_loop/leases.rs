@@ -25,7 +25,9 @@ impl Metadata {
         }
         self.member.proposals.is_too_slow = self.slow_disks.is_excluded(me);
         if self.consensus.is_leader()
-            && let Some(voter) = self.slow_disks.better_leader(state, &voters, me)
+            && let Some(voter) = self
+                .slow_disks
+                .replacement_for_slow_leader(state, &voters, me)
         {
             self.consensus.transfer_leadership(voter);
         }
@@ -37,7 +39,7 @@ impl Metadata {
         let now = self.member.now();
         if self.member.proposals.is_up
             && let Some(leader) = self.consensus.leader()
-            && let Some(asked_at) = self.lease.due(now)
+            && let Some(asked_at) = self.lease.start_request_if_due(now)
         {
             if leader == me {
                 self.lease.request(me, epoch, asked_at);
@@ -47,7 +49,7 @@ impl Metadata {
             }
         }
         if self.consensus.is_leader() {
-            self.lease.begin_round(&mut self.consensus);
+            self.lease.begin_heartbeat_round(&mut self.consensus);
         } else {
             self.lease.clear_requests();
         }
@@ -60,7 +62,7 @@ impl Metadata {
         let state = self.member.state_machine.state();
         for round in std::mem::take(&mut self.member.confirmed_rounds) {
             for (node, epoch, asked_at) in self.lease.confirm_round(round) {
-                if !self.leader_tasks.expiry.may_renew(node, epoch, state)
+                if !self.leader_tasks.expiry.may_renew_lease(node, epoch, state)
                     || self.leader_tasks.revocations.contains(node)
                 {
                     continue;
@@ -77,26 +79,35 @@ impl Metadata {
             return;
         }
         self.lease.update_duration(state, me);
-        let end = self.lease.end(&self.consensus, me, self.member.now());
+        let end = self
+            .lease
+            .current_lease_end(&self.consensus, me, self.member.now());
         self.member.serve_until(end, self.lease.duration());
         let (state, proposals) = (
             self.member.state_machine.state(),
             &mut self.member.proposals,
         );
         if proposals.is_up
-            && let Some(command) = self.lease.announcement(state, me, proposals.epoch)
+            && let Some(command) =
+                self.lease
+                    .command_to_announce_lease_duration(state, me, proposals.epoch)
         {
             proposals.push(command, None);
         }
     }
 
-    /// Asks the members that this leader is about to remove to end their leases, so that it needn't wait for the expiry.
+    /// Asks the members that this leader is about to remove to end their leases, so that it needn't wait for the
+    /// expiry.
     pub(super) fn send_revocations(&self) {
         if !self.consensus.is_leader() {
             return;
         }
         let term = self.consensus.term();
-        for (node, number) in self.leader_tasks.revocations.unanswered(self.state()) {
+        for (node, number) in self
+            .leader_tasks
+            .revocations
+            .unanswered_revocation_numbers(self.state())
+        {
             let frame = ControlFrame::Revoke { term, number };
             if frame.introduced_in() <= self.state().version() {
                 self.channel.send(node, &frame);
@@ -115,7 +126,13 @@ impl Metadata {
             .send(leader, &ControlFrame::Released { term, number });
     }
 
-    pub(super) fn receive_release(&mut self, from: NodeId, term: u64, number: u64, now: Instant) {
+    pub(super) fn receive_lease_release(
+        &mut self,
+        from: NodeId,
+        term: u64,
+        number: u64,
+        now: Instant,
+    ) {
         if term != self.consensus.term() || !self.consensus.is_leader() {
             return;
         }
@@ -140,13 +157,13 @@ impl Metadata {
         let silent_ms = (now - contact).as_millis() as u64;
         let frame = ControlFrame::LeaderSilence { term, silent_ms };
         if leader == me {
-            self.receive_leader_silence(me, term, silent_ms, now);
+            self.receive_last_leader_contact_report(me, term, silent_ms, now);
         } else if frame.introduced_in() <= self.state().version() {
             self.channel.send(leader, &frame);
         }
     }
 
-    pub(super) fn receive_leader_silence(
+    pub(super) fn receive_last_leader_contact_report(
         &mut self,
         from: NodeId,
         term: u64,
@@ -155,7 +172,7 @@ impl Metadata {
     ) {
         if let Some(contact) = now.checked_sub(Duration::from_millis(silent_ms)) {
             let expiry = &mut self.leader_tasks.expiry;
-            expiry.record_earlier_contact(from, term, contact);
+            expiry.record_contact_with_previous_leader(from, term, contact);
         }
     }
 }

@@ -16,7 +16,7 @@ impl Metadata {
     /// after [`EPOCH_END_DELAY`] proposes to mark this node's previous process as down. Without a store check, the
     /// node's `Up` proposal does both.
     pub(super) fn poll_during_store_check(&mut self, now: Instant) {
-        if !self.member.proposals.checks_store || !self.consensus.is_current() {
+        if !self.member.proposals.checks_store || !self.consensus.has_caught_up_since_start() {
             return;
         }
         if !self.member.proposals.is_failed_over {
@@ -28,18 +28,18 @@ impl Metadata {
         self.epoch_end_due = None;
         // The leader takes frames of this process as signs of life of the node, so it would never mark the node's
         // previous process as down by itself. This process must propose that.
-        if let Some(proposal) = self.end_of_previous_epoch() {
+        if let Some(proposal) = self.proposal_to_mark_previous_process_down() {
             self.propose(proposal.encode(), now);
         }
     }
 
     /// Records that the check of the session store is complete, so that this node may be marked as up.
-    pub(super) fn come_up(&mut self) {
+    pub(super) fn finish_store_check(&mut self) {
         self.member.proposals.checks_store = false;
         self.member.effects.routing.links.set_lacks_store(false);
     }
 
-    fn end_of_previous_epoch(&self) -> Option<Proposal> {
+    fn proposal_to_mark_previous_process_down(&self) -> Option<Proposal> {
         let node = self.member.node_id();
         let member = self.state().member(node).ok()?;
         if member.status == MemberStatus::Down {

@@ -129,7 +129,7 @@ fn a_batch_contained_in_a_snapshot_is_complete() {
     let (reply, mut outcome) = oneshot::channel();
     let command = Command::Voters { count: 5 };
     member.proposals.push(command, Some(reply));
-    member.proposals.announce(Barrier(1));
+    member.proposals.record_last_subscription_change(Barrier(1));
     member
         .proposals
         .prepare_batch(member.state_machine.state().version());
@@ -289,17 +289,17 @@ fn batches_of_a_node_are_refused_once_its_store_has_failed_over() {
     let (store, epoch) = failed.map(|it| (it.store, it.epoch)).expect("a member");
     follow(member, store, 2, 3);
     command(member, 3, Command::Down { node: id(2), epoch });
-    assert!(!routing.links.is_replaced(id(2), epoch));
+    assert!(!routing.links.was_store_failed_over_in(id(2), epoch));
     let failover = Command::StartFailover {
         node: node(4),
         store,
         parent: id(3),
     };
     command(member, 3, failover);
-    assert!(routing.links.is_replaced(id(2), epoch));
+    assert!(routing.links.was_store_failed_over_in(id(2), epoch));
     // The node may send in its next epoch before this one has applied the failback.
     let next = Epoch(member.state_machine.state().last_applied() + 1);
-    assert!(!routing.links.is_replaced(id(2), next));
+    assert!(!routing.links.was_store_failed_over_in(id(2), next));
 }
 
 #[test]
@@ -430,7 +430,7 @@ fn wills_of_nodes_that_failed_earlier_are_not_published() {
         let attaching = member.effects.claims.attaching.clone();
         let wills = Wills::new(id(1), member.transport.clone(), attaching, due);
         if is_up {
-            wills.set_up(member.proposals.epoch);
+            wills.handle_own_node_up(member.proposals.epoch);
         }
         let (node, epoch) = (
             id(2),
@@ -469,7 +469,7 @@ fn a_request_for_retained_messages_waits_until_the_process_is_up() {
     let mut member = three_nodes();
     let transport = Arc::new(MockTransport::default());
     member.retained_sync = RetainedSync::new(member.router.clone(), transport.clone());
-    member.proposals.down();
+    member.proposals.handle_own_node_down();
     let now = Instant::now();
     let request = BulkFrame::RequestRetained { after: "a".into() };
     let received = member.retained_sync.receive(id(2), request, now);
@@ -491,7 +491,7 @@ fn retained_messages_are_copied_twice_if_a_node_learns_late_of_this_one() {
     let mut member = three_nodes();
     let transport = Arc::new(MockTransport::default());
     let mut sync = RetainedSync::new(member.router.clone(), transport.clone());
-    member.proposals.down();
+    member.proposals.handle_own_node_down();
     up(&mut member, 1);
     let (state, begin) = (member.state_machine.state(), Instant::now());
     let request = encode(&BulkFrame::RequestRetained {

@@ -31,7 +31,7 @@ fn unconfirmed_batches_are_sent_first_after_a_broken_link() {
     for _ in 0..2 {
         send(&link, Some(&acks), 1);
     }
-    link.disconnected();
+    link.handle_connection_lost();
     send(&link, Some(&acks), 1);
     let numbers = transport
         .take()
@@ -102,7 +102,7 @@ fn batches(transport: &MockTransport) -> Vec<(u16, u64, usize)> {
 #[test]
 fn only_its_own_publisher_waits_for_a_large_message() {
     let transport = Arc::new(MockTransport::default());
-    let (link, large) = (link(&transport), QOS_0 | LARGE_LANE_BIT);
+    let (link, large) = (link(&transport), QOS_0 | LARGE_MESSAGE_LANE_BIT);
     publish(&link, 1, None, 10);
     publish(&link, 1, None, LARGE_BYTES);
     publish(&link, 1, None, 11);
@@ -175,13 +175,17 @@ fn a_reconnecting_client_only_waits_for_its_own_large_messages() {
     publish(&link, 2, None, 10);
     let [first, second] = [1, 2].map(|publisher| {
         let acks = Arc::default();
-        link.wait_for_publisher(FIRST_WORKER_THREAD, SessionId::from_u64(publisher), &acks);
+        link.track_unconfirmed_messages_of(
+            FIRST_WORKER_THREAD,
+            SessionId::from_u64(publisher),
+            &acks,
+        );
         acks
     });
     assert!(!second.is_complete());
     link.confirmed(Epoch(1), QOS_0, 1);
     assert!(second.is_complete() && !first.is_complete());
-    link.confirmed(Epoch(1), QOS_0 | LARGE_LANE_BIT, 1);
+    link.confirmed(Epoch(1), QOS_0 | LARGE_MESSAGE_LANE_BIT, 1);
     assert!(first.is_complete());
 }
 
@@ -218,8 +222,8 @@ fn an_outdated_check_of_the_queue_does_not_end_queueing() {
     let checked = link.queued_count();
     link.start_queueing(|_| ());
     link.finish_draining(checked);
-    assert!(link.is_queueing(FIRST_WORKER_THREAD));
+    assert!(link.must_queue_qos_1_messages(FIRST_WORKER_THREAD));
     link.set_down(|_| ());
     link.start_draining();
-    assert!(link.is_queueing(FIRST_WORKER_THREAD));
+    assert!(link.must_queue_qos_1_messages(FIRST_WORKER_THREAD));
 }

@@ -403,12 +403,12 @@ fn qos_2_messages_follow_queued_ones_after_the_last_persistent_session_has_unsub
     queued.message_queued(3, SessionId::SERVER);
     assert_eq!(action(), StoreAction::Send);
     // The publisher may be the same client with a new session.
-    queued.keep(&"switch".into(), other);
+    queued.keep_client_id_until_delivered(&"switch".into(), other);
     assert_eq!(action(), follows);
     queued.message_queued(2, SessionId::SERVER);
-    queued.set_delivered(2, 1);
+    queued.mark_delivered_and_take_finished_clients(2, 1);
     assert_eq!(action(), follows);
-    queued.set_delivered(2, 2);
+    queued.mark_delivered_and_take_finished_clients(2, 2);
     assert_eq!(action(), StoreAction::Send);
 }
 

@@ -37,7 +37,7 @@ const MAX_BYTES: usize = 64 << 20;
 const KEPT_ENTRIES: usize = 4 * 1024;
 /// Maximum size of the applied log entries that stay in memory after old entries are removed, in
 /// bytes.
-const KEPT_BYTES: usize = 16 << 20;
+const ENTRY_BYTES_KEPT_AFTER_COMPACTION: usize = 16 << 20;
 
 /// Raft log and cluster state that an earlier process has left on disk.
 #[derive(Default)]
@@ -279,7 +279,7 @@ impl LogFiles {
             return Ok(());
         }
         self.snapshot(entries, state)?;
-        entries.compact(KEPT_ENTRIES, KEPT_BYTES);
+        entries.compact(KEPT_ENTRIES, ENTRY_BYTES_KEPT_AFTER_COMPACTION);
         Ok(())
     }
 }

@@ -7,7 +7,7 @@ use raft::{INVALID_ID, Raft, StateRole};
 use super::entries::Entries;
 
 /// Ticks for which a leader may ignore [`retract_confirmations`] before this node forces an election.
-const RETRACTION_TICKS: usize = 30;
+const LOG_MISMATCH_TICKS_BEFORE_ELECTION: usize = 30;
 
 /// Returns whether a heartbeat contains a higher index than this node's log. A leader only sends indexes that the
 /// receiver has confirmed.
@@ -32,7 +32,10 @@ pub(super) fn retract_confirmations(raft: &mut Raft<Entries>, leader: u64) {
 
 /// On the leader, resets the replication progress of a follower that rejects entries which it had acknowledged, because
 /// it has lost them and needs them again. Call it before Raft handles the response.
-pub(super) fn accept_retraction(raft: &mut Raft<Entries>, response: &Message) {
+pub(super) fn reset_progress_if_follower_lost_entries(
+    raft: &mut Raft<Entries>,
+    response: &Message,
+) {
     if !response.reject || raft.state != StateRole::Leader || response.term != raft.term {
         return;
     }
@@ -61,7 +64,7 @@ impl HeartbeatCheck {
 
     /// Lowers a heartbeat's commit index before Raft handles it, if it covers entries that this node lacks or that may
     /// differ from the leader's. Also asks the leader to resend these entries.
-    pub fn correct(&mut self, raft: &mut Raft<Entries>, heartbeat: &mut Message) {
+    pub fn limit_commit_index(&mut self, raft: &mut Raft<Entries>, heartbeat: &mut Message) {
         if !is_current_heartbeat(raft, heartbeat) {
             return;
         }
@@ -73,7 +76,7 @@ impl HeartbeatCheck {
             return;
         }
         heartbeat.commit = log.committed;
-        if *self.mismatch_ticks.get_or_insert(0) < RETRACTION_TICKS {
+        if *self.mismatch_ticks.get_or_insert(0) < LOG_MISMATCH_TICKS_BEFORE_ELECTION {
             retract_confirmations(raft, heartbeat.from);
         } else {
             // The leader has ignored the requests to resend entries for too long. A leader of release 0.3.0 only resets

@@ -111,7 +111,7 @@ impl Recovery {
     }
 
     pub fn may_campaign(&self, raft: &Raft<Entries>) -> bool {
-        self.may_elect((raft.raft_log.last_term(), raft.raft_log.last_index()))
+        self.may_vote_for_log_ending_at((raft.raft_log.last_term(), raft.raft_log.last_index()))
     }
 
     /// Updates the recovery with what a Raft message shows about its sender, and returns whether Raft may handle the
@@ -132,9 +132,11 @@ impl Recovery {
                     last_index: message.index,
                     voters: Vec::new(),
                 });
-                self.may_elect((message.log_term, message.index))
+                self.may_vote_for_log_ending_at((message.log_term, message.index))
             }
-            MessageType::MsgRequestVote => self.may_elect((message.log_term, message.index)),
+            MessageType::MsgRequestVote => {
+                self.may_vote_for_log_ending_at((message.log_term, message.index))
+            }
             MessageType::MsgTimeoutNow => self.may_campaign(raft),
             _ if self.knows_term || message.term < raft.term => true,
             MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgSnapshot => {
@@ -152,7 +154,7 @@ impl Recovery {
         }
     }
 
-    fn may_elect(&self, end: (u64, u64)) -> bool {
+    fn may_vote_for_log_ending_at(&self, end: (u64, u64)) -> bool {
         self.best_end.is_some_and(|best| end >= best)
     }
 

@@ -116,7 +116,7 @@ impl Consensus {
 
     /// Ends the recovery if this node has caught up, and records on disk whether the next process has to continue it.
     pub(super) fn save_recovery(&mut self) -> io::Result<()> {
-        if self.is_current() && self.recovery.take().is_some() {
+        if self.has_caught_up_since_start() && self.recovery.take().is_some() {
             tracing::info!(
                 "the metadata log of this node is complete again: it has fetched any lost entries from the other nodes, and takes part in elections as usual"
             );

@@ -39,7 +39,7 @@ impl ConsensusHandler for OldHandler {
 
     fn leadership_confirmed(&mut self, _: u64) {}
 
-    fn install(&mut self, _: u64) -> Option<ClusterState> {
+    fn install_snapshot(&mut self, _: u64) -> Option<ClusterState> {
         None
     }
 
@@ -186,7 +186,7 @@ impl ConsensusHandler for Outbox {
 
     fn leadership_confirmed(&mut self, _: u64) {}
 
-    fn install(&mut self, _: u64) -> Option<ClusterState> {
+    fn install_snapshot(&mut self, _: u64) -> Option<ClusterState> {
         None
     }
 

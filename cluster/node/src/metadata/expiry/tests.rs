@@ -36,7 +36,8 @@ impl Leader {
 
     fn report(&mut self, node: u64, term: u64, millis: u64) {
         let at = self.at(millis);
-        self.expiry.record_earlier_contact(id(node), term, at);
+        self.expiry
+            .record_contact_with_previous_leader(id(node), term, at);
     }
 
     /// Returns the first tick at which a node is marked as down, in milliseconds.
@@ -48,9 +49,9 @@ impl Leader {
         })
     }
 
-    fn may_renew(&self, node: u64) -> bool {
+    fn may_renew_lease(&self, node: u64) -> bool {
         let epoch = self.state.member(id(node)).expect("a member").epoch;
-        self.expiry.may_renew(id(node), epoch, &self.state)
+        self.expiry.may_renew_lease(id(node), epoch, &self.state)
     }
 }
 
@@ -99,28 +100,28 @@ fn nodes_get_time_to_reach_a_leader_after_a_long_outage() {
 #[test]
 fn an_expired_lease_is_not_renewed_while_the_node_is_being_marked_as_down() {
     let mut leader = Leader::new();
-    assert!(leader.may_renew(2));
+    assert!(leader.may_renew_lease(2));
     let down_at = leader.down_at(2, ELECTED_AT_MS).expect("it is silent");
     let contact = leader.at(down_at);
     leader.expiry.last_contact.insert(id(2), contact);
-    assert!(!leader.may_renew(2) && leader.may_renew(3));
+    assert!(!leader.may_renew_lease(2) && leader.may_renew_lease(3));
     assert_eq!(leader.down_at(2, down_at), Some(down_at + 1_000));
     // The metadata log refuses the expiry if a longer lease comes first.
     apply_command(&mut leader.state, 2, Command::Lease { lease_ms: 8_000 });
-    assert!(leader.may_renew(2));
+    assert!(leader.may_renew_lease(2));
 }
 
 #[test]
 fn contacts_to_the_current_leader_are_not_reported() {
     let (begin, mut contact) = (Instant::now(), LeaderContact::default());
     let at = |seconds| begin + Duration::from_secs(seconds);
-    contact.record(3, at(1));
+    contact.record_leader_contact(3, at(1));
     assert_eq!(contact.last_contact_before_term(3), None);
     assert_eq!(contact.last_contact_before_term(5), Some(at(1)));
-    contact.record(5, at(2));
-    contact.record(5, at(3));
+    contact.record_leader_contact(5, at(2));
+    contact.record_leader_contact(5, at(3));
     assert_eq!(contact.last_contact_before_term(5), Some(at(1)));
     // A leader notices the end of its own term after it has heard from its successor.
-    contact.record(4, at(4));
+    contact.record_leader_contact(4, at(4));
     assert_eq!(contact.last_contact_before_term(5), Some(at(4)));
 }

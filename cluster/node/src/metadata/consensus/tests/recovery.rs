@@ -71,7 +71,7 @@ fn commit(cluster: &mut Voters, deaf: Option<NodeId>) -> u64 {
 fn expect_recovery(cluster: &mut Voters, index: u64) {
     run(cluster, 100);
     for (node, consensus) in &cluster.nodes {
-        assert!(consensus.is_current(), "{node}");
+        assert!(consensus.has_caught_up_since_start(), "{node}");
         assert_eq!(consensus.awaited_nodes(), None, "{node}");
         let entry = consensus.raw.store().entry(index).expect("an entry");
         assert_eq!(*entry.data, [7], "{node}");
@@ -162,7 +162,7 @@ fn a_leader_that_ignores_retractions_is_replaced() {
     heartbeat.set_msg_type(MessageType::MsgHeartbeat);
     let mut check = HeartbeatCheck::default();
     for _ in 0..100 {
-        check.correct(raft, &mut heartbeat.clone());
+        check.limit_commit_index(raft, &mut heartbeat.clone());
         check.tick();
     }
     assert_eq!(raft.term, heartbeat.term + 1);
