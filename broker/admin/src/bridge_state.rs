@@ -166,7 +166,7 @@ impl BridgeState {
     }
 
     /// Returns the configuration keys that limit the queue.
-    pub fn limit_keys(&self) -> &'static str {
+    pub fn queue_limit_setting_names(&self) -> &'static str {
         match self.stats.kind {
             _ if self.is_disk_full => "limits.disk",
             "connector" => "queued_messages and queued_bytes of the connector",
@@ -226,7 +226,7 @@ impl BridgeState {
 
     /// Returns what happens to a new message with QoS 1 when the queue is full. If the queue is not full now, assumes
     /// that the remote system makes no progress.
-    pub fn verdict_when_full(&self) -> Verdict {
+    pub fn new_message_verdict_when_queue_full(&self) -> Verdict {
         self.verdict
             .unwrap_or_else(|| verdicts::when_stalled(self.when_full))
     }
@@ -236,8 +236,8 @@ impl BridgeState {
         let queue = self.queue_text();
         if self.is_queue_full {
             let (keys, effect) = (
-                self.limit_keys(),
-                verdicts::effect(self.verdict_when_full()),
+                self.queue_limit_setting_names(),
+                verdicts::effect(self.new_message_verdict_when_queue_full()),
             );
             format!("Its queue is full ({queue}), so {effect} ({keys}).")
         } else if self.is_mqtt() {

@@ -29,7 +29,7 @@ use crate::http::reply::{self, Answer};
 use crate::peers::replies::{NodeReplies, NodeReply};
 use crate::route::Route;
 use client::Client;
-use recipients::PAYLOAD;
+use recipients::PLACEHOLDER_PAYLOAD;
 
 const PARAMETERS: &[Parameter] = &[
     Parameter::new("client", ParameterType::Text, "Client ID").required(),
@@ -81,7 +81,7 @@ async fn explain(call: &Call) -> Answer<Explanation> {
     let receives = call.text("action") == Some("receive");
     let found = match (call.text("user"), call.text("listener")) {
         (None, None) => client::find(&call.admin, client_id).await,
-        (user, listener) => client::assume(&call.admin, client_id, user, listener),
+        (user, listener) => client::hypothetical_client(&call.admin, client_id, user, listener),
     };
     let is_assumed = found
         .as_ref()
@@ -94,7 +94,7 @@ async fn explain(call: &Call) -> Answer<Explanation> {
                     .unwrap_or(known),
             ];
             steps.extend(if receives {
-                receive_steps(&call.admin, &client, topic).await
+                explain_receiving(&call.admin, &client, topic).await
             } else {
                 publish_steps(call, &client, topic).await
             });
@@ -135,13 +135,26 @@ async fn publish_steps(call: &Call, client: &Client, topic: &str) -> Vec<Step> {
         it.options.load().maximum_qos.min(Qos::AtLeastOnce)
     });
     let is_storage_low = admin.router.is_storage_low();
-    let mut steps = permission::publish(client, topic, qos, PAYLOAD, is_storage_low).await;
-    steps.extend(permission::tenant_quota(&admin.router, client, qos));
-    steps.extend(consuming::undeclared_for_topic(admin, client, topic));
+    let mut steps = permission::explain_publish_permission(
+        client,
+        topic,
+        qos,
+        PLACEHOLDER_PAYLOAD,
+        is_storage_low,
+    )
+    .await;
+    steps.extend(permission::explain_tenant_quota_refusal(
+        &admin.router,
+        client,
+        qos,
+    ));
+    steps.extend(consuming::warn_of_undeclared_queue_subscription(
+        admin, client, topic,
+    ));
     let topic = client.mounted(topic);
     // The access check has already explained an invalid topic.
     if let Ok(topic) = TopicName::new_bounded(&topic, usize::MAX) {
-        let mut message = Publication::from_server(topic, qos, false, PAYLOAD);
+        let mut message = Publication::from_server(topic, qos, false, PLACEHOLDER_PAYLOAD);
         if let Some(session) = &client.session {
             message.publisher = session.id;
         }
@@ -155,7 +168,7 @@ async fn publish_steps(call: &Call, client: &Client, topic: &str) -> Vec<Step> {
 }
 
 /// Explains whether the client would receive a message on this topic.
-async fn receive_steps(admin: &Admin, client: &Client, topic: &str) -> Vec<Step> {
+async fn explain_receiving(admin: &Admin, client: &Client, topic: &str) -> Vec<Step> {
     let mut steps = Vec::new();
     if let Some(address) = consuming::parse(topic) {
         match admin.feeds.feeds.catalog().get(&address.id) {
@@ -172,7 +185,7 @@ async fn receive_steps(admin: &Admin, client: &Client, topic: &str) -> Vec<Step>
         let text = "The topic name is too long with the listener's mount point.";
         return vec![Step::new("Topic", false, text)];
     };
-    steps.push(permission::receive(client, topic).await);
+    steps.push(permission::explain_receive_permission(client, topic).await);
     if let Some(through_feed) = consuming::explain_topic(admin, client, topic).await {
         steps.extend(through_feed);
         return steps;

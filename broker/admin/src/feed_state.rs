@@ -10,7 +10,10 @@ use crate::forecast::seconds_since;
 
 /// Returns the state of the queues and streams on this node that `is_wanted` selects, sorted by kind and name. Those
 /// that stop meanwhile are left out.
-pub async fn hosted(admin: &Admin, is_wanted: impl Fn(&FeedId) -> bool) -> Vec<FeedStatus> {
+pub async fn statuses_on_this_node(
+    admin: &Admin,
+    is_wanted: impl Fn(&FeedId) -> bool,
+) -> Vec<FeedStatus> {
     let (feeds, mut requests) = (&admin.feeds.feeds, JoinSet::new());
     for id in feeds.hosted().into_iter().filter(is_wanted) {
         let feeds = feeds.clone();

@@ -38,7 +38,7 @@ impl QueueForecast {
         let growth = growth.unwrap_or_default();
         let until = |limit: usize, used: usize, rate| {
             (limit < usize::MAX)
-                .then(|| seconds_to_reach(limit.saturating_sub(used) as u64, rate))?
+                .then(|| seconds_to_cover_remaining(limit.saturating_sub(used) as u64, rate))?
         };
         let disk = DiskForecast::read(admin).filter(|_| session.is_stored() && growth.bytes > 0.0);
         let times = [
@@ -46,12 +46,14 @@ impl QueueForecast {
             until(limits.messages, size.messages, growth.messages),
             until(limits.total_bytes(), size.bytes, growth.bytes),
             // A short queue is still in memory, so the disk's growth doesn't include it. Use the higher of both rates.
-            disk.and_then(|it| seconds_to_reach(it.room, it.bytes_per_second.max(growth.bytes))),
+            disk.and_then(|it| {
+                seconds_to_cover_remaining(it.room, it.bytes_per_second.max(growth.bytes))
+            }),
         ];
         QueueForecast {
             age: age(router, session),
             full_in: times.into_iter().flatten().min(),
-            drained_in: seconds_to_reach(size.bytes as u64, -growth.bytes),
+            drained_in: seconds_to_cover_remaining(size.bytes as u64, -growth.bytes),
         }
     }
 }
@@ -74,10 +76,10 @@ impl DiskForecast {
     }
 
     /// Returns the seconds until the largest queue or the disk is full, if the backlogs grow.
-    pub fn full_in(&self) -> Option<u64> {
+    pub fn seconds_until_queue_or_disk_full(&self) -> Option<u64> {
         (self.room == 0)
             .then_some(0)
-            .or(seconds_to_reach(self.room, self.bytes_per_second))
+            .or(seconds_to_cover_remaining(self.room, self.bytes_per_second))
     }
 }
 
@@ -113,6 +115,6 @@ fn used_amount(space: BacklogSpace) -> Amount {
 }
 
 /// Returns the seconds until `amount` is reached at the rate `per_second`, or `None` if the rate is not positive.
-fn seconds_to_reach(amount: u64, per_second: f64) -> Option<u64> {
+fn seconds_to_cover_remaining(amount: u64, per_second: f64) -> Option<u64> {
     (per_second > 0.0).then(|| (amount as f64 / per_second).ceil() as u64)
 }

@@ -12,7 +12,7 @@ use dunlin_router::{QueueLimits, QueueUsage, Router, Session};
 const NEARLY_FULL_PERCENT: usize = 80;
 /// Time after a dropped message for which a queue counts as dropping. The queue of a slow client has room for a moment
 /// whenever the client reads, so its length alone doesn't show that most messages are lost.
-const DROPPING_TIME: Duration = Duration::from_secs(10);
+const RECENT_DROP_WINDOW: Duration = Duration::from_secs(10);
 
 /// Text for operators that describes the effect of a full queue whose verdict is [`Verdict::Wait`].
 pub const BACK_PRESSURE_TEXT: &str =
@@ -52,7 +52,7 @@ impl ClientQueueState {
         self.limits.are_reached(QueueUsage { total, backlog })
     }
 
-    /// Returns whether the queue has dropped a message within the last [`DROPPING_TIME`], and is not empty.
+    /// Returns whether the queue has dropped a message within the last [`RECENT_DROP_WINDOW`], and is not empty.
     pub fn is_dropping(&self) -> bool {
         self.messages > 0 && self.drops.as_ref().is_some_and(is_recent)
     }
@@ -100,7 +100,7 @@ pub fn finite_limit(limit: usize) -> Option<u64> {
 
 /// Returns whether a queue has dropped a message within the last seconds.
 pub fn is_recent(drops: &IncidentRecord) -> bool {
-    drops.at.elapsed().unwrap_or_default() < DROPPING_TIME
+    drops.at.elapsed().unwrap_or_default() < RECENT_DROP_WINDOW
 }
 
 /// Returns whether a queue has dropped a message within the last seconds because the disk budget was used up.

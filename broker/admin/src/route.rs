@@ -179,7 +179,7 @@ impl Route {
 
     /// Documents that the route can also respond with JSON Lines, each of the form `L`.
     #[must_use]
-    pub fn or_lines<L: JsonSchema>(self) -> Self {
+    pub fn with_json_lines_response<L: JsonSchema>(self) -> Self {
         Route {
             line: Some(SchemaGenerator::subschema_for::<L>),
             ..self
@@ -188,7 +188,7 @@ impl Route {
 
     /// Documents that the route can ask for a confirmation, with status 428 and a body of the form `Q`.
     #[must_use]
-    pub fn or_question<Q: JsonSchema>(self) -> Self {
+    pub fn with_confirmation_response<Q: JsonSchema>(self) -> Self {
         Route {
             question: Some(SchemaGenerator::subschema_for::<Q>),
             ..self
@@ -217,7 +217,7 @@ impl Route {
     /// Sends requests that match the route to all nodes of the cluster, and responds with the first successful reply.
     /// This suits requests that only one node can fulfil, such as the node that has a session.
     #[must_use]
-    pub fn on_any_node(self) -> Self {
+    pub fn on_all_nodes_with_first_success(self) -> Self {
         Route {
             merge: Some(Box::new(NodeReplies::first_success)),
             ..self

@@ -129,7 +129,8 @@ impl Broker {
         let (host, port, from, tls, websocket) = match &self.transport {
             Transport::Unix(path) => {
                 let stream = UnixStream::connect(path).await;
-                let stream = stream.map_err(|error| self.unreachable(&error.to_string()))?;
+                let stream =
+                    stream.map_err(|error| self.describe_connect_error(&error.to_string()))?;
                 return Ok(Box::new(stream));
             }
             Transport::Quic {
@@ -141,7 +142,7 @@ impl Broker {
                 let time_limit = time_limit.min(QUIC_CONNECT_TIMEOUT);
                 let stream = client::connect_quic(host, *port, host, *from, config, time_limit);
                 return stream.await.map_err(|failure| match failure {
-                    QuicFailure::Unreachable(error) => self.unreachable(&error),
+                    QuicFailure::Unreachable(error) => self.describe_connect_error(&error),
                     QuicFailure::Tls(failure) => self.tls_error(&failure),
                     QuicFailure::Other(error) => format!("{}: {error}", self.display_address()),
                 });
@@ -155,7 +156,7 @@ impl Broker {
             } => (host, *port, *from, tls, websocket),
         };
         let stream = client::connect_tcp(host, port, from, time_limit).await;
-        let stream = stream.map_err(|error| self.unreachable(&error.to_string()))?;
+        let stream = stream.map_err(|error| self.describe_connect_error(&error.to_string()))?;
         let stream: Box<dyn ReadWrite> = match tls {
             Some(config) => {
                 let secured = client::connect_tls(stream, host, config).await;
@@ -173,7 +174,7 @@ impl Broker {
         }
     }
 
-    fn unreachable(&self, error: &str) -> String {
+    fn describe_connect_error(&self, error: &str) -> String {
         let prefix = format!("cannot connect to {}: ", self.display_address());
         let error = error.strip_prefix(&prefix).unwrap_or(error);
         let advice = match self.transport {
@@ -203,7 +204,7 @@ impl Broker {
     }
 
     /// Describes why the connection ended before the CONNACK.
-    pub fn connack_failure(&self, error: &std::io::Error) -> Failure {
+    pub fn failure_before_connack(&self, error: &std::io::Error) -> Failure {
         if let Some(failure) = TlsFailure::from_io_error(error) {
             return self.tls_error(&failure).into();
         }

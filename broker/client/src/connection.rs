@@ -132,7 +132,7 @@ impl Connection {
     ///
     /// # Errors
     /// If the connection is lost.
-    pub async fn turn(&mut self) -> Result<(), Failure> {
+    pub async fn drive_io(&mut self) -> Result<(), Failure> {
         let now = self.clock.now();
         let wait = self.client.deadline().map(|at| at - now.monotonic);
         let ping = async {
@@ -220,7 +220,7 @@ async fn wait_for_connack(
     let version = broker.options.version;
     loop {
         let turned = wire.drive(true).await;
-        turned.map_err(|error| broker.connack_failure(&error))?;
+        turned.map_err(|error| broker.failure_before_connack(&error))?;
         if version.has_properties() && wire.input.starts_with(VERSION_3_REFUSAL) {
             return Err(Failure {
                 recovery: Recovery::OlderVersion,

@@ -7,7 +7,7 @@ use std::iter::Peekable;
 use std::str::Chars;
 
 pub(crate) use received::ReceivedMessage;
-use received::{FIELDS, TIMES};
+use received::{FIELDS, TIME_FIELD_LETTERS};
 
 /// Letters of the numeric fields in an output format. Numbers are never truncated.
 const NUMERIC_FIELDS: &str = "AEFSlmqr";
@@ -48,7 +48,7 @@ impl Format {
                 '%' if rest.next_if_eq(&'%').is_some() => None,
                 '%' => Some(field(&mut rest)?),
                 '@' if rest.next_if_eq(&'@').is_some() => None,
-                '@' => Some(time(rest.next())?),
+                '@' => Some(parse_time_field(rest.next())?),
                 _ => None,
             };
             match part {
@@ -87,11 +87,11 @@ fn field(rest: &mut Peekable<Chars<'_>>) -> Result<Part, String> {
     }
 }
 
-fn time(letter: Option<char>) -> Result<Part, String> {
+fn parse_time_field(letter: Option<char>) -> Result<Part, String> {
     match letter {
-        Some(letter) if TIMES.contains(letter) => Ok(Part::Time(letter)),
+        Some(letter) if TIME_FIELD_LETTERS.contains(letter) => Ok(Part::Time(letter)),
         Some(letter) => Err(format!(
-            "@{letter} is not a date or time field; use @ with one of the letters {TIMES}, or @@ for an @"
+            "@{letter} is not a date or time field; use @ with one of the letters {TIME_FIELD_LETTERS}, or @@ for an @"
         )),
         None => Err("the format ends with an incomplete @ field; use @@ for an @".into()),
     }

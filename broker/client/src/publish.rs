@@ -103,9 +103,9 @@ impl Publish {
         };
         let source = match &self.message {
             _ if self.stdin_line => Source::lines(),
-            Some(text) => self.repeated(text.clone().into_bytes()),
-            None if self.null_message => self.repeated(Vec::new()),
-            None => self.repeated(source::read_payload(self.file.as_deref())?),
+            Some(text) => self.repeating_payload_source(text.clone().into_bytes()),
+            None if self.null_message => self.repeating_payload_source(Vec::new()),
+            None => self.repeating_payload_source(source::read_payload(self.file.as_deref())?),
         };
         let uses_version_3 = broker
             .versions
@@ -120,7 +120,7 @@ impl Publish {
         block_on(publish(broker, template, source))
     }
 
-    fn repeated(&self, payload: Vec<u8>) -> Source {
+    fn repeating_payload_source(&self, payload: Vec<u8>) -> Source {
         Source::repeated(payload, self.repeat, self.repeat_delay)
     }
 }
@@ -189,7 +189,7 @@ async fn publish(
                 }
                 continue;
             }
-            turned = connection.turn() => turned,
+            turned = connection.drive_io() => turned,
         };
         let mut refusal = None;
         let handled = turned.and_then(|()| {

@@ -94,7 +94,7 @@ impl Replay {
     }
 
     /// Advances the stream position past a received message.
-    pub fn advance(&mut self, topic: &str, properties: Properties<'_>) {
+    pub fn advance_stream_offset_past_message(&mut self, topic: &str, properties: Properties<'_>) {
         let mut matching = self.0.iter_mut().filter(|it| it.matches(topic));
         // If the topic matches several subscriptions, no position advances, because it is unknown which subscription
         // delivered this copy.
@@ -176,7 +176,7 @@ mod tests {
             properties
                 .push(Property::UserProperty("offset", offset))
                 .unwrap();
-            replay.advance(topic, properties.as_properties());
+            replay.advance_stream_offset_past_message(topic, properties.as_properties());
         }
         let expected = [
             "$stream/A@offset:8/a/#",

@@ -220,7 +220,7 @@ async fn subscribe(
     let mut printer = Printer::new(args, replay);
     let exit_reason = loop {
         let turned = tokio::select! {
-            turned = connection.turn() => turned,
+            turned = connection.drive_io() => turned,
             exit_reason = &mut stop => break exit_reason,
         };
         let handled = turned.and_then(|()| printer.handle(&mut connection));
@@ -326,7 +326,7 @@ impl<'a> Printer<'a> {
             match event {
                 Event::Message(mut incoming) => {
                     let acknowledgement = incoming.acknowledgement.take();
-                    match self.message(&incoming) {
+                    match self.print_message_and_check_done(&incoming) {
                         Ok(over) => is_over = over,
                         Err(error) => failed = Err(error),
                     }
@@ -345,7 +345,7 @@ impl<'a> Printer<'a> {
                     }
                 }
                 Event::Subscribed(suback) => {
-                    is_over = self.subscribed(suback.reasons.iter(), suback.properties);
+                    is_over = self.handle_suback(suback.reasons.iter(), suback.properties);
                 }
                 Event::Unsubscribed(_) => is_over = self.args.topic.is_empty(),
                 _ => {}
@@ -360,9 +360,10 @@ impl<'a> Printer<'a> {
         }
     }
 
-    fn message(&mut self, incoming: &IncomingPublish<'_>) -> io::Result<bool> {
+    fn print_message_and_check_done(&mut self, incoming: &IncomingPublish<'_>) -> io::Result<bool> {
         let (topic, publish) = (incoming.topic.as_str(), &incoming.publish);
-        self.replay.advance(topic, publish.properties);
+        self.replay
+            .advance_stream_offset_past_message(topic, publish.properties);
         if self.args.retained_only && !publish.retain {
             return Ok(true);
         }
@@ -398,7 +399,7 @@ impl<'a> Printer<'a> {
     }
 
     /// Handles a SUBACK. Returns whether the program should exit.
-    fn subscribed(
+    fn handle_suback(
         &mut self,
         reasons: impl Iterator<Item = ReasonCode>,
         properties: Properties<'_>,

@@ -17,7 +17,7 @@ const MAX_CACHED_BYTES: usize = 8 << 20;
 /// decode the data messages of a device. Caches the decoded certificates, because they are much larger than data
 /// messages. `Default` creates a value without a router, which finds no certificates.
 #[derive(Default)]
-pub struct Births {
+pub struct SparkplugBirthCache {
     /// Weak, so that plugins and waiting messages don't keep the router alive.
     router: Weak<Router>,
     cache: Mutex<Cache>,
@@ -39,10 +39,10 @@ struct Certificate {
     birth: Option<Arc<Birth>>,
 }
 
-impl Births {
+impl SparkplugBirthCache {
     /// Creates an empty cache that looks up Sparkplug birth certificates among the retained messages of `router`.
     pub fn new(router: &Arc<Router>) -> Arc<Self> {
-        Arc::new(Births {
+        Arc::new(SparkplugBirthCache {
             router: Arc::downgrade(router),
             cache: Mutex::default(),
         })

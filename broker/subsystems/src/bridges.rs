@@ -22,7 +22,7 @@ use dunlin_router::Router;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::sleep;
 
-use crate::internal_connections::{ConnectionTerms, ConnectorFactory};
+use crate::internal_connections::{ConnectorFactory, RemoteSystemConnectionSettings};
 use crate::plugins::Plugins;
 use crate::ports::BridgePlacement;
 use crate::wiring;
@@ -90,7 +90,7 @@ impl Bridges {
             let name = instance.spec.name.clone();
             let label = remote_systems::label(&name);
             let access = plugins.extend_bridge_policy(access, &label);
-            let terms = ConnectionTerms {
+            let terms = RemoteSystemConnectionSettings {
                 access: access.with_managed(&self.managed),
                 inflight_bytes: limits.map(|limits| limits.inflight_bytes),
             };
@@ -131,7 +131,7 @@ impl Bridges {
         }
         self.stopping.retain(|(_, thread)| !thread.is_finished());
         for (name, thread) in before.into_iter().map(RunningSystem::stop) {
-            self.end_removed(config, name, Some(thread));
+            self.end_session_of_removed_system(config, name, Some(thread));
         }
         starting
     }
@@ -165,7 +165,9 @@ impl Bridges {
             if placement.owns_sessions_permanently().await {
                 let router = bridges.borrow().router.clone();
                 let names = systems_with_sessions(&router).await;
-                bridges.borrow_mut().end_orphans(loaded, names);
+                bridges
+                    .borrow_mut()
+                    .end_sessions_of_unconfigured_systems(loaded, names);
             } else {
                 sleep(ORPHAN_CHECK_INTERVAL).await;
             }
@@ -173,27 +175,36 @@ impl Bridges {
         std::future::pending().await
     }
 
-    fn end_orphans(&mut self, loaded: &LoadedConfig, with_sessions: Vec<String>) {
+    fn end_sessions_of_unconfigured_systems(
+        &mut self,
+        loaded: &LoadedConfig,
+        names_with_sessions: Vec<String>,
+    ) {
         let config = &loaded.config;
         if loaded.is_failover {
             self.queues_of_removed = QueuedMessages::Delete;
         }
         self.may_have_orphans = false;
-        for name in with_sessions {
+        for name in names_with_sessions {
             if !config
                 .remote_systems
                 .iter()
                 .any(|(_, it)| it.name() == name)
             {
                 let earlier = self.take_stopping(&name);
-                self.end_removed(config, name, earlier);
+                self.end_session_of_removed_system(config, name, earlier);
             }
         }
     }
 
-    fn end_removed(&mut self, config: &Config, name: String, earlier: Option<JoinHandle<()>>) {
+    fn end_session_of_removed_system(
+        &mut self,
+        config: &Config,
+        name: String,
+        earlier: Option<JoinHandle<()>>,
+    ) {
         let label = remote_systems::label(&name);
-        let terms = ConnectionTerms {
+        let terms = RemoteSystemConnectionSettings {
             access: AccessPolicy::new(AllowAnonymous::Yes),
             inflight_bytes: None,
         };
@@ -229,8 +240,11 @@ impl Bridges {
     }
 
     /// Asks a remote system to skip the message that blocks it. Returns `None` if it doesn't run on this node.
-    pub fn request_skip(&self, name: &str) -> Option<oneshot::Receiver<SkipOutcome>> {
-        self.find(name)?.request_skip()
+    pub fn request_skip_of_blocking_message(
+        &self,
+        name: &str,
+    ) -> Option<oneshot::Receiver<SkipOutcome>> {
+        self.find(name)?.request_skip_of_blocking_message()
     }
 
     /// Returns the statistics of a remote system, or `None` if it doesn't run on this node.

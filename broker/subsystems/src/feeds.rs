@@ -34,13 +34,13 @@ impl Declarations {
             .flatten();
         self.configured
             .replace(all.map(|it| (it.id.clone(), Arc::new(it))).collect());
-        self.declare();
+        self.apply_queue_and_stream_definitions();
     }
 
     /// Applies the queues and streams that operators have declared while the broker runs.
     pub fn set_managed(&self, managed: Catalog) {
         self.managed.replace(managed);
-        self.declare();
+        self.apply_queue_and_stream_definitions();
     }
 
     /// Returns whether the configuration declares a queue or stream.
@@ -84,7 +84,7 @@ impl Declarations {
         started.recv().map_err(io::Error::other)?
     }
 
-    fn declare(&self) {
+    fn apply_queue_and_stream_definitions(&self) {
         let mut all = self.managed.borrow().clone();
         all.extend(self.configured.borrow().clone());
         self.feeds.declare(all);

@@ -34,7 +34,7 @@ pub struct Connector {
 }
 
 /// Settings of a remote system's connections that are not derived from the broker's general configuration.
-pub struct ConnectionTerms {
+pub struct RemoteSystemConnectionSettings {
     pub access: AccessPolicy,
     /// Bytes of unacknowledged messages that the broker may send to the remote system, unless `limits.inflight_bytes`
     /// allows more. Setting this also disables `limits.inflight_messages`, so that the number of unacknowledged
@@ -42,7 +42,7 @@ pub struct ConnectionTerms {
     pub inflight_bytes: Option<u32>,
 }
 
-impl ConnectionTerms {
+impl RemoteSystemConnectionSettings {
     fn server_options(&self, config: &Config) -> ServerOptions {
         let mut options = wiring::server_options(config, &ListenerConfig::default());
         options.allow_provenance = true;
@@ -69,7 +69,7 @@ impl ConnectorFactory {
         config: &Config,
         label: &str,
         number: usize,
-        terms: ConnectionTerms,
+        terms: RemoteSystemConnectionSettings,
     ) -> Arc<Connector> {
         let options = terms.server_options(config);
         self.connector_with(label, number, terms.access, options, limits(config))
@@ -163,7 +163,11 @@ impl Connector {
     }
 
     /// Applies a new configuration and access policy to the connections that this connector has opened.
-    pub fn update(&self, config: &Config, terms: ConnectionTerms) {
+    pub fn apply_config_to_connections(
+        &self,
+        config: &Config,
+        terms: RemoteSystemConnectionSettings,
+    ) {
         let context = &self.context;
         context
             .options

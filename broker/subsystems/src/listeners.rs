@@ -154,12 +154,12 @@ impl Listeners {
             contexts = self.managed.contexts();
             contexts.dedup_by_key(|context| context.key.clone());
         }
-        self.review.request(SessionTerms {
+        self.review.apply_to_all_sessions(SessionTerms {
             listeners: Some(contexts).filter(|contexts| !contexts.is_empty()),
             policies: self.connection_policies(),
         });
         if have_rules_changed {
-            self.withhold_unauthorized();
+            self.hide_retained_of_unauthorized_publishers();
         }
     }
 
@@ -167,7 +167,7 @@ impl Listeners {
     /// broker was stopped. Call it at startup, once the managed users are current.
     pub fn review_restored_logins(&mut self) {
         self.has_current_users = true;
-        self.review.request(SessionTerms {
+        self.review.apply_to_all_sessions(SessionTerms {
             listeners: None,
             policies: self.connection_policies(),
         });
@@ -212,10 +212,10 @@ impl Listeners {
 
     /// Logs which clients may connect without a user name, if that has changed since the last call.
     pub fn log_anonymous(&mut self, config: &Config) {
-        let anonymous = AnonymousNotice::of(&self.running, config);
+        let anonymous = AnonymousNotice::for_listeners(&self.running, config);
         if anonymous != self.anonymous {
             self.anonymous = anonymous;
-            anonymous.inspect(AnonymousNotice::log);
+            anonymous.inspect(AnonymousNotice::log_anonymous_access);
         }
     }
 
@@ -253,11 +253,11 @@ impl Listeners {
         listeners.flat_map(RunningListener::rules).collect()
     }
 
-    fn withhold_unauthorized(&self) {
+    fn hide_retained_of_unauthorized_publishers(&self) {
         let policies = self.running.iter().filter_map(RunningListener::access);
         self.shared
             .router
-            .withhold_retained(retain_source::check(policies));
+            .withhold_retained(retain_source::build_withhold_check(policies));
     }
 
     /// Whether this node is being drained and refuses new clients.

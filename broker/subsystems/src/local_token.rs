@@ -51,7 +51,10 @@ impl LocalToken {
     ///
     /// # Errors
     /// The system has no random bytes.
-    pub fn publish(address: SocketAddr, data_dir: Option<&Path>) -> Result<Self, TokenError> {
+    pub fn load_or_create_token_files(
+        address: SocketAddr,
+        data_dir: Option<&Path>,
+    ) -> Result<Self, TokenError> {
         LocalToken::publish_in(runtime_directory(), address, data_dir)
     }
 
@@ -100,7 +103,7 @@ impl LocalToken {
 }
 
 /// Returns the admin token that an earlier process has created in this data directory.
-pub fn kept(data_dir: &Path) -> Option<Secret> {
+pub fn read_saved_admin_token(data_dir: &Path) -> Option<Secret> {
     let mut file = File::open(data_dir.join(TOKEN_FILE)).ok()?;
     read(&mut file).map(Secret::new)
 }

@@ -61,9 +61,9 @@ impl ProtectedFile {
         let (first_line, copied) = parts.unwrap_or_default();
         let is_copy_intact = first_line == header(copied);
         if is_copy_intact
-            && !file
-                .as_ref()
-                .is_some_and(|file| is_replacement(file, copied) && !(self.is_older)(file, copied))
+            && !file.as_ref().is_some_and(|file| {
+                was_rewritten_on_purpose(file, copied) && !(self.is_older)(file, copied)
+            })
         {
             return Ok(Verified {
                 damaged: (file.as_deref() != Some(copied)).then(|| self.path.clone()),
@@ -192,7 +192,7 @@ pub(crate) fn ignore_not_found(result: io::Result<()>) -> io::Result<()> {
 }
 
 /// Returns whether a file differs from its copy because a person or an older release has written it.
-fn is_replacement(file: &[u8], copied: &[u8]) -> bool {
+fn was_rewritten_on_purpose(file: &[u8], copied: &[u8]) -> bool {
     let changed = file.iter().zip(copied).filter(|(one, other)| one != other);
     let is_rewritten = file.len() != copied.len() || changed.count() > MAX_DAMAGED_BYTES;
     // Check UTF-8 separately, because parsing into `IgnoredAny` doesn't validate the encoding of strings.

@@ -136,7 +136,7 @@ impl Storage {
     /// Returns the time for which the broker was down before this start, if it was so long that the system clock may be
     /// wrong. Sessions, messages and bans only age by this time when `clock_grace` has passed, so that an operator can
     /// correct the clock first.
-    pub fn postponed_downtime(&self) -> Option<Downtime> {
+    pub fn downtime_not_yet_counted_for_expiry(&self) -> Option<Downtime> {
         match self {
             Storage::Memory => None,
             Storage::Disk(disk) => dunlin_store::downtime::postponed(disk),
@@ -282,7 +282,7 @@ impl StoreThreads {
         let keep_running = self.stop_receiver();
         let memory = wiring::effective_limits(&loaded.config).memory_bytes;
         let mut reserve = Reserve::new(loaded);
-        reserve.fill();
+        reserve.allocate_reserved_space();
         let mut budget = DiskBudget::new(loaded, router.cluster().is_some());
         let mut options = move |disk: &DiskStore| {
             PagerOptions::for_memory(memory).with_disk(budget.measure(disk))

@@ -11,7 +11,7 @@ use tokio::sync::Semaphore;
 
 use crate::endpoints::close_reason::{CloseReason, LinkError, explain_connection_error};
 use crate::endpoints::connection::{
-    HANDSHAKE_TIMEOUT, LARGE_MESSAGE_CONNECTION, REGISTRATION_CONNECTION, WORKER_CONNECTION,
+    HANDSHAKE_TIMEOUT, LARGE_MESSAGE_CONNECTION, REGISTRATION_CONNECTION, WORKER_CONNECTION_NUMBER,
     handshake_timeout, number_from_cid,
 };
 use crate::endpoints::tls;
@@ -28,7 +28,7 @@ use crate::transport::MessagePath;
 const MAX_UNAUTHENTICATED: usize = 256;
 /// Above this number of unauthenticated connections, callers must first prove that they own their source address (QUIC
 /// Retry).
-const MAX_WITHOUT_RETRY: usize = MAX_UNAUTHENTICATED / 2;
+const MAX_UNAUTHENTICATED_BEFORE_QUIC_RETRY: usize = MAX_UNAUTHENTICATED / 2;
 /// Number of unauthenticated connections that may take longer than [`HANDSHAKE_TIMEOUT`].
 const MAX_SLOW_HANDSHAKES: usize = MAX_UNAUTHENTICATED / 8;
 
@@ -48,7 +48,7 @@ pub(crate) async fn accept(
     let requests = [(); 2].map(|()| Arc::new(Semaphore::new(MAX_CERTIFICATE_REQUESTS)));
     while let Some(incoming) = endpoint.accept().await {
         let pending = MAX_UNAUTHENTICATED - unauthenticated.available_permits();
-        if pending > MAX_WITHOUT_RETRY && incoming.may_retry() {
+        if pending > MAX_UNAUTHENTICATED_BEFORE_QUIC_RETRY && incoming.may_retry() {
             // Errors are ignored, because a caller that doesn't receive the Retry packet connects again.
             let _ = incoming.retry();
             continue;
@@ -166,7 +166,7 @@ async fn authenticate(
     let peer = local
         .peer(node)
         .ok_or("peer was removed from the cluster")?;
-    if let Err(reason) = peer.check_process(&part) {
+    if let Err(reason) = peer.refuse_replaced_process(&part) {
         peer.record_failure(reason.clone());
         return Err(reason.into());
     }
@@ -174,7 +174,7 @@ async fn authenticate(
         CloseReason::ProtocolViolation.close(&part.connection);
         return Err("peer sent a wrong connection number".into());
     }
-    if matches!(number, LARGE_MESSAGE_CONNECTION | WORKER_CONNECTION) {
+    if matches!(number, LARGE_MESSAGE_CONNECTION | WORKER_CONNECTION_NUMBER) {
         return Ok(Accepted::Path(peer, Box::new(part)));
     }
     let arrived = peer.incoming.try_send(part);

@@ -26,7 +26,7 @@ use tokio::sync::{oneshot, watch};
 use crate::endpoints::addresses::ConnectError;
 use crate::endpoints::connection::{
     CONNECTION_COUNT, CONTROL_CONNECTION, LARGE_MESSAGE_CONNECTION, MAX_CONNECTION_NUMBER,
-    MAX_PAYLOAD_BYTES, REGISTRATION_CONNECTION, SocketCidGenerator, WORKER_CONNECTION,
+    MAX_PAYLOAD_BYTES, REGISTRATION_CONNECTION, SocketCidGenerator, WORKER_CONNECTION_NUMBER,
     handshake_timeout, random_cid, transport_config,
 };
 use crate::endpoints::quic_socket::QuicSocket;
@@ -91,7 +91,7 @@ impl Endpoints {
         for (number, socket) in (0..).zip(sockets.quic) {
             let mut builder = Builder::new_current_thread();
             if number != CONTROL_CONNECTION % socket::SOCKET_COUNT {
-                batch_packets(&mut builder);
+                sleep_between_polls_to_batch_packets(&mut builder);
             }
             let runtime = builder.enable_all().build()?;
             all.push(Endpoint {
@@ -134,7 +134,7 @@ impl Endpoints {
             return Ok(None);
         };
         let endpoint = |socket, server| {
-            let config = endpoint_config(WORKER_CONNECTION, worker)?;
+            let config = endpoint_config(WORKER_CONNECTION_NUMBER, worker)?;
             let socket = Arc::new(QuicSocket::new(socket)?);
             quinn::Endpoint::new_with_abstract_socket(
                 config,
@@ -213,7 +213,7 @@ impl Endpoints {
 
 /// Makes a busy thread sleep briefly before it polls for more packets, so that it handles several at once. The first
 /// frame after an idle period is not delayed.
-fn batch_packets(runtime: &mut Builder) {
+fn sleep_between_polls_to_batch_packets(runtime: &mut Builder) {
     let start = Instant::now();
     let waiting_since = Arc::new(AtomicU64::new(0));
     let busy = Arc::new(AtomicBool::new(false));
@@ -244,8 +244,8 @@ pub(crate) async fn connect(
     connect_to_worker(endpoint, number, 0, address, tls).await
 }
 
-/// Connects to `address` from an endpoint, and completes the handshake. If `number` is [`WORKER_CONNECTION`], `worker`
-/// selects the worker of the peer, modulo the number of its workers.
+/// Connects to `address` from an endpoint, and completes the handshake. If `number` is [`WORKER_CONNECTION_NUMBER`],
+/// `worker` selects the worker of the peer, modulo the number of its workers.
 pub(crate) async fn connect_to_worker(
     endpoint: &quinn::Endpoint,
     number: u8,

@@ -11,11 +11,11 @@ use quinn::VarInt;
 use crate::endpoints::close_reason::CloseReason;
 use crate::endpoints::connection::{
     BULK_CONNECTION, CONTROL_CONNECTION, LARGE_MESSAGE_CONNECTION, REGISTRATION_CONNECTION,
-    STREAMS_CONNECTION, WORKER_CONNECTION, connection_number, random_cid,
+    STREAMS_CONNECTION, WORKER_CONNECTION_NUMBER, connection_number, random_cid,
 };
 use crate::endpoints::tls;
 use crate::identity::certificate::{authority_name, node_name};
-use crate::link::hello::MESSAGE_PATHS;
+use crate::link::hello::MESSAGE_PATHS_FEATURE_BIT;
 use crate::{Channel, ClusterId, exit_notice};
 
 #[test]
@@ -44,9 +44,9 @@ fn protocol_names_and_connection_numbers_are_unchanged() {
         ],
         [2, 3, 4, 6]
     );
-    assert_eq!([LARGE_MESSAGE_CONNECTION, WORKER_CONNECTION], [5, 7]);
-    assert_eq!(MESSAGE_PATHS, 1);
-    let id = random_cid(WORKER_CONNECTION, 0x0102);
+    assert_eq!([LARGE_MESSAGE_CONNECTION, WORKER_CONNECTION_NUMBER], [5, 7]);
+    assert_eq!(MESSAGE_PATHS_FEATURE_BIT, 1);
+    let id = random_cid(WORKER_CONNECTION_NUMBER, 0x0102);
     assert_eq!([id[0] & 7, id[1], id[2]], [7, 1, 2]);
 }
 

@@ -35,7 +35,7 @@ use crate::endpoints::connection::{
 };
 use crate::link::establish::{Backoff, MAX_BACKOFF, establish_link};
 use crate::link::frame_io::{read_frames, write_frames};
-use crate::link::hello::MESSAGE_PATHS;
+use crate::link::hello::MESSAGE_PATHS_FEATURE_BIT;
 use crate::link::link_connection::{LinkConnection, LinkConnections};
 use crate::link::local::LocalNode;
 use crate::link::outbox::Outbox;
@@ -91,7 +91,7 @@ async fn run(
     let control = &link[usize::from(CONTROL_CONNECTION)];
     let address = control.connection.remote_address();
     tracing::info!(node = %peer.node, %address, "connected to node");
-    let workers = match control.hello.features & MESSAGE_PATHS {
+    let workers = match control.hello.features & MESSAGE_PATHS_FEATURE_BIT {
         0 => 0,
         _ => local.endpoints.worker_count(),
     };

@@ -76,7 +76,7 @@ impl Replication {
         }
     }
 
-    pub(crate) fn has_end_marks(&self) -> bool {
+    pub(crate) fn followers_record_replica_end(&self) -> bool {
         self.has_end_marks.load(Ordering::Relaxed)
     }
 
@@ -90,7 +90,7 @@ impl Replication {
     }
 
     /// Makes commits wait for a follower, or updates the offset up to which it has stored the log.
-    pub(crate) fn require(&self, node: NodeId, end: LogOffset) {
+    pub(crate) fn require_follower_for_commits(&self, node: NodeId, end: LogOffset) {
         self.required.lock().nodes.insert(node, end);
         self.caught_up.notify_all();
     }
@@ -147,14 +147,14 @@ mod tests {
         let for_commit = replication.clone();
         let commit = thread::spawn(move || for_commit.wait_replicated(end(10)));
         replication.set_followers(&[node(1)], |_| false, true);
-        replication.require(node(2), end(9));
-        replication.require(node(1), end(10));
+        replication.require_follower_for_commits(node(2), end(9));
+        replication.require_follower_for_commits(node(1), end(10));
         assert!(!commit.is_finished());
         replication.set_followers(&[node(1)], |_| false, false);
         assert!(!replication.has_replicated(end(10)));
         replication.set_followers(&[node(1)], |_| false, true);
         commit.join().expect("it was committed");
-        replication.require(node(1), end(11));
+        replication.require_follower_for_commits(node(1), end(11));
         replication.wait_replicated(end(11));
         replication.disable();
         replication.wait_replicated(end(100));

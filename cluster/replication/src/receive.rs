@@ -188,9 +188,10 @@ impl ReplicaStreams {
             if let Some(bytes) = needed_bytes {
                 let free_bytes = disk.free_bytes()?;
                 let take = |allowance: &Allowance| {
-                    self.reserve_use.take(store, bytes, free_bytes, allowance)
+                    self.reserve_use
+                        .try_use_reserved_space(store, bytes, free_bytes, allowance)
                 };
-                allowance.take_if(|allowance| !allowance.covers(bytes));
+                allowance.take_if(|allowance| !allowance.count_write_and_check_validity(bytes));
                 if free_bytes >= reserve {
                     self.reserve_use.reset();
                 } else if !allowance.as_ref().is_some_and(take) {

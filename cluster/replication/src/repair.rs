@@ -102,7 +102,10 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Repair<'a, S> {
     /// Returns the offset after which nothing was acknowledged. Returns `None` unless another copy is current and
     /// complete.
     pub fn known_end(&self) -> Option<LogOffset> {
-        let complete = self.sources.values().filter(|source| source.knows_end());
+        let complete = self
+            .sources
+            .values()
+            .filter(|source| source.has_all_acknowledged_changes());
         complete.map(|source| source.end).max()
     }
 
@@ -110,7 +113,10 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Repair<'a, S> {
     /// acknowledged change. Local damage beyond the end of that copy affects nothing that was acknowledged, so it is
     /// cut off, and its segments are removed from `damaged`. The log must not be in use.
     pub fn confirm_end(&mut self, damaged: &mut Vec<u64>) -> io::Result<()> {
-        let complete = self.sources.values().filter(|source| source.knows_end());
+        let complete = self
+            .sources
+            .values()
+            .filter(|source| source.has_all_acknowledged_changes());
         let Some(longest) = complete.max_by_key(|source| (source.position, source.end)) else {
             return Ok(());
         };
@@ -155,7 +161,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Repair<'a, S> {
         let has_shared_part = !own.is_copied && own.oldest <= last && own.valid >= longest;
         if !(is_last_everywhere && has_later_loss && has_shared_part)
             || LogPatcher(disk).valid_end(last)? < longest
-            || !self.has_source_without_loss().await
+            || !self.has_remote_copy_without_data_loss().await
         {
             return Ok(());
         }
@@ -188,7 +194,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Repair<'a, S> {
         // Don't overwrite the unreadable sectors if the local log is known to lack committed data, or if all other
         // copies may have lost data too. The sectors may then hold the only copy of acknowledged changes, and the read
         // error may be temporary.
-        if own.state == EndState::Lost || !self.has_source_without_loss().await {
+        if own.state == EndState::Lost || !self.has_remote_copy_without_data_loss().await {
             return Ok(());
         }
         if LogPatcher(disk).give_up_unreadable(end.segment)? {
@@ -200,9 +206,9 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Repair<'a, S> {
         Ok(())
     }
 
-    async fn has_source_without_loss(&mut self) -> bool {
+    async fn has_remote_copy_without_data_loss(&mut self) -> bool {
         for source in self.sources.values_mut() {
-            if source.is_current && source.reaches_mark().await {
+            if source.is_current && source.reaches_its_recorded_end().await {
                 return true;
             }
         }
@@ -228,7 +234,7 @@ impl LocalCopy<'_> {
         let are_current = self.is_current && source.is_current;
         let is_same_history = are_current || {
             let common = self.compare_headers(source).await?;
-            common.includes(segment, source.oldest)
+            common.is_remote_segment_in_local_history(segment, source.oldest)
         };
         let Some(image) = source.fetch(segment, limit).await else {
             return Ok(());
@@ -258,17 +264,18 @@ impl LocalCopy<'_> {
         // positions (sequence numbers), so that intact copies win over it. Don't take data from a source that looks
         // like this.
         let yields = source.end.segment > own.valid.segment && source.position < own.position;
-        if yields && !source.knows_end() {
+        if yields && !source.has_all_acknowledged_changes() {
             return Ok(());
         }
         // A remote copy reports its end at its first damaged batch. So even if it seems shorter than the local log, its
         // files can contain valid batches after that damage.
-        let may_have_more =
-            source.is_current && !source.knows_end() && own.state != EndState::Complete;
+        let may_have_more = source.is_current
+            && !source.has_all_acknowledged_changes()
+            && own.state != EndState::Complete;
         // `prevails` is set if the remote copy's data replaces local data that contradicts it. Two up-to-date copies
         // only contradict each other in batches that were never committed, so either version is correct, unless a copy
         // was rolled back to older files. A remote copy that is known to have all acknowledged changes is trusted most.
-        let prevails = if source.knows_end() {
+        let prevails = if source.has_all_acknowledged_changes() {
             is_ahead || own.is_copied
         } else {
             is_ahead && source.is_current && own.state != EndState::Complete
@@ -276,7 +283,7 @@ impl LocalCopy<'_> {
         if !is_ahead && !may_have_more && !prevails {
             return Ok(());
         }
-        if is_ahead && source.knows_end() {
+        if is_ahead && source.has_all_acknowledged_changes() {
             LogEnd::expect(self.disk, source.end)?;
         }
         let (first, is_same_history) = if is_ahead || prevails {
@@ -362,7 +369,7 @@ struct CommonHistory {
 impl CommonHistory {
     /// Returns whether `segment` of the remote copy is known to have the content that the local log has or had in that
     /// segment, so that it can be used for a repair. `oldest` is the first segment of the remote log.
-    fn includes(&self, segment: u64, oldest: u64) -> bool {
+    fn is_remote_segment_in_local_history(&self, segment: u64, oldest: u64) -> bool {
         let is_proven = segment < self.newest + u64::from(self.is_newest_whole);
         // Segments before one with a matching header are proven to be equal. There may be no such proof, because the
         // saved headers of compacted segments can be lost too. Files from before the start of the remote log are then
@@ -378,13 +385,13 @@ async fn acknowledged_end(
     own: &LogEnd,
     source: &mut RemoteCopy<impl AsyncRead + AsyncWrite + Unpin>,
 ) -> LogOffset {
-    if source.knows_end() {
+    if source.has_all_acknowledged_changes() {
         return source.end;
     }
     let marked = own.marked.unwrap_or_default();
     if own.is_exact {
         marked
-    } else if source.is_current && source.reaches_mark().await {
+    } else if source.is_current && source.reaches_its_recorded_end().await {
         marked.max(source.end)
     } else {
         // The local end mark records how far the log was written, but after a power failure it may lag behind. The

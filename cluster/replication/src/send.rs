@@ -87,7 +87,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
             return Err(unexpected_response());
         };
         sending.segments = extents.iter().map(|it| it.segment).collect();
-        sending.align(&extents).await?;
+        sending.truncate_replica_to_common_history(&extents).await?;
         sending
             .sync(ReplicationRequest::Sync {}, READ_TIMEOUT)
             .await?;
@@ -123,7 +123,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
         let segments = written.segment.saturating_sub(self.stored.segment);
         let batches = segments.clamp(1, Log::MAX_SEGMENTS_PER_COMMIT.into()) as u32;
         self.send_until(written).await?;
-        self.has_end_mark = self.replication.has_end_marks();
+        self.has_end_mark = self.replication.followers_record_replica_end();
         let LogOffset { segment, offset } = written;
         let request = if self.has_end_mark {
             ReplicationRequest::SyncUntil { segment, offset }
@@ -151,7 +151,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
             self.stored
         );
         self.stored = self.sent;
-        self.replication.require(self.to, self.sent);
+        self.replication
+            .require_follower_for_commits(self.to, self.sent);
     }
 
     /// Sends new log data to the follower as it is written. The follower only syncs it for a commit.
@@ -162,7 +163,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
             let grown = self.replication.grown.notified();
             let is_awaited = self.replication.awaited() > self.stored;
             let written = self.log.end();
-            if is_awaited || self.has_end_mark != self.replication.has_end_marks() {
+            if is_awaited || self.has_end_mark != self.replication.followers_record_replica_end() {
                 self.send_written(written).await?;
             } else if written > self.sent {
                 self.send_until(written).await?;

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 const MIN_FREE_BYTES: u64 = 1 << 20;
 /// Time after which a replication stream determines its cached disk limits ([`Allowance`]) again.
 const ALLOWANCE_LIFETIME: Duration = Duration::from_secs(1);
-const ALLOWANCE_BYTES: u64 = MIN_FREE_BYTES / 4;
+const WRITTEN_BYTES_BETWEEN_DISK_CHECKS: u64 = MIN_FREE_BYTES / 4;
 
 /// Fraction of the remaining space that a replica may still use when its disk has less free space than
 /// `limits.disk_reserve`. It depends on how much the node that owns the replicated store needs this replica. All
@@ -48,10 +48,11 @@ impl Allowance {
     }
 
     /// Adds a write of `bytes` to the total, and returns whether these cached disk limits can still be used. They
-    /// expire after [`ALLOWANCE_LIFETIME`] or [`ALLOWANCE_BYTES`].
-    pub fn covers(&mut self, bytes: u64) -> bool {
+    /// expire after [`ALLOWANCE_LIFETIME`] or [`WRITTEN_BYTES_BETWEEN_DISK_CHECKS`].
+    pub fn count_write_and_check_validity(&mut self, bytes: u64) -> bool {
         self.written_bytes += bytes;
-        self.written_bytes <= ALLOWANCE_BYTES && self.since.elapsed() < ALLOWANCE_LIFETIME
+        self.written_bytes <= WRITTEN_BYTES_BETWEEN_DISK_CHECKS
+            && self.since.elapsed() < ALLOWANCE_LIFETIME
     }
 }
 
@@ -71,7 +72,13 @@ impl ReserveUse {
     /// Checks whether the replica of `store` may write `bytes` to a nearly full disk that has `free_bytes` left. If so,
     /// counts the write. Returns `false`, and counts nothing, if the replica would exceed its fraction of the remaining
     /// space.
-    pub fn take(&self, store: StoreId, bytes: u64, free_bytes: u64, allowance: &Allowance) -> bool {
+    pub fn try_use_reserved_space(
+        &self,
+        store: StoreId,
+        bytes: u64,
+        free_bytes: u64,
+        allowance: &Allowance,
+    ) -> bool {
         let mut taken = self.0.lock();
         let available_bytes = free_bytes.saturating_add(allowance.held_back_bytes);
         let total = available_bytes.saturating_add(taken.all);
@@ -136,7 +143,7 @@ mod tests {
             let store = StoreId::new(store).expect("not 0");
             let allowance = Allowance::new(share, 0);
             assert_eq!(
-                reserve.take(store, mib << 20, free_mib << 20, &allowance),
+                reserve.try_use_reserved_space(store, mib << 20, free_mib << 20, &allowance),
                 fits
             );
             if fits {
@@ -150,18 +157,18 @@ mod tests {
         let reserve = ReserveUse::default();
         let [deleted, other] = [1, 2].map(|store| StoreId::new(store).expect("not 0"));
         let allowance = Allowance::new(ReserveShare::Eighth, 0);
-        assert!(reserve.take(deleted, 10 << 20, 80 << 20, &allowance));
-        assert!(!reserve.take(other, 10 << 20, 70 << 20, &allowance));
+        assert!(reserve.try_use_reserved_space(deleted, 10 << 20, 80 << 20, &allowance));
+        assert!(!reserve.try_use_reserved_space(other, 10 << 20, 70 << 20, &allowance));
         reserve.release_deleted(deleted);
-        assert!(reserve.take(other, 10 << 20, 80 << 20, &allowance));
+        assert!(reserve.try_use_reserved_space(other, 10 << 20, 80 << 20, &allowance));
     }
 
     #[tokio::test(start_paused = true)]
     async fn an_allowance_covers_small_writes_for_a_short_time() {
         let [mut busy, mut idle] = [0; 2].map(|bytes| Allowance::new(ReserveShare::Half, bytes));
-        assert!((0..1000).all(|_| busy.covers(100)));
-        assert!(!busy.covers(ALLOWANCE_BYTES));
+        assert!((0..1000).all(|_| busy.count_write_and_check_validity(100)));
+        assert!(!busy.count_write_and_check_validity(WRITTEN_BYTES_BETWEEN_DISK_CHECKS));
         tokio::time::advance(ALLOWANCE_LIFETIME).await;
-        assert!(!idle.covers(0));
+        assert!(!idle.count_write_and_check_validity(0));
     }
 }

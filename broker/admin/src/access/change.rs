@@ -18,7 +18,7 @@ use crate::http::reply::{self, Reply};
 use crate::peers::request::NodeRequest;
 
 /// Number of imported user names per audit log entry. One entry per user would overflow the log's queue.
-const NAMES_PER_ENTRY: usize = 25;
+const USER_NAMES_PER_AUDIT_ENTRY: usize = 25;
 
 /// Query parameter with the version of the managed users and rules on which a change is based.
 pub const VERSION: Parameter = Parameter::new(
@@ -31,7 +31,10 @@ pub const VERSION: Parameter = Parameter::new(
 ///
 /// # Errors
 /// An error response, if `obstacle` gives a reason why no change is possible, or the request names another version.
-pub async fn base_document(call: &Call, obstacle: Option<&str>) -> Result<Arc<Document>, Reply> {
+pub async fn access_document_to_change(
+    call: &Call,
+    obstacle: Option<&str>,
+) -> Result<Arc<Document>, Reply> {
     if let Some(obstacle) = obstacle {
         return Err(reply::error(StatusCode::FORBIDDEN, obstacle));
     }
@@ -138,13 +141,13 @@ fn audit(call: &Call, base: &Document, edit: &Edit, is_confirmed: bool) {
         "users and rules changed"
     );
     match edit {
-        Edit::DeleteUser { rules, .. } => leftovers::audit(base, rules),
+        Edit::DeleteUser { rules, .. } => leftovers::log_removed_rules(base, rules),
         Edit::DeleteTenant { name, users, rules } => {
             let version = base.version + 1;
-            for users in Vec::from_iter(users).chunks(NAMES_PER_ENTRY) {
+            for users in Vec::from_iter(users).chunks(USER_NAMES_PER_AUDIT_ENTRY) {
                 tracing::info!(target: "audit", tenant = name, version, ?users, "users of a deleted tenant removed");
             }
-            leftovers::audit(base, rules);
+            leftovers::log_removed_rules(base, rules);
         }
         Edit::ImportUsers { users, .. } => audit_imported(base, users),
         _ => {}
@@ -160,7 +163,7 @@ fn audit_imported(base: &Document, users: &BTreeMap<String, String>) {
         changed.partition(|name| base.users.contains_key(*name));
     let version = base.version + 1;
     for (change, names) in [("create user", created), ("set password", replaced)] {
-        for users in names.chunks(NAMES_PER_ENTRY) {
+        for users in names.chunks(USER_NAMES_PER_AUDIT_ENTRY) {
             tracing::info!(target: "audit", change, version, ?users, "users imported");
         }
     }

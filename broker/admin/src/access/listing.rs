@@ -11,7 +11,7 @@ use tokio::task::spawn_blocking;
 use crate::call::Call;
 use crate::http::parameter::{AFTER, LIMIT, NODE, Parameter, ParameterType};
 use crate::http::reply::{self, Answer};
-use crate::peers::replies::page;
+use crate::peers::replies::sort_and_take_page;
 
 /// Query parameters for listing users or access rules.
 pub const PARAMETERS: &[Parameter] = &[
@@ -64,7 +64,7 @@ impl Listing {
     pub fn page<T>(&self, mut entries: Vec<(String, T)>) -> (impl Iterator<Item = T>, AccessPage) {
         let (version, total) = (self.document.version, entries.len());
         entries.retain(|(key, _)| *key > self.after);
-        let (entries, next) = page(entries, self.limit, false);
+        let (entries, next) = sort_and_take_page(entries, self.limit, false);
         (
             entries.into_iter(),
             AccessPage {

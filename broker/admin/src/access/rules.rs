@@ -72,8 +72,9 @@ fn list(listing: &Listing) -> Rules {
 async fn create(call: &Call, rule: RuleRecord) -> Answer<RuleCreated> {
     let (user, edit) = (rule.user.clone(), Edit::CreateRule(rule));
     let scope = Scope::of(&call.admin);
-    change::base_document(call, scope.rule_obstacle()).await?;
-    let check = |base: &Document| require_confirmation(call, scope.first_rule_effect(base));
+    change::access_document_to_change(call, scope.reason_rules_cannot_be_created()).await?;
+    let check =
+        |base: &Document| require_confirmation(call, scope.effect_of_creating_first_rule(base));
     let (base, change) = change::commit(call, &edit, check).await?;
     let short_name = user
         .as_deref()
@@ -93,10 +94,11 @@ async fn create(call: &Call, rule: RuleRecord) -> Answer<RuleCreated> {
 
 async fn delete(call: &Call) -> Answer<AccessChanged> {
     let scope = Scope::of(&call.admin);
-    change::base_document(call, scope.obstacle()).await?;
+    change::access_document_to_change(call, scope.reason_access_is_read_only()).await?;
     let id = call.text("rule").and_then(|id| id.parse().ok());
     let edit = Edit::DeleteRule(id.unwrap_or_default());
-    let check = |base: &Document| require_confirmation(call, scope.last_rule_effect(base));
+    let check =
+        |base: &Document| require_confirmation(call, scope.effect_of_deleting_last_rule(base));
     Ok(change::commit(call, &edit, check).await?.1)
 }
 

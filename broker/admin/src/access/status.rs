@@ -39,11 +39,11 @@ async fn status(call: &Call) -> Answer<Access> {
         rules: document.rules.len(),
         user_listeners: scope.listeners(AccessPolicy::uses_managed_users),
         rule_listeners: scope.listeners(AccessPolicy::uses_managed_rules),
-        cannot_create_users: scope.user_obstacle().map(Into::into),
-        cannot_create_rules: scope.rule_obstacle().map(Into::into),
-        first_user_effects: scope.first_user_effects(),
-        first_rule_effect: scope.first_rule_effect(&document),
-        last_rule_effect: scope.last_rule_effect(&document),
+        cannot_create_users: scope.reason_users_cannot_be_created().map(Into::into),
+        cannot_create_rules: scope.reason_rules_cannot_be_created().map(Into::into),
+        first_user_effects: scope.effects_of_creating_first_user(),
+        first_rule_effect: scope.effect_of_creating_first_rule(&document),
+        last_rule_effect: scope.effect_of_deleting_last_rule(&document),
         role: call.caller.role.as_str().into(),
     })
 }
@@ -66,23 +66,23 @@ impl Scope {
     }
 
     /// Returns why managed users and rules cannot be changed, or `None` if they can.
-    pub fn obstacle(&self) -> Option<&'static str> {
+    pub fn reason_access_is_read_only(&self) -> Option<&'static str> {
         (!self.is_writable).then_some(NO_DATA_DIR)
     }
 
     /// Returns why users cannot be created.
-    pub fn user_obstacle(&self) -> Option<&'static str> {
+    pub fn reason_users_cannot_be_created(&self) -> Option<&'static str> {
         let is_unused = self.listeners(AccessPolicy::uses_managed_users).is_empty();
-        self.obstacle().or(is_unused.then_some(
+        self.reason_access_is_read_only().or(is_unused.then_some(
             "no listener would accept a managed user, because each has its own password_file or takes user names \
              from certificates",
         ))
     }
 
     /// Returns why rules cannot be created.
-    pub fn rule_obstacle(&self) -> Option<&'static str> {
+    pub fn reason_rules_cannot_be_created(&self) -> Option<&'static str> {
         let is_unused = self.listeners(AccessPolicy::uses_managed_rules).is_empty();
-        self.obstacle().or(is_unused
+        self.reason_access_is_read_only().or(is_unused
             .then_some("no listener would apply a managed rule, because each has its own acl_file"))
     }
 
@@ -98,7 +98,7 @@ impl Scope {
     }
 
     /// Describes how creating the first managed user would restrict anonymous clients and the access of operators.
-    pub fn first_user_effects(&self) -> Vec<String> {
+    pub fn effects_of_creating_first_user(&self) -> Vec<String> {
         let mut effects = Vec::new();
         let closing = self.listeners(AccessPolicy::is_anonymous_until_first_user);
         if !closing.is_empty() {
@@ -130,16 +130,16 @@ impl Scope {
     }
 
     /// Describes how creating the first managed rule would change the access to topics that the rule doesn't match.
-    pub fn first_rule_effect(&self, document: &Document) -> Option<String> {
-        let listeners = self.without_acl_file()?;
+    pub fn effect_of_creating_first_rule(&self, document: &Document) -> Option<String> {
+        let listeners = self.listener_names_without_acl_file()?;
         document.rules.is_empty().then(|| {
             format!("With the first rule, clients on {listeners} may only use topics that a rule allows.")
         })
     }
 
     /// Describes what the deletion of the only rule would change.
-    pub fn last_rule_effect(&self, document: &Document) -> Option<String> {
-        let listeners = self.without_acl_file()?;
+    pub fn effect_of_deleting_last_rule(&self, document: &Document) -> Option<String> {
+        let listeners = self.listener_names_without_acl_file()?;
         (document.rules.len() == 1).then(|| {
             format!(
                 "Without the last rule, clients on {listeners} may use all topics, unless a plugin restricts them."
@@ -148,7 +148,7 @@ impl Scope {
     }
 
     /// Returns the comma-separated names of the listeners that use managed rules and have no ACL file.
-    fn without_acl_file(&self) -> Option<String> {
+    fn listener_names_without_acl_file(&self) -> Option<String> {
         let names = self.listeners(|it| it.uses_managed_rules() && it.acl_file().is_none());
         (!names.is_empty()).then(|| names.join(", "))
     }

@@ -14,7 +14,9 @@ use dunlin_subsystems::managed_access::leftovers;
 
 use super::change::{self, VERSION};
 use super::status::Scope;
-use super::users::{created_token_for, overriding_file, unknown_tenants};
+use super::users::{
+    generated_admin_token_if_caller_has_none, password_file_overriding_user, unknown_tenants,
+};
 use crate::call::Call;
 use crate::http::parameter::{Parameter, ParameterType};
 use crate::http::reply::{self, Answer};
@@ -60,7 +62,7 @@ type Hashes = BTreeMap<String, String>;
 
 async fn import(call: &Call, records: UserRecords) -> Answer<UsersImported> {
     let scope = Scope::of(&call.admin);
-    change::base_document(call, scope.user_obstacle()).await?;
+    change::access_document_to_change(call, scope.reason_users_cannot_be_created()).await?;
     let users = validate(records)?;
     let edit = Edit::ImportUsers {
         users: users.clone(),
@@ -85,14 +87,15 @@ async fn import(call: &Call, records: UserRecords) -> Answer<UsersImported> {
             change,
             effects: done.effects,
             warnings: Some(done.warnings).filter(|all| !all.is_empty()),
-            admin_token: created_token_for(call),
+            admin_token: generated_admin_token_if_caller_has_none(call),
         },
     })
 }
 
 async fn check(call: &Call, records: UserRecords) -> Answer<ImportPlan> {
     let scope = Scope::of(&call.admin);
-    let base = change::base_document(call, scope.user_obstacle()).await?;
+    let base =
+        change::access_document_to_change(call, scope.reason_users_cannot_be_created()).await?;
     let users = validate(records)?;
     let mut plan = plan(&scope, &base, &users);
     plan.warnings.extend(unknown_tenants(call, users.keys()));
@@ -150,7 +153,10 @@ fn plan(scope: &Scope, base: &Document, users: &Hashes) -> ImportPlan {
     let mut new = Vec::new();
     for (name, hash) in users {
         let policies = scope.policies.iter().map(|(_, policy)| &**policy);
-        match (base.users.get(name), overriding_file(policies, name)) {
+        match (
+            base.users.get(name),
+            password_file_overriding_user(policies, name),
+        ) {
             (Some(stored), _) if stored == hash => plan.counts.unchanged += 1,
             (Some(_), _) => plan.existing.push(name.clone()),
             (None, None) => new.push(name),
@@ -167,7 +173,7 @@ fn plan(scope: &Scope, base: &Document, users: &Hashes) -> ImportPlan {
         ..plan.counts
     };
     if !new.is_empty() {
-        plan.effects = scope.first_user_effects();
+        plan.effects = scope.effects_of_creating_first_user();
     }
     let with_rules: BTreeSet<_> = base.rules.values().flat_map(|rule| &rule.user).collect();
     new.retain(|name| {

@@ -76,7 +76,8 @@ fn list(listing: &Listing) -> Users {
         name: name.into(),
         managed: file.is_none(),
         file: file.map(Into::into),
-        overridden_by: overriding_file(listing.policies(), name).filter(|_| file.is_none()),
+        overridden_by: password_file_overriding_user(listing.policies(), name)
+            .filter(|_| file.is_none()),
     });
     let users = users.collect();
     Users { users, page }
@@ -85,9 +86,9 @@ fn list(listing: &Listing) -> Users {
 async fn create(call: &Call, user: NewUser) -> Answer<UserCreated> {
     let name = user.name;
     let scope = Scope::of(&call.admin);
-    change::base_document(call, scope.user_obstacle()).await?;
+    change::access_document_to_change(call, scope.reason_users_cannot_be_created()).await?;
     let policies = scope.policies.iter().map(|(_, policy)| &**policy);
-    if let Some(file) = overriding_file(policies, &name) {
+    if let Some(file) = password_file_overriding_user(policies, &name) {
         let what = format!("user {name:?} exists already in {file}");
         return Err(reply::conflict(&what));
     }
@@ -109,9 +110,9 @@ async fn create(call: &Call, user: NewUser) -> Answer<UserCreated> {
     let warnings = Vec::from_iter(warning.into_iter().chain(unknown_tenants(call, [&name])));
     Ok(UserCreated {
         change,
-        effects: scope.first_user_effects(),
+        effects: scope.effects_of_creating_first_user(),
         warnings: (!warnings.is_empty()).then_some(warnings),
-        admin_token: created_token_for(call),
+        admin_token: generated_admin_token_if_caller_has_none(call),
     })
 }
 
@@ -146,10 +147,10 @@ pub fn unknown_tenants<'a>(
 
 async fn set_password(call: &Call, user: NewPassword) -> Answer<AccessChanged> {
     let scope = Scope::of(&call.admin);
-    let base = change::base_document(call, scope.obstacle()).await?;
+    let base = change::access_document_to_change(call, scope.reason_access_is_read_only()).await?;
     let name = call.text("name").unwrap_or_default().to_owned();
     if !base.users.contains_key(&name) {
-        refuse_configured(&scope, &name)?;
+        refuse_user_from_password_file(&scope, &name)?;
     }
     let hash = new_hash(user.password, user.password_hash).await?;
     let edit = Edit::SetPassword { name, hash };
@@ -158,12 +159,12 @@ async fn set_password(call: &Call, user: NewPassword) -> Answer<AccessChanged> {
 
 async fn delete(call: &Call) -> Answer<UserDeleted> {
     let scope = Scope::of(&call.admin);
-    let base = change::base_document(call, scope.obstacle()).await?;
+    let base = change::access_document_to_change(call, scope.reason_access_is_read_only()).await?;
     let name = call.text("name").unwrap_or_default().to_owned();
     if !base.users.contains_key(&name) {
-        refuse_configured(&scope, &name)?;
+        refuse_user_from_password_file(&scope, &name)?;
     }
-    let rules = leftovers::removal(&scope.policies, [name.clone()].into());
+    let rules = leftovers::plan_rule_removal(&scope.policies, [name.clone()].into());
     let (removes_rules, needs_a_rule) = (!rules.users.is_empty(), rules.needs_a_rule);
     let edit = Edit::DeleteUser {
         name: name.clone(),
@@ -193,14 +194,18 @@ async fn delete(call: &Call) -> Answer<UserDeleted> {
 
 /// Returns the admin token that the broker has created, if the caller has sent no token. Creating the first user makes
 /// the API require a token, and the caller must not be locked out.
-pub(super) fn created_token_for(call: &Call) -> Option<String> {
+pub(super) fn generated_admin_token_if_caller_has_none(call: &Call) -> Option<String> {
     let had_no_token = call.caller.name.is_none() && !call.caller.is_node;
-    let token = call.admin.tokens.created().filter(|_| had_no_token);
+    let token = call
+        .admin
+        .tokens
+        .generated_admin_token()
+        .filter(|_| had_no_token);
     token.map(|token| token.reveal().into())
 }
 
 /// Returns an error response if a password file has this user.
-fn refuse_configured(scope: &Scope, name: &str) -> Answer<()> {
+fn refuse_user_from_password_file(scope: &Scope, name: &str) -> Answer<()> {
     let mut policies = scope.policies.iter();
     match policies.find_map(|(_, policy)| password_file_with_user(policy, name)) {
         Some(file) => {
@@ -214,7 +219,7 @@ fn refuse_configured(scope: &Scope, name: &str) -> Answer<()> {
 }
 
 /// Returns the password file that takes precedence over a managed user with this name.
-pub(super) fn overriding_file<'a>(
+pub(super) fn password_file_overriding_user<'a>(
     policies: impl Iterator<Item = &'a AccessPolicy>,
     name: &str,
 ) -> Option<String> {

@@ -35,7 +35,11 @@ pub fn routes() -> Vec<Route> {
         Route::get("bans", "Bans with their expiry and reason", list)
             .with_parameters(&[
                 NODE,
-                Parameter::new(WITH_LIFTED_PARAMETER, ParameterType::Flag, about_all),
+                Parameter::new(
+                    INCLUDE_LIFTED_BANS_PARAMETER,
+                    ParameterType::Flag,
+                    about_all,
+                ),
             ])
             .on_all_nodes(merge_bans),
         Route::post_json("bans", about_add, add).on_all_nodes(|answers| {
@@ -47,7 +51,7 @@ pub fn routes() -> Vec<Route> {
     ]
 }
 
-const WITH_LIFTED_PARAMETER: &str = "all";
+const INCLUDE_LIFTED_BANS_PARAMETER: &str = "all";
 /// Interval at which this node fetches the bans from the other nodes.
 const SYNC_INTERVAL: Duration = Duration::from_secs(10);
 /// Interval at which a node that has no ban list yet requests one from the other nodes.
@@ -65,7 +69,7 @@ async fn list(call: &Call) -> Answer<Bans> {
         Some(MissingBans::Lost) => return Err(reply::conflict(BanGate::REASON)),
         None => {}
     }
-    let mut bans = match call.flag(WITH_LIFTED_PARAMETER) {
+    let mut bans = match call.flag(INCLUDE_LIFTED_BANS_PARAMETER) {
         Some(true) => bans.list_with_lifted(now),
         _ => bans.list(now),
     };
@@ -117,8 +121,9 @@ fn merge_change<T: DeserializeOwned>(answers: NodeReplies) -> Answer<(T, Vec<Str
 /// Periodically fetches the bans set by operators from other nodes, because this node may have been unreachable when a
 /// ban was set or lifted. Never returns.
 pub async fn sync_from_nodes(admin: Rc<Admin>) {
-    let request_to_nodes =
-        NodeRequest::from_this_node(&format!("/api/v1/bans?{WITH_LIFTED_PARAMETER}=true"));
+    let request_to_nodes = NodeRequest::from_this_node(&format!(
+        "/api/v1/bans?{INCLUDE_LIFTED_BANS_PARAMETER}=true"
+    ));
     let gate = admin.admissions.bans().gate();
     loop {
         let (answers, _) = request_to_nodes.send_to_all(&admin.cluster).await;
@@ -142,7 +147,7 @@ pub async fn sync_from_nodes(admin: Rc<Admin>) {
             None => true,
             Some(MissingBans::Lost) => has_list,
             Some(MissingBans::NeverStored) => {
-                has_list || has_cluster_no_list(&admin, &answers).await
+                has_list || cluster_never_stored_bans(&admin, &answers).await
             }
         };
         if is_complete {
@@ -155,7 +160,7 @@ pub async fn sync_from_nodes(admin: Rc<Admin>) {
 }
 
 /// Returns whether the replies of the other nodes show that the cluster has never stored a ban list.
-async fn has_cluster_no_list(admin: &Admin, replies: &[NodeReply]) -> bool {
+async fn cluster_never_stored_bans(admin: &Admin, replies: &[NodeReply]) -> bool {
     let Some(nodes) = admin.cluster.view(&admin.router).await else {
         return false;
     };

@@ -7,7 +7,7 @@ use dunlin_router::Session;
 use dunlin_time::Monotonic;
 use tokio::task::yield_now;
 
-use super::summary::rate;
+use super::summary::round_rate;
 use crate::context::Admin;
 
 /// Number of clients that are listed for their message rate. The client with the highest byte rate is listed too,
@@ -36,14 +36,17 @@ pub async fn collect(admin: &Admin, sessions: &[Arc<Session>]) -> Vec<BusyClient
     let entries = busiest.iter().map(|(messages, bytes, session)| BusyClient {
         client_id: session.client_id.to_string(),
         node: admin.name.clone(),
-        received_per_second: rate(*messages),
-        received_bytes_per_second: rate(*bytes),
+        received_per_second: round_rate(*messages),
+        received_bytes_per_second: round_rate(*bytes),
     });
     entries.collect()
 }
 
 /// Returns the sessions that [`collect`] would list now.
-pub fn select(sessions: &[Arc<Session>], now: Monotonic) -> impl Iterator<Item = Arc<Session>> {
+pub fn busiest_publishers(
+    sessions: &[Arc<Session>],
+    now: Monotonic,
+) -> impl Iterator<Item = Arc<Session>> {
     let rates = sessions
         .iter()
         .map(|session| (session.traffic_rates(now), session));

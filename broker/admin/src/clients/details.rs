@@ -42,7 +42,7 @@ pub fn routes() -> Vec<Route> {
             .on_all_nodes(merge_details),
         Route::delete("clients/{id}", "Disconnect a client (0x98)", disconnect)
             .with_parameters(&[SESSION, NODE])
-            .on_any_node(),
+            .on_all_nodes_with_first_success(),
         Route::get(
             "client",
             "One client, with its ID as a parameter",
@@ -52,7 +52,7 @@ pub fn routes() -> Vec<Route> {
         .on_all_nodes(merge_details),
         Route::delete("client", about_disconnect, disconnect)
             .with_parameters(&[ID, SESSION, NODE])
-            .on_any_node(),
+            .on_all_nodes_with_first_success(),
     ]
 }
 
@@ -65,7 +65,7 @@ fn merge_details(answers: NodeReplies) -> Answer<ClientDetails> {
 }
 
 /// Refuses the client IDs under which declared queues and streams keep their messages.
-pub fn refuse_feed(client_id: &str) -> Answer<()> {
+pub fn refuse_queue_or_stream_client_id(client_id: &str) -> Answer<()> {
     if is_feed_client_id(client_id) {
         return Err(reply::not_found(
             "this ID is reserved for a queue or stream: use `dunlin queues` or `dunlin streams`",
@@ -76,7 +76,7 @@ pub fn refuse_feed(client_id: &str) -> Answer<()> {
 
 fn find(call: &Call) -> Answer<Arc<Session>> {
     let id = call.text("id").unwrap_or_default();
-    refuse_feed(id)?;
+    refuse_queue_or_stream_client_id(id)?;
     let session = call.admin.router.session(id);
     session.ok_or_else(|| reply::not_found("no session has this client ID"))
 }

@@ -38,7 +38,7 @@ const PARAMETERS: &[Parameter] = &[
         ParameterType::Flag,
         "Connected or offline clients; ignored if `state` is given",
     )
-    .replaced_by("state", |connected| match connected {
+    .deprecated_in_favor_of("state", |connected| match connected {
         "true" => "connected",
         _ => "away",
     }),

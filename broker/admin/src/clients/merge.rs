@@ -5,7 +5,7 @@ use hyper::StatusCode;
 use serde_json::json;
 
 use super::order::Order;
-use crate::peers::replies::{NodeReplies, NodeReply, page};
+use crate::peers::replies::{NodeReplies, NodeReply, sort_and_take_page};
 
 /// Returns one page of the clients of all nodes.
 ///
@@ -38,7 +38,7 @@ pub fn merge_pages(answers: NodeReplies) -> Clients {
             entries.push((key, client.completed()));
         }
     }
-    (whole.clients, whole.next) = page(entries, answers.limit, is_cut);
+    (whole.clients, whole.next) = sort_and_take_page(entries, answers.limit, is_cut);
     whole.missing.sort();
     whole
 }

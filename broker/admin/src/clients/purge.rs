@@ -9,7 +9,7 @@ use hyper::StatusCode;
 use tokio::task::spawn_local;
 use tokio::time::timeout;
 
-use super::details::{ID, refuse_feed};
+use super::details::{ID, refuse_queue_or_stream_client_id};
 use crate::call::Call;
 use crate::http::parameter::NODE;
 use crate::http::reply::{self, Answer};
@@ -26,7 +26,7 @@ pub fn routes() -> Vec<Route> {
         Route::post("bridges/{name}/purge", about_bridge, purge_bridge_queue)
             .with_parameters(&[NODE]),
     ];
-    routes.map(Route::on_any_node).into()
+    routes.map(Route::on_all_nodes_with_first_success).into()
 }
 
 async fn purge_client_queue(call: &Call) -> Answer<Purged> {
@@ -48,7 +48,7 @@ async fn purge_bridge_queue(call: &Call) -> Answer<Purged> {
 }
 
 async fn purge(call: &Call, client_id: &str) -> Answer<Purged> {
-    refuse_feed(client_id)?;
+    refuse_queue_or_stream_client_id(client_id)?;
     let session = call.admin.router.session(client_id);
     let session = session.ok_or_else(|| reply::not_found("no session has this client ID"))?;
     let dispatch = call.admin.dispatch.clone();

@@ -13,7 +13,7 @@ use super::page::{finish_page, insert_into_page};
 use crate::call::Call;
 use crate::http::parameter::{AFTER, LIMIT, NODE, Parameter, ParameterType};
 use crate::http::reply::Answer;
-use crate::peers::replies::{NodeReplies, page};
+use crate::peers::replies::{NodeReplies, sort_and_take_page};
 use crate::route::Route;
 
 const PARAMETERS: &[Parameter] = &[
@@ -40,11 +40,11 @@ fn sort_key_of(filter: &str, client_id: &str) -> String {
 
 fn merge(answers: NodeReplies) -> Answer<Subscriptions> {
     let limit = answers.limit;
-    let (parts, missing) = answers.parts::<Subscriptions>()?;
+    let (parts, missing) = answers.bodies_and_missing_nodes::<Subscriptions>()?;
     let is_cut = parts.iter().any(|part| part.next.is_some());
     let entries = parts.into_iter().flat_map(|part| part.subscriptions);
     let entries = entries.map(|it| (sort_key_of(&it.filter, &it.client_id), it));
-    let (subscriptions, next) = page(entries.collect(), limit, is_cut);
+    let (subscriptions, next) = sort_and_take_page(entries.collect(), limit, is_cut);
     Ok(Subscriptions {
         subscriptions,
         next,

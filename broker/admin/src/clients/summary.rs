@@ -29,10 +29,10 @@ pub fn summary(admin: &Admin, session: &Session, now: Monotonic) -> Client {
         queued_bytes: session.queued_bytes(),
         persistent: session.is_persistent(),
         subscription_count: admin.router.subscription_count(session),
-        received_per_second: Some(rate(rates.received)),
-        received_bytes_per_second: Some(rate(rates.received_bytes)),
-        sent_per_second: Some(rate(rates.sent)),
-        sent_bytes_per_second: Some(rate(rates.sent_bytes)),
+        received_per_second: Some(round_rate(rates.received)),
+        received_bytes_per_second: Some(round_rate(rates.received_bytes)),
+        sent_per_second: Some(round_rate(rates.sent)),
+        sent_bytes_per_second: Some(round_rate(rates.sent_bytes)),
         remote_connected: Some(is_remote_connected(admin, session)),
     }
 }
@@ -50,10 +50,10 @@ pub fn field(admin: &Admin, session: &Session, now: Monotonic, name: &str) -> Va
         "subscription_count" => admin.router.subscription_count(session).into(),
         "queued_messages" => queued_messages(admin, session).into(),
         "queued_bytes" => session.queued_bytes().into(),
-        "received_per_second" => rate(session.traffic_rates(now).received).into(),
-        "received_bytes_per_second" => rate(session.traffic_rates(now).received_bytes).into(),
-        "sent_per_second" => rate(session.traffic_rates(now).sent).into(),
-        "sent_bytes_per_second" => rate(session.traffic_rates(now).sent_bytes).into(),
+        "received_per_second" => round_rate(session.traffic_rates(now).received).into(),
+        "received_bytes_per_second" => round_rate(session.traffic_rates(now).received_bytes).into(),
+        "sent_per_second" => round_rate(session.traffic_rates(now).sent).into(),
+        "sent_bytes_per_second" => round_rate(session.traffic_rates(now).sent_bytes).into(),
         _ => {
             debug_assert_eq!(name, "client_id", "every sortable field has a value");
             Value::from(&*session.client_id)
@@ -67,7 +67,7 @@ pub fn state(is_connected: bool) -> &'static str {
 }
 
 /// Rounds a rate to one decimal place.
-pub fn rate(per_second: f64) -> f64 {
+pub fn round_rate(per_second: f64) -> f64 {
     (per_second * 10.0).round() / 10.0
 }
 

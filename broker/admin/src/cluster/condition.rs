@@ -12,7 +12,7 @@ use crate::context::Admin;
 /// Interval at which the condition of this broker is checked.
 const CONDITION_INTERVAL: Duration = Duration::from_millis(200);
 /// Interval at which the problems of the cluster are collected, and the memory use is reported.
-const PROBLEMS_INTERVAL: Duration = Duration::from_secs(1);
+const PROBLEM_COLLECTION_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Reports each change of this broker's condition and its memory use, and updates [`Admin::cluster_problems`] and
 /// [`Admin::alternatives`]. Never returns in a cluster, and returns at once on a single broker.
@@ -32,7 +32,7 @@ pub async fn exchange_conditions(admin: Rc<Admin>, failover: Option<Rc<Failover>
             admin
                 .cluster
                 .report_memory(&admin.config.running().current.config);
-            sleep(PROBLEMS_INTERVAL).await;
+            sleep(PROBLEM_COLLECTION_INTERVAL).await;
         }
     };
     tokio::join!(report(&admin), collect);

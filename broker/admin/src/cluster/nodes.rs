@@ -69,7 +69,7 @@ async fn list(call: &Call) -> Answer<NodeListReply> {
         None => (alone, None, Vec::new()),
     };
     let own = Nodes {
-        nodes: vec![with_load(&call.admin, known)],
+        nodes: vec![add_own_state_and_load(&call.admin, known)],
         cluster,
         missing: Vec::new(),
     };
@@ -77,7 +77,7 @@ async fn list(call: &Call) -> Answer<NodeListReply> {
 }
 
 /// Adds this node's current state and load to `known`, its entry in the cluster's list of nodes.
-fn with_load(admin: &Admin, known: Node) -> Node {
+fn add_own_state_and_load(admin: &Admin, known: Node) -> Node {
     let reason = admin.unready_reason();
     let (router, config) = (&admin.router, admin.config.running());
     let total = |counter| router.metrics().total(counter);
@@ -113,7 +113,7 @@ fn with_load(admin: &Admin, known: Node) -> Node {
 
 /// Merges the replies of all nodes into one list of nodes, which includes those that didn't reply.
 fn merge_nodes(answers: NodeReplies) -> Answer<Nodes> {
-    let (parts, missing) = answers.parts::<NodeListReply>()?;
+    let (parts, missing) = answers.bodies_and_missing_nodes::<NodeListReply>()?;
     let mut parts = parts.into_iter();
     let (mut whole, others) = parts
         .next()

@@ -19,7 +19,7 @@ const NODES: Parameter = Parameter::new(
     "Number of nodes that may join with the token; default 1",
 );
 
-const BACKGROUND: Parameter = Parameter::new(
+const REMOVE_IN_BACKGROUND: Parameter = Parameter::new(
     "background",
     ParameterType::Flag,
     "Respond at once; the node is `leaving` until its data has enough copies, even if it is down",
@@ -40,7 +40,7 @@ pub fn routes() -> Vec<Route> {
             "Remove a node permanently, by name or ID, after copying its data if it is reachable; continues after a 504",
             remove,
         )
-        .with_parameters(&[BACKGROUND]),
+        .with_parameters(&[REMOVE_IN_BACKGROUND]),
         command(
             "cluster/cancel-removal/{member}",
             "Keep a node whose removal still waits for copies",

@@ -133,7 +133,7 @@ impl Admin {
     pub fn update_tenants(&self) {
         self.access
             .set_tenants(&self.config.running().current.config);
-        self.check_short_names();
+        self.warn_of_user_names_without_tenant();
         let tenants = self.unconfigured_tenants();
         if !tenants.is_empty() {
             tracing::warn!(
@@ -145,7 +145,7 @@ impl Admin {
 
     /// Logs the rules and bans that don't apply because they name a user as `USER` instead of `USER@TENANT`. Checks the
     /// users in the password files of tenants' listeners.
-    fn check_short_names(&self) {
+    fn warn_of_user_names_without_tenant(&self) {
         let now = self.router.now().wall;
         for (_, policy) in self.listeners.borrow().policies() {
             let tenancy = policy.tenancy();

@@ -99,7 +99,7 @@ impl Census {
     }
 
     /// Returns the busiest publishers and the sessions with nearly full queues, from all shards.
-    pub fn notable(&self) -> Vec<Arc<Session>> {
+    pub fn busiest_and_nearly_full_sessions(&self) -> Vec<Arc<Session>> {
         let sessions = self.shards.iter().flat_map(|shard| &shard.notable);
         sessions.cloned().collect()
     }

@@ -14,7 +14,7 @@ pub use self::series::{Point, RANGES, Range, Series};
 
 /// Maximum number of copies of other nodes' histories. Beyond it, the copies of former members are removed, oldest
 /// first.
-const MAX_COPIES: usize = 64;
+const MAX_NODE_HISTORY_COPIES: usize = 64;
 /// Number of failed requests in a row after which a node counts as failed.
 const MAX_FAILURES: u32 = 2;
 
@@ -116,7 +116,7 @@ impl Records {
                 copy.record.alarms.close_all();
             }
         }
-        while self.copies.len() > MAX_COPIES {
+        while self.copies.len() > MAX_NODE_HISTORY_COPIES {
             let former = self.copies.iter().filter(|(_, copy)| !copy.is_member);
             let oldest = former.min_by_key(|(_, copy)| copy.record.series.last_sample_ms(now));
             let Some(id) = oldest.map(|(id, _)| id.clone()) else {
@@ -178,7 +178,10 @@ mod tests {
             ..Alarm::default()
         };
         for now in [58_000, 61_000] {
-            records.own.alarms.check(now, vec![problem.clone()]);
+            records
+                .own
+                .alarms
+                .update_from_current_problems(now, vec![problem.clone()]);
         }
         records
     }

@@ -65,7 +65,7 @@ impl AdminTokens {
     }
 
     /// Returns the admin token that the broker has created, if it is in use.
-    pub fn created(&self) -> Option<Secret> {
+    pub fn generated_admin_token(&self) -> Option<Secret> {
         let created = self.created.borrow();
         created.as_ref().map(|created| created.token.clone())
     }
@@ -90,7 +90,7 @@ impl AdminTokens {
         let mut created = self.created.borrow_mut();
         if created.is_none() {
             let data_dir = (config.store == StoreKind::Disk).then_some(&*config.data_dir);
-            match LocalToken::publish(address, data_dir) {
+            match LocalToken::load_or_create_token_files(address, data_dir) {
                 Ok(token) => *created = Some(token),
                 Err(error) => {
                     tracing::error!("cannot create an admin token: {error}; set admin.token");

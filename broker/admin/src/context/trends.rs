@@ -14,13 +14,13 @@ const MIN_SPAN: Duration = Duration::from_secs(1);
 /// Time without a sample after which the trend of a queue is forgotten. Sampling a million sessions takes up to 20 s.
 const LIFETIME: Duration = Duration::from_secs(60);
 /// Number of tracked queues above which a trend is only started for long queues.
-const MAX_SHORT_QUEUES: usize = 10_000;
+const MAX_TRENDS_OF_SHORT_QUEUES: usize = 10_000;
 const LONG_QUEUE_MESSAGES: usize = 1000;
 
 /// Growth trends of the queues and of the disk use on this node.
 #[derive(Default)]
 pub struct Trends {
-    // Bounded by `MAX_SHORT_QUEUES` and the number of long queues.
+    // Bounded by `MAX_TRENDS_OF_SHORT_QUEUES` and the number of long queues.
     queues: HashMap<SessionId, Trend>,
     /// Trend of the disk space that backlogs use.
     pub disk: Option<Trend>,
@@ -44,7 +44,8 @@ pub struct Growth {
 impl Trends {
     /// Records the current size of a queue.
     pub fn sample_queue(&mut self, session: SessionId, now: Monotonic, size: Amount) {
-        let has_room = self.queues.len() < MAX_SHORT_QUEUES || size.messages >= LONG_QUEUE_MESSAGES;
+        let has_room =
+            self.queues.len() < MAX_TRENDS_OF_SHORT_QUEUES || size.messages >= LONG_QUEUE_MESSAGES;
         match self.queues.get_mut(&session) {
             Some(_) if size.messages == 0 => _ = self.queues.remove(&session),
             Some(trend) => trend.sample(now, size),

@@ -79,7 +79,7 @@ pub async fn find(admin: &Admin, client_id: &str) -> Result<(Client, Step), Step
 }
 
 /// Describes a hypothetical client with this client ID and user name on a listener, by default the first one.
-pub fn assume(
+pub fn hypothetical_client(
     admin: &Admin,
     client_id: &str,
     user: Option<&str>,
@@ -156,7 +156,7 @@ fn find_in_recent_refusals(admin: &Admin, client_id: &str) -> Result<(Client, St
         }
         Some(incident) => {
             let (user, listener) = (incident.user.as_deref(), incident.listener.as_deref());
-            let (client, mut step) = assume(admin, client_id, user, listener)?;
+            let (client, mut step) = hypothetical_client(admin, client_id, user, listener)?;
             step.text
                 .insert_str(0, "No session, so its last refusal provides the names. ");
             return Ok((client, step));

@@ -9,7 +9,7 @@ use dunlin_topic::{MountPoint, SubscriptionBuf, TopicFilter, TopicName, tenant};
 
 use super::client::Client;
 use super::permission;
-use super::recipients::PAYLOAD;
+use super::recipients::PLACEHOLDER_PAYLOAD;
 use crate::context::Admin;
 
 const SUBSCRIPTIONS: &str = "Subscriptions";
@@ -51,7 +51,11 @@ pub fn undeclared_subscription(admin: &Admin, client: &Client) -> Option<Step> {
 
 /// Returns a warning if a subscription `$queue/FILTER` names an undeclared queue and FILTER matches `topic`. Its
 /// subscriber probably wants a shared subscription, which is what this syntax meant before EMQX 6.
-pub fn undeclared_for_topic(admin: &Admin, client: &Client, topic: &str) -> Option<Step> {
+pub fn warn_of_undeclared_queue_subscription(
+    admin: &Admin,
+    client: &Client,
+    topic: &str,
+) -> Option<Step> {
     let prefixed = format!("$queue/{topic}");
     let address = parse(&prefixed)?;
     // Don't warn about an undeclared queue if the client has a mount point. Ordinary wildcard subscriptions could then
@@ -60,7 +64,7 @@ pub fn undeclared_for_topic(admin: &Admin, client: &Client, topic: &str) -> Opti
         return None;
     }
     let name = TopicName::new_bounded(&prefixed, usize::MAX).ok()?;
-    let message = Publication::from_server(name, Qos::AtLeastOnce, false, PAYLOAD);
+    let message = Publication::from_server(name, Qos::AtLeastOnce, false, PLACEHOLDER_PAYLOAD);
     let plan = admin.dispatch.borrow_mut().plan(&message);
     if plan.sessions.is_empty() && plan.nodes.is_empty() {
         return None;
@@ -92,7 +96,7 @@ pub async fn explain_address(
     };
     let mut steps = vec![declared, permission_step(client, id).await];
     if let Some(topic) = topic {
-        steps.push(permission::receive(client, topic).await);
+        steps.push(permission::explain_receive_permission(client, topic).await);
     }
     let mut own = subscriptions(admin, client, &catalog).into_iter();
     let found = own.find(|(_, it)| {
@@ -167,7 +171,7 @@ fn mount_point(client: &Client) -> MountPoint {
 async fn permission_step(client: &Client, id: &FeedId) -> Step {
     let topic = id.topic();
     let name = TopicName::new(&topic).expect("valid names have no wildcards");
-    let step = permission::receive(client, name).await;
+    let step = permission::explain_receive_permission(client, name).await;
     Step {
         title: "Permission to consume".into(),
         text: format!("The client must be allowed to read {topic}. {}", step.text),

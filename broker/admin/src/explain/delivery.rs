@@ -57,13 +57,17 @@ pub fn steps(
         return steps;
     }
     let feeds: Vec<_> = nodes.iter().flat_map(|it| &it.queues_and_streams).collect();
-    steps.extend(storing::step(
+    steps.extend(storing::explain_queues_and_streams(
         &feeds,
         reaches_unknown || reaches_clients || !bridges.is_empty(),
     ));
     let reaches_others = reaches_unknown || reaches_clients || feeds.iter().any(|it| it.stores);
     let passes_queues = reaches_others || !bridges.is_empty();
-    steps.extend(queues(nodes, passes_queues, !bridges.is_empty()));
+    steps.extend(explain_subscriber_queues(
+        nodes,
+        passes_queues,
+        !bridges.is_empty(),
+    ));
     steps.extend(bridges_step(&bridges, reaches_others));
     steps
 }
@@ -190,7 +194,11 @@ fn subscribers(
 /// Describes whether the queues of the subscribed clients have room, and whether earlier messages in them delay the
 /// message. Returns `None` if no known client gets the message. Set `passes` if at least one subscriber accepts the
 /// message.
-fn queues(nodes: &[Recipients], passes: bool, has_bridges: bool) -> Option<Step> {
+fn explain_subscriber_queues(
+    nodes: &[Recipients],
+    passes: bool,
+    has_bridges: bool,
+) -> Option<Step> {
     const TITLE: &str = "Queues";
     let clients = || {
         let nodes = nodes.iter();

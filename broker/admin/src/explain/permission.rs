@@ -23,7 +23,7 @@ const LINE_MAX: usize = 200;
 
 /// Checks whether the client may publish a message, and lists the filter plugins that process the message before
 /// routing. `topic` is the name that the client uses.
-pub async fn publish(
+pub async fn explain_publish_permission(
     client: &Client,
     topic: &str,
     qos: Qos,
@@ -58,7 +58,7 @@ pub async fn publish(
 }
 
 /// Returns a failed step if the storage quota of the client's tenant would refuse the message.
-pub fn tenant_quota(router: &Router, client: &Client, qos: Qos) -> Option<Step> {
+pub fn explain_tenant_quota_refusal(router: &Router, client: &Client, qos: Qos) -> Option<Step> {
     let name = tenant::of(client.principal.client_id())?;
     let account = router.tenants().account(name);
     let case = ShortageCase::of_client(Shortage::Tenant, qos != Qos::AtMostOnce);
@@ -74,7 +74,7 @@ pub fn tenant_quota(router: &Router, client: &Client, qos: Qos) -> Option<Step> 
 }
 
 /// Checks whether the client may receive messages from a topic, which includes the listener's mount point.
-pub async fn receive(client: &Client, topic: TopicName<'_>) -> Step {
+pub async fn explain_receive_permission(client: &Client, topic: TopicName<'_>) -> Step {
     let Some(listener) = &client.listener else {
         return unknown_listener();
     };

@@ -26,7 +26,7 @@ use crate::{queue_state, verdicts};
 
 /// Payload of the message that is explained. The content doesn't matter, but an empty payload would clear the retained
 /// message.
-pub const PAYLOAD: &[u8] = b"?";
+pub const PLACEHOLDER_PAYLOAD: &[u8] = b"?";
 /// Value of the field `obstacle` for a bridge that works, but has no room in its queue.
 pub const QUEUE_FULL: &str = "queue full";
 /// Settings that limit the queue of a client.
@@ -43,7 +43,7 @@ pub async fn list(call: &Call) -> Answer<Recipients> {
     let Ok(topic) = TopicName::new_bounded(topic, usize::MAX) else {
         return Err(reply::bad_request("topic: must be a topic name"));
     };
-    let message = Publication::from_server(topic, Qos::AtLeastOnce, false, PAYLOAD);
+    let message = Publication::from_server(topic, Qos::AtLeastOnce, false, PLACEHOLDER_PAYLOAD);
     let plan = call.admin.dispatch.borrow_mut().plan(&message);
     Ok(on_this_node(&call.admin, &plan).await)
 }

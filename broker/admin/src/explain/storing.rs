@@ -15,7 +15,9 @@ const TITLE: &str = "Queues and streams";
 
 /// Describes what these queues and streams of this node do with a new message.
 pub async fn deliveries(admin: &Admin, feeds: &[(FeedId, QueueState)]) -> Vec<Storing> {
-    let hosted = feed_state::hosted(admin, |id| feeds.iter().any(|(wanted, _)| wanted == id)).await;
+    let hosted =
+        feed_state::statuses_on_this_node(admin, |id| feeds.iter().any(|(wanted, _)| wanted == id))
+            .await;
     let catalog = admin.feeds.feeds.catalog();
     let over_budget = match &admin.storage {
         Storage::Disk(store) => store.largest_over_budget(),
@@ -43,7 +45,7 @@ pub async fn deliveries(admin: &Admin, feeds: &[(FeedId, QueueState)]) -> Vec<St
                     &limit_of_queue(settings, Shortage::DiskBudget),
                 )
             }
-            (Some(Settings::Queue(_)), None, Some(status)) => outcome_with_room(status),
+            (Some(Settings::Queue(_)), None, Some(status)) => outcome_when_queue_not_full(status),
             (Some(Settings::Stream(_)), verdict, _) if is_over_budget => {
                 let verdict = verdict.map_or(Verdict::DropOldest, |(verdict, _)| verdict);
                 outcome_when_full(verdict, "its share of limits.disk")
@@ -68,7 +70,7 @@ pub async fn deliveries(admin: &Admin, feeds: &[(FeedId, QueueState)]) -> Vec<St
 
 /// Returns the step that explains what the queues and streams of all nodes do with the message, or `None` if none of
 /// them matches its topic.
-pub fn step(feeds: &[&Storing], reaches_others: bool) -> Option<Step> {
+pub fn explain_queues_and_streams(feeds: &[&Storing], reaches_others: bool) -> Option<Step> {
     let text = Vec::from_iter(feeds.iter().map(|it| it.text.as_str())).join(" ");
     if feeds.iter().all(|it| it.obstacle.is_none()) {
         return (!feeds.is_empty()).then(|| Step::new(TITLE, true, text));
@@ -104,7 +106,7 @@ fn outcome_when_full(verdict: Verdict, limit: &str) -> Storing {
 
 /// Describes, for the `explain` API, what a queue that is not full does with a message. The result doesn't name the
 /// queue yet: the caller sets [`Storing::name`], and puts the name in front of [`Storing::text`].
-fn outcome_with_room(status: &FeedStatus) -> Storing {
+fn outcome_when_queue_not_full(status: &FeedStatus) -> Storing {
     let waiting = format_thousands(status.messages);
     let (obstacle, text) = if status.consumers.is_empty() {
         let text =

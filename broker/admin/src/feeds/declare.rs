@@ -63,7 +63,7 @@ pub fn routes() -> Vec<Route> {
         .map(|route| {
             route
                 .with_role(AdminRole::Admin)
-                .or_question::<Unconfirmed>()
+                .with_confirmation_response::<Unconfirmed>()
         })
         .into()
 }
@@ -86,7 +86,7 @@ async fn declare(call: &Call, kind: FeedKind) -> Answer<Declared> {
 async fn patch(call: &Call, kind: FeedKind) -> Answer<Declared> {
     let id = changeable_feed_id(call, kind)?;
     let patch = body(call)?;
-    check_unset(kind, &patch).map_err(|what| reply::bad_request(&what))?;
+    validate_settings_to_unset(kind, &patch).map_err(|what| reply::bad_request(&what))?;
     let edit = Edit::PatchFeed {
         id: id.clone(),
         patch,
@@ -141,7 +141,7 @@ fn body<T: DeserializeOwned>(call: &Call) -> Answer<T> {
     serde_json::from_slice(&call.body).map_err(|error| reply::bad_request(&error.to_string()))
 }
 
-fn check_unset(kind: FeedKind, patch: &Patch<FeedSettings>) -> Result<(), String> {
+fn validate_settings_to_unset(kind: FeedKind, patch: &Patch<FeedSettings>) -> Result<(), String> {
     let schema = match kind {
         Queue => schema_for!(QueueDefinition),
         Stream => schema_for!(StreamDefinition),

@@ -77,7 +77,7 @@ async fn find(call: &Call, kind: FeedKind) -> Answer<KnownFeed> {
 }
 
 async fn known_feeds(admin: &Admin, is_wanted: impl Fn(&FeedId) -> bool) -> Vec<KnownFeed> {
-    let hosted = feed_state::hosted(admin, &is_wanted).await;
+    let hosted = feed_state::statuses_on_this_node(admin, &is_wanted).await;
     let catalog = admin.feeds.feeds.catalog();
     let is_elsewhere = |id: &&FeedId| is_wanted(id) && !hosted.iter().any(|it| it.id == **id);
     let elsewhere = catalog.keys().filter(is_elsewhere).cloned();

@@ -23,7 +23,7 @@ use crate::route::Route;
 /// Client ID under which API requests appear among the readers of a stream.
 const READER: &str = "$admin";
 /// Time after which a page ends, so that a filter that matches few messages doesn't delay the response.
-const PAGE_TIME: Duration = Duration::from_secs(3);
+const PAGE_READ_TIME_LIMIT: Duration = Duration::from_secs(3);
 
 const PARAMETERS: &[Parameter] = &[
     FILTER,
@@ -55,7 +55,7 @@ pub fn routes() -> Vec<Route> {
     vec![
         route
             .with_parameters(PARAMETERS)
-            .or_lines::<StreamMessage>(),
+            .with_json_lines_response::<StreamMessage>(),
     ]
 }
 
@@ -73,7 +73,7 @@ async fn messages(call: &Call) -> Answer<StreamMessages> {
         let limit = call.count("limit").unwrap_or(usize::MAX);
         return Err(stream::lines(move |output| export(excerpt, limit, output)));
     }
-    let (deadline, mut messages) = (Instant::now() + PAGE_TIME, Vec::new());
+    let (deadline, mut messages) = (Instant::now() + PAGE_READ_TIME_LIMIT, Vec::new());
     let next = 'page: loop {
         let batch = excerpt.next().await;
         let Some(batch) = batch.map_err(|error| failure(&excerpt.id, error))? else {
@@ -108,7 +108,7 @@ async fn export(mut excerpt: Excerpt, mut remaining: usize, output: Sender<Bytes
             Ok(None) => return,
             Ok(Some(batch)) => {
                 for item in batch.iter().take(remaining) {
-                    let (offset, message) = (item.number, stored::complete(&item.message));
+                    let (offset, message) = (item.number, stored::with_full_payload(&item.message));
                     write_line(&mut lines, &StreamMessage { offset, message });
                 }
                 remaining = remaining.saturating_sub(batch.len());

@@ -12,7 +12,7 @@ pub fn preview(message: &Message) -> StoredMessage {
 }
 
 /// Converts a stored message for an API response, with its whole payload instead of a preview.
-pub fn complete(message: &Message) -> StoredMessage {
+pub fn with_full_payload(message: &Message) -> StoredMessage {
     let payload = message.payload();
     describe(message, payload_excerpt(payload, payload.len()))
 }

@@ -131,14 +131,14 @@ impl EventStream {
             && revocation.as_mut().poll(context).is_ready()
         {
             self.is_revoked = true;
-            return Poll::Ready(Some(self.revocation_notice()));
+            return Poll::Ready(Some(self.revoked_token_error_event()));
         }
         self.next(context).map(|event| event.map(Ok))
     }
 
     /// Returns the error event or line that ends a stream whose reader has lost its access. Fails for a binary file and
     /// in the middle of an event, where no error can be inserted; this aborts the response.
-    fn revocation_notice(&self) -> io::Result<Bytes> {
+    fn revoked_token_error_event(&self) -> io::Result<Bytes> {
         let error = json!(Error {
             error: REVOKED.into()
         });

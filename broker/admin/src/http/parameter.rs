@@ -136,7 +136,7 @@ impl Parameter {
     /// Marks the parameter as replaced by `newer`, which takes precedence if both are given. `translate` converts the
     /// old parameter's value.
     #[must_use]
-    pub const fn replaced_by(
+    pub const fn deprecated_in_favor_of(
         self,
         newer: &'static str,
         translate: fn(&str) -> &'static str,

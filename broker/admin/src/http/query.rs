@@ -95,12 +95,13 @@ mod tests {
     fn an_old_parameter_is_translated_to_its_replacement() {
         const KNOWN: &[Parameter] = &[
             LIMIT,
-            Parameter::new("connected", ParameterType::Flag, "").replaced_by("limit", |value| {
-                match value {
+            Parameter::new("connected", ParameterType::Flag, "").deprecated_in_favor_of(
+                "limit",
+                |value| match value {
                     "true" => "1",
                     _ => "2",
-                }
-            }),
+                },
+            ),
         ];
         let limit = |value: &str| Ok(vec![("limit", value.to_owned())]);
         assert_eq!(parse(Some("connected=true"), KNOWN), limit("1"));

@@ -61,14 +61,18 @@ pub fn from_task<E: 'static>(write: impl AsyncFnOnce(Sender<E>) + 'static) -> St
 pub fn download<W: Future<Output = ()> + 'static>(
     write: impl FnOnce(mpsc::Sender<Bytes>) -> W,
 ) -> Download {
-    Download(file(DOWNLOAD_MEDIA_TYPE, EventSource::File, write))
+    Download(streamed_file_response(
+        DOWNLOAD_MEDIA_TYPE,
+        EventSource::File,
+        write,
+    ))
 }
 
 /// Builds a response with the JSON Lines that `write` sends. `write` runs in a separate task.
 pub fn lines<W: Future<Output = ()> + 'static>(
     write: impl FnOnce(mpsc::Sender<Bytes>) -> W,
 ) -> Reply {
-    file(LINES_MEDIA_TYPE, EventSource::Lines, write)
+    streamed_file_response(LINES_MEDIA_TYPE, EventSource::Lines, write)
 }
 
 /// Builds a response that passes on the event stream of another node.
@@ -81,7 +85,7 @@ fn from(source: EventSource) -> Reply {
     reply::with_body(StatusCode::OK, MEDIA_TYPE, Body::Stream(events))
 }
 
-fn file<W: Future<Output = ()> + 'static>(
+fn streamed_file_response<W: Future<Output = ()> + 'static>(
     media_type: &'static str,
     source: fn(mpsc::Receiver<Bytes>) -> EventSource,
     write: impl FnOnce(mpsc::Sender<Bytes>) -> W,

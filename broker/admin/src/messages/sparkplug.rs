@@ -71,7 +71,7 @@ impl<'r> Decoder<'r> {
         } else {
             sparkplug::decompress(&start)
         };
-        let payload = payload.map_err(|error| self.charge_failure(error))?;
+        let payload = payload.map_err(|error| self.count_and_describe_decode_error(error))?;
         self.json_bytes += payload.len().saturating_sub(start.len());
         if payload.is_empty() {
             return Err("the start of the payload has no complete Sparkplug metric".into());
@@ -79,12 +79,12 @@ impl<'r> Decoder<'r> {
         // Decode without the birth certificate first. The work for that is proportional to the payload size, so a
         // malformed payload needn't be charged to the decoding budget.
         let mut json = sparkplug::to_json(&payload, None).map_err(|error| match error {
-            sparkplug::Error::TooLong => self.charge_failure(error),
+            sparkplug::Error::TooLong => self.count_and_describe_decode_error(error),
             _ => error.to_string(),
         })?;
         if let Some(birth) = self.birth(certificate) {
             let completed = sparkplug::to_json_with_latest(&payload, Some(birth));
-            json = completed.map_err(|error| self.charge_failure(error))?;
+            json = completed.map_err(|error| self.count_and_describe_decode_error(error))?;
         }
         self.json_bytes += json.len();
         let decoded = Value::Json(&json);
@@ -96,7 +96,7 @@ impl<'r> Decoder<'r> {
         })
     }
 
-    fn charge_failure(&mut self, error: sparkplug::Error) -> String {
+    fn count_and_describe_decode_error(&mut self, error: sparkplug::Error) -> String {
         self.json_bytes += FAILURE_BYTES;
         error.to_string()
     }

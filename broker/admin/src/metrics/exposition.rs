@@ -16,13 +16,15 @@ use crate::http::reply::{self, Reply};
 /// Handles a scrape by Prometheus.
 pub async fn handle(admin: &Admin) -> Reply {
     let mut families = families(admin);
-    families.extend(feeds::families(&feed_state::hosted(admin, |_| true).await));
+    families.extend(feeds::families(
+        &feed_state::statuses_on_this_node(admin, |_| true).await,
+    ));
     families.extend(admin.cluster.metrics(&admin.router).await);
     encode(&families)
 }
 
 /// Handles a scrape of a starting node, which only has the metrics of its process and the `cluster` metrics.
-pub fn while_starting(mut cluster: Vec<MetricFamily>) -> Reply {
+pub fn metrics_reply_during_startup(mut cluster: Vec<MetricFamily>) -> Reply {
     cluster.push(build_info());
     cluster.extend(process::families());
     encode(&cluster)

@@ -49,7 +49,7 @@ pub fn families(plugins: &[PluginStats]) -> Vec<MetricFamily> {
             "Memory of a plugin's instances.",
             |plugin| plugin.memory_bytes as f64,
         ),
-        values(plugins),
+        plugin_defined_metrics(plugins),
     ];
     let some = |family: &MetricFamily| !family.get_metric().is_empty();
     families.into_iter().filter(some).collect()
@@ -77,7 +77,7 @@ fn faults(plugins: &[PluginStats]) -> MetricFamily {
 }
 
 /// Returns the metrics that plugins define themselves.
-fn values(plugins: &[PluginStats]) -> MetricFamily {
+fn plugin_defined_metrics(plugins: &[PluginStats]) -> MetricFamily {
     let mut metrics = Vec::new();
     for plugin in plugins {
         for (name, value) in &plugin.custom_metrics {

@@ -13,7 +13,7 @@ pub fn families(admin: &Admin) -> Vec<MetricFamily> {
     let disk = DiskForecast::read(admin).map(|disk| {
         let help = "Estimated time until the largest queue is full because of limits.disk or a full disk. +Inf unless \
                     backlogs grow.";
-        let metric = labelled_metric(gauge, seconds_or_infinity(disk.full_in()), &[]);
+        let metric = labelled_metric(gauge, seconds_or_infinity(disk.seconds_until_queue_or_disk_full()), &[]);
         metric_family(gauge, "backlog_full_seconds", help, vec![metric])
     });
     let bridges = bridge_state::all(admin);

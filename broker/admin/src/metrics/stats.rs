@@ -14,14 +14,15 @@ pub fn routes() -> Vec<Route> {
     vec![Route::get(
         "stats",
         "Counters and gauges of this node",
-        current,
+        get_counters_and_gauges,
     )]
 }
 
-async fn current(call: &Call) -> Answer<Stats> {
+async fn get_counters_and_gauges(call: &Call) -> Answer<Stats> {
     let object = |figures: Vec<MetricSample>| {
         let entries = figures.into_iter();
-        let entries = entries.map(|figure| (figure.name.to_owned(), number(figure.value)));
+        let entries =
+            entries.map(|figure| (figure.name.to_owned(), metric_value_to_json(figure.value)));
         entries.collect()
     };
     Ok(Stats {
@@ -34,7 +35,7 @@ async fn current(call: &Call) -> Answer<Stats> {
 }
 
 /// Converts the value of a metric to JSON. Integers get no decimal point.
-fn number(value: f64) -> Value {
+fn metric_value_to_json(value: f64) -> Value {
     if value.fract() == 0.0 {
         (value as u64).into()
     } else {

@@ -17,7 +17,7 @@ use crate::route::{NoContent, Route};
 
 /// Maximum time that `POST bridges/{name}/skip` waits while the bridge looks for the message that its remote system
 /// keeps rejecting. Below the 30 s for which a node waits when it forwards an API request.
-const SKIP_TIMEOUT: Duration = Duration::from_secs(25);
+const BLOCKING_MESSAGE_SEARCH_TIMEOUT: Duration = Duration::from_secs(25);
 
 pub fn routes() -> Vec<Route> {
     let about_list = "Bridges, webhooks and connectors with their state and queue";
@@ -25,17 +25,21 @@ pub fn routes() -> Vec<Route> {
     let about_skip = "Skip the message that blocks a bridge, webhook or connector";
     let routes = [
         Route::get("bridges", about_list, list).on_all_nodes(merge),
-        Route::post("bridges/{name}/reconnect", about_reconnect, reconnect).on_any_node(),
-        Route::post("bridges/{name}/skip", about_skip, skip).on_any_node(),
+        Route::post("bridges/{name}/reconnect", about_reconnect, reconnect)
+            .on_all_nodes_with_first_success(),
+        Route::post("bridges/{name}/skip", about_skip, skip_blocking_message)
+            .on_all_nodes_with_first_success(),
     ];
     routes.map(|route| route.with_parameters(&[NODE])).into()
 }
 
-async fn skip(call: &Call) -> Answer<Skipped> {
+async fn skip_blocking_message(call: &Call) -> Answer<Skipped> {
     let name = call.text("name").unwrap_or_default();
     let request = {
         let bridges = call.admin.bridges.borrow();
-        bridges.stats_of(name).zip(bridges.request_skip(name))
+        bridges
+            .stats_of(name)
+            .zip(bridges.request_skip_of_blocking_message(name))
     };
     let Some((stats, outcome)) = request else {
         let what = format!("no running bridge, webhook or connector is called {name}");
@@ -43,7 +47,7 @@ async fn skip(call: &Call) -> Answer<Skipped> {
     };
     let kind = stats.kind;
     let refuse = |why: String| Err(reply::conflict(&format!("nothing was skipped: {why}")));
-    let skipped = match timeout(SKIP_TIMEOUT, outcome).await {
+    let skipped = match timeout(BLOCKING_MESSAGE_SEARCH_TIMEOUT, outcome).await {
         Ok(Ok(SkipOutcome::Skipped(message))) => Some(message),
         Ok(Ok(SkipOutcome::Unreachable(error))) => {
             return refuse(format!(
@@ -126,8 +130,8 @@ fn describe(node: &str, state: BridgeState, clock: ClockReading) -> Bridge {
         fallbacks: status.fallbacks.iter().map(ToString::to_string).collect(),
         reconnects: status.reconnects,
         in_flight: status.in_flight,
-        out: direction(sent),
-        r#in: direction(received),
+        out: traffic_for_api(sent),
+        r#in: traffic_for_api(received),
         name: state.stats.name,
         kind: Some(state.stats.kind.into()),
         address: state.stats.address,
@@ -136,7 +140,7 @@ fn describe(node: &str, state: BridgeState, clock: ClockReading) -> Bridge {
     }
 }
 
-fn direction(traffic: &TrafficSnapshot) -> Traffic {
+fn traffic_for_api(traffic: &TrafficSnapshot) -> Traffic {
     Traffic {
         messages: traffic.messages,
         bytes: traffic.bytes,

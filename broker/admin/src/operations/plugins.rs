@@ -11,7 +11,8 @@ use crate::route::{NoContent, Route};
 pub fn routes() -> Vec<Route> {
     let routes = [
         Route::get("plugins", "Loaded plugins and their state", list).on_all_nodes(merge),
-        Route::post("plugins/{name}/reload", "Reload a plugin", reload).on_any_node(),
+        Route::post("plugins/{name}/reload", "Reload a plugin", reload)
+            .on_all_nodes_with_first_success(),
     ];
     routes.map(|route| route.with_parameters(&[NODE])).into()
 }

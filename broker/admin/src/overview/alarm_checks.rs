@@ -41,11 +41,15 @@ async fn check_periodically(admin: &Admin) {
         }
         forecast::sample_disk(admin);
         sleep(CHECK_INTERVAL).await;
-        let candidates = census::current(admin).notable();
+        let candidates = census::current(admin).busiest_and_nearly_full_sessions();
         let found = problems::current(admin, &candidates).await;
         let found = found.into_iter().map(to_alarm).collect();
         let now = unix_millis(SystemTime::now());
-        records.borrow_mut().own.alarms.check(now, found);
+        records
+            .borrow_mut()
+            .own
+            .alarms
+            .update_from_current_problems(now, found);
     }
 }
 

@@ -20,16 +20,16 @@ use crate::verdicts;
 const MIN_PERCENT: u64 = 75;
 /// Lower threshold, in percent of `limits.disk`, that applies if the disk budget will be used up within
 /// [`SOON_SECONDS`]. Short bursts stay below this threshold.
-const MIN_PERCENT_IF_SOON: u64 = 25;
+const MIN_USED_PERCENT_IF_FULL_SOON: u64 = 25;
 const SOON_SECONDS: u64 = 3600;
 
 /// Returns a problem if backlogs use much of `limits.disk`. The problem is reported before any queue is full.
 pub fn find(admin: &Admin) -> Option<Problem> {
     let disk = DiskForecast::read(admin)?;
-    let (space, full_in) = (disk.space, disk.full_in());
+    let (space, full_in) = (disk.space, disk.seconds_until_queue_or_disk_full());
     let is_soon = full_in.is_some_and(|seconds| seconds < SOON_SECONDS);
     let min_percent = if is_soon {
-        MIN_PERCENT_IF_SOON
+        MIN_USED_PERCENT_IF_FULL_SOON
     } else {
         MIN_PERCENT
     };

@@ -7,15 +7,15 @@ use dunlin_text::display::{capitalize, format_thousands};
 use crate::bridge_state::BridgeState;
 
 /// Percentage of the queue limit from which a queue is reported.
-const MIN_QUEUE_PERCENT: usize = 80;
+const NEARLY_FULL_QUEUE_PERCENT: usize = 80;
 
 /// Returns the problems of a remote system that fails or can't keep up. A failure, a nearly full queue and the loss of
 /// messages are separate problems, so that each raises its own alarm.
 pub fn find(bridge: &BridgeState) -> Vec<Problem> {
     let (name, status) = (&bridge.stats.name, &bridge.stats.status);
     let subject = format!("{} \"{name}\"", capitalize(bridge.stats.kind));
-    let (queue, keys) = (bridge.queue_text(), bridge.limit_keys());
-    let (does, title) = match bridge.verdict_when_full() {
+    let (queue, keys) = (bridge.queue_text(), bridge.queue_limit_setting_names());
+    let (does, title) = match bridge.new_message_verdict_when_queue_full() {
         Verdict::Accept | Verdict::Wait => ("makes publishers wait", "slows its publishers down"),
         Verdict::DropNew => ("drops new messages", "loses messages"),
         Verdict::DropOldest => ("drops its oldest messages", "loses messages"),
@@ -42,7 +42,7 @@ pub fn find(bridge: &BridgeState) -> Vec<Problem> {
             format!("Last error: {error}. The broker keeps retrying. {effect}{advice}"),
         );
     }
-    if bridge.is_queue_full || bridge.queue_percent() >= MIN_QUEUE_PERCENT {
+    if bridge.is_queue_full || bridge.queue_percent() >= NEARLY_FULL_QUEUE_PERCENT {
         let address = &bridge.stats.address;
         let (state, cause) = if is_failing {
             (

@@ -36,7 +36,7 @@ pub fn current(admin: &Admin) -> Ref<'_, Census> {
         census.borrow().shards.len()
     };
     for shard in first..Listing::SHARD_COUNT {
-        visit(admin, shard);
+        scan_shard_and_count_sessions(admin, shard);
     }
     census.borrow()
 }
@@ -46,7 +46,7 @@ pub async fn run(admin: &Admin) {
     // Scan all shards once without the usual pauses. Until every shard has statistics, an API request has to scan the
     // missing shards itself, which is slow with many sessions.
     for shard in 0..Listing::SHARD_COUNT {
-        visit(admin, shard);
+        scan_shard_and_count_sessions(admin, shard);
         yield_now().await;
     }
     let mut visited = 0;
@@ -54,7 +54,7 @@ pub async fn run(admin: &Admin) {
         while has_few_sessions(&admin.router) {
             sleep(IDLE_INTERVAL).await;
         }
-        visited += visit(admin, shard);
+        visited += scan_shard_and_count_sessions(admin, shard);
         if visited >= SESSIONS_PER_STEP {
             sleep(PAUSE_PER_SESSION * std::mem::take(&mut visited) as u32).await;
         }
@@ -66,7 +66,7 @@ fn has_few_sessions(router: &Router) -> bool {
 }
 
 /// Updates the statistics of one shard of the session list. Returns the number of its sessions.
-fn visit(admin: &Admin, shard: usize) -> usize {
+fn scan_shard_and_count_sessions(admin: &Admin, shard: usize) -> usize {
     let router = &admin.router;
     let sessions = router.sessions_in_shard(shard).unwrap_or_default();
     let (count, mut found, mut others) = (sessions.len(), ShardCensus::default(), Vec::new());
@@ -107,7 +107,9 @@ fn visit(admin: &Admin, shard: usize) -> usize {
         }
     }
     if !others.is_empty() {
-        found.notable.extend(busiest::select(&others, now));
+        found
+            .notable
+            .extend(busiest::busiest_publishers(&others, now));
     }
     admin.live_stats.census.borrow_mut().set(shard, found);
     count

@@ -22,12 +22,12 @@ use crate::route::Route;
 /// Interval at which another node's history is fetched. If that node fails, at most this much of its history is lost.
 const INTERVAL: Duration = Duration::from_secs(5);
 /// Interval between requests to another node while a dashboard is open.
-const WATCHED_INTERVAL: Duration = Duration::from_secs(2);
+const FETCH_INTERVAL_WITH_OPEN_DASHBOARD: Duration = Duration::from_secs(2);
 /// Every node keeps copies of the statistics and alarms of all other nodes. A newly started node fetches these copies
 /// from this many nodes, to recover its own history and that of failed nodes.
-const COPY_SOURCES: usize = 2;
+const NODES_ASKED_FOR_HISTORY_COPIES: usize = 2;
 
-const AFTER_AT: Parameter = Parameter::new(
+const CHANGES_SINCE_PARAMETER: Parameter = Parameter::new(
     "after_at",
     ParameterType::Count(u32::MAX as u64 * 1000),
     "Only changes since this time, in milliseconds since 1970",
@@ -40,7 +40,10 @@ const COPIES: Parameter = Parameter::new(
 
 pub fn routes() -> Vec<Route> {
     let about = "Statistics and alarms of this node, in the format that nodes exchange";
-    vec![Route::get("history/records", about, export).with_parameters(&[AFTER_AT, COPIES])]
+    vec![
+        Route::get("history/records", about, export)
+            .with_parameters(&[CHANGES_SINCE_PARAMETER, COPIES]),
+    ]
 }
 
 /// Periodically fetches the recorded statistics and alarms of the other nodes, and removes expired ones. Never returns.
@@ -48,13 +51,13 @@ pub async fn run(admin: Rc<Admin>) {
     let stats = &admin.live_stats;
     loop {
         if let Some(status) = admin.cluster.brief_status().await {
-            update_copies(&admin, &status).await;
+            fetch_histories_of_other_nodes(&admin, &status).await;
         }
         let now = unix_millis(SystemTime::now());
         stats.records.borrow_mut().expire(now);
         let is_watched = stats.has_subscribers();
         sleep(if is_watched {
-            WATCHED_INTERVAL
+            FETCH_INTERVAL_WITH_OPEN_DASHBOARD
         } else {
             INTERVAL
         })
@@ -63,7 +66,9 @@ pub async fn run(admin: Rc<Admin>) {
 }
 
 async fn export(call: &Call) -> Answer<Anything> {
-    let after = call.text(AFTER_AT.name).and_then(|at| at.parse().ok());
+    let after = call
+        .text(CHANGES_SINCE_PARAMETER.name)
+        .and_then(|at| at.parse().ok());
     let with_copies = call.flag(COPIES.name).unwrap_or(false);
     let now = unix_millis(SystemTime::now());
     let records = call.admin.live_stats.records.borrow();
@@ -71,7 +76,7 @@ async fn export(call: &Call) -> Answer<Anything> {
     Ok(Anything(json!(export)))
 }
 
-async fn update_copies(admin: &Admin, status: &Cluster) {
+async fn fetch_histories_of_other_nodes(admin: &Admin, status: &Cluster) {
     let own = status.nodes.iter().find(|node| node.this);
     let own_id = own.map(|node| node.id.as_str());
     let mut requests = JoinSet::new();
@@ -113,7 +118,7 @@ fn plan_requests(admin: &Admin, status: &Cluster) -> Vec<(String, String)> {
             Some(at) => format!("after_at={at}"),
             None => {
                 sources += 1;
-                format!("copies={}", sources <= COPY_SOURCES)
+                format!("copies={}", sources <= NODES_ASKED_FOR_HISTORY_COPIES)
             }
         };
         requests.push((node.id.clone(), format!("/api/v1/history/records?{query}")));

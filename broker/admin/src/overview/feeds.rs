@@ -16,7 +16,7 @@ const MIN_UNATTENDED_SECONDS: u64 = 60;
 
 /// Returns the problems of the queues and streams on this node.
 pub async fn current(admin: &Admin) -> Vec<Problem> {
-    let hosted = feed_state::hosted(admin, |_| true).await;
+    let hosted = feed_state::statuses_on_this_node(admin, |_| true).await;
     let catalog = admin.feeds.feeds.catalog();
     if !catalog.is_empty() && !admin.router.supports_feeds() {
         let text = "They take no messages on this node until all nodes of the cluster run a release that has them, \
@@ -30,12 +30,17 @@ pub async fn current(admin: &Admin) -> Vec<Problem> {
             &["cluster"],
         )];
     }
-    let of_feed =
-        |status: &FeedStatus| find(admin, status, catalog.get(&status.id).map(|it| &**it));
+    let of_feed = |status: &FeedStatus| {
+        problems_of_queue_or_stream(admin, status, catalog.get(&status.id).map(|it| &**it))
+    };
     hosted.iter().flat_map(of_feed).collect()
 }
 
-fn find(admin: &Admin, status: &FeedStatus, definition: Option<&Definition>) -> Vec<Problem> {
+fn problems_of_queue_or_stream(
+    admin: &Admin,
+    status: &FeedStatus,
+    definition: Option<&Definition>,
+) -> Vec<Problem> {
     match definition.map(|it| &it.settings) {
         Some(Settings::Queue(settings)) => {
             let session = admin.router.session(&status.id.client_id());
@@ -44,7 +49,9 @@ fn find(admin: &Admin, status: &FeedStatus, definition: Option<&Definition>) -> 
             queue_problems(status, settings, verdict)
         }
         Some(Settings::Stream(_)) => Vec::new(),
-        None => undeclared(status).into_iter().collect(),
+        None => problem_if_undeclared_with_messages(status)
+            .into_iter()
+            .collect(),
     }
 }
 
@@ -94,7 +101,7 @@ fn queue_problems(
     problems
 }
 
-fn undeclared(status: &FeedStatus) -> Option<Problem> {
+fn problem_if_undeclared_with_messages(status: &FeedStatus) -> Option<Problem> {
     let stored = Some(status.messages + status.dead_letters).filter(|it| *it > 0)?;
     let (word, name) = (status.id.kind().as_str(), status.id.name());
     let kind = match status.id.kind() {

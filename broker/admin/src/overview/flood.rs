@@ -27,7 +27,7 @@ const MAX_AGE_MS: u64 = 24 * 60 * 60 * 1000;
 const MAX_FLOODS: usize = 8;
 
 /// Returns the problems of clients that flood this node. `sessions` contains at least the two busiest sessions.
-pub fn find(admin: &Admin, sessions: &[Arc<Session>]) -> Vec<Problem> {
+pub fn flooding_client_problems(admin: &Admin, sessions: &[Arc<Session>]) -> Vec<Problem> {
     let now = admin.router.now().monotonic;
     let rates = sessions
         .iter()
@@ -112,12 +112,12 @@ fn usual_rate(records: &Records, now_ms: u64) -> Option<f64> {
             .values()
             .map(|it| &it.record)
             .chain([&records.own]);
-        let points = all.filter_map(|it| it.series.point(range, step, false));
+        let points = all.filter_map(|it| it.series.chart_point_at_step(range, step, false));
         points
             .map(|it| f64::from(it.received))
             .reduce(|one, other| one + other)
     };
-    let finished = range.first_step(now_ms)..now_ms / range.step_ms;
+    let finished = range.oldest_time_step(now_ms)..now_ms / range.step_ms;
     let mut totals: Vec<_> = finished.filter_map(total_at).collect();
     totals.sort_by(|one, other| other.total_cmp(one));
     (totals.len() >= MIN_STEPS).then(|| totals[totals.len() / 10])

@@ -42,11 +42,15 @@ async fn get(call: &Call) -> Answer<History> {
 }
 
 fn history(records: &Records, own_name: &str, range: Range, now: u64) -> History {
-    let first = range.first_step(now);
+    let first = range.oldest_time_step(now);
     let points_at = |step| {
         let copies = records.copies.values();
-        let copies = copies.map(|it| it.record.series.point(range, step, it.is_current()));
-        let own = records.own.series.point(range, step, true);
+        let copies = copies.map(|it| {
+            it.record
+                .series
+                .chart_point_at_step(range, step, it.is_current())
+        });
+        let own = records.own.series.chart_point_at_step(range, step, true);
         copies.chain([own]).flatten().collect::<Vec<_>>()
     };
     let steps: Vec<_> = (first..first + range.points).map(points_at).collect();
@@ -152,7 +156,10 @@ mod tests {
             ..Alarm::default()
         };
         for now in [212_000, 215_000] {
-            records.own.alarms.check(now, vec![problem.clone()]);
+            records
+                .own
+                .alarms
+                .update_from_current_problems(now, vec![problem.clone()]);
         }
         assert_eq!(
             json!(history(&records, "a", RANGES[1], 299_000).outages),

@@ -23,14 +23,14 @@ pub const NODE_UNREACHABLE: &str = "node_unreachable";
 /// Value of `Problem::kind` for a node whose disk is stalled.
 const DISK_STALLED: &str = "disk_stalled";
 /// Maximum number of nearly full queues, or tenants of a failing plugin, that are named. The others are only counted.
-const MAX_NAMED: usize = 3;
+const MAX_NAMES_LISTED_IN_PROBLEMS: usize = 3;
 /// A certificate is reported as a problem if it expires within this time.
 const MIN_CERTIFICATE_VALIDITY: Duration = Duration::from_secs(30 * DAY);
 const DAY: u64 = 24 * 60 * 60;
 /// Maximum number of cluster changes that a node may have left to apply. With more, it is reported as lagging.
 const MAX_LAG: u64 = 1000;
 /// Expected wait for a password check above which a problem is reported. Many clients give up after 5 to 30 seconds.
-const MIN_PASSWORD_WAIT: Duration = Duration::from_secs(3);
+const PASSWORD_WAIT_ALARM_THRESHOLD: Duration = Duration::from_secs(3);
 
 /// Returns all current problems, starting with those of the disk, the memory and the cluster. `sessions` contains at
 /// least the sessions whose queues are nearly full, and the two that publish the most messages.
@@ -39,7 +39,7 @@ pub async fn current(admin: &Admin, sessions: &[Arc<Session>]) -> Vec<Problem> {
     problems.extend(backlogs::find(admin));
     problems.extend(crate::damage::problems(admin));
     problems.extend(super::tenants::find(admin));
-    problems.extend(password_queue(admin));
+    problems.extend(delayed_logins_problem(admin));
     problems.extend(postponed_expiry(admin));
     if let Some(status) = admin.cluster.brief_status().await {
         // The overview merges the problems of all nodes, so it must say which node has them.
@@ -67,12 +67,16 @@ pub async fn current(admin: &Admin, sessions: &[Arc<Session>]) -> Vec<Problem> {
     let busy = bridge_state::failing_or_busy(admin);
     problems.extend(busy.iter().flat_map(bridges::find));
     problems.extend(feeds::current(admin).await);
-    problems.extend(plugins(admin));
+    problems.extend(failing_plugin_problems(admin));
     let incidents = admin.router.metrics().incidents().recent(0);
     let is_partial = admin.cluster.has_live_peers();
-    problems.extend(refusals::find(&incidents, SystemTime::now(), is_partial));
+    problems.extend(refusals::takeover_and_login_problems(
+        &incidents,
+        SystemTime::now(),
+        is_partial,
+    ));
     problems.extend(refusals::throttled_clients(&incidents, SystemTime::now()));
-    problems.extend(flood::find(admin, sessions));
+    problems.extend(flood::flooding_client_problems(admin, sessions));
     problems.extend(queues(sessions, &admin.router));
     problems
 }
@@ -139,7 +143,10 @@ fn resource_problems(admin: &Admin) -> Vec<Problem> {
 /// sessions, messages and bans.
 fn postponed_expiry(admin: &Admin) -> Option<Problem> {
     let now = admin.router.read_clock();
-    let downtime = admin.storage.postponed_downtime()?.corrected(now);
+    let downtime = admin
+        .storage
+        .downtime_not_yet_counted_for_expiry()?
+        .corrected(now);
     let text = format!(
         "According to the system clock, the broker was down for {} min. In {} min (clock_grace), this time expires \
          sessions, messages and bans. If the clock is wrong, correct it before then.",
@@ -157,9 +164,9 @@ fn postponed_expiry(admin: &Admin) -> Option<Problem> {
 }
 
 /// Reports a long queue of password hashes on this node.
-fn password_queue(admin: &Admin) -> Option<Problem> {
+fn delayed_logins_problem(admin: &Admin) -> Option<Problem> {
     let backlog = admin.listeners.borrow().hashing_pool().backlog();
-    (backlog.duration >= MIN_PASSWORD_WAIT).then(|| {
+    (backlog.duration >= PASSWORD_WAIT_ALARM_THRESHOLD).then(|| {
         let text = format!(
             "{} clients wait for the verification of their passwords, the last one for about {} s. Clients are \
              refused after limits.authentication_timeout. If this persists, look for an address that guesses \
@@ -264,7 +271,7 @@ fn expiring_certificate(listener: &str, file: &Path, left: Option<Duration>) -> 
 }
 
 /// Finds plugins that fail.
-fn plugins(admin: &Admin) -> Vec<Problem> {
+fn failing_plugin_problems(admin: &Admin) -> Vec<Problem> {
     let plugins = admin.listeners.borrow().plugins().stats();
     let plugins = plugins.into_iter().filter_map(|plugin| {
         let text = "The plugin failed repeatedly and is paused. Requests that it decides are refused \
@@ -284,9 +291,11 @@ fn paused_tenants_suffix(tenants: &[String], is_paused_outside_tenants: bool) ->
     let mut scope = match tenants {
         [] => return String::new(),
         [tenant] => format!(" for tenant {tenant}"),
-        _ if tenants.len() <= MAX_NAMED => format!(" for tenants {}", tenants.join(", ")),
+        _ if tenants.len() <= MAX_NAMES_LISTED_IN_PROBLEMS => {
+            format!(" for tenants {}", tenants.join(", "))
+        }
         _ => {
-            let (named, others) = tenants.split_at(MAX_NAMED);
+            let (named, others) = tenants.split_at(MAX_NAMES_LISTED_IN_PROBLEMS);
             format!(
                 " for tenants {} and {} more",
                 named.join(", "),
@@ -352,13 +361,13 @@ fn queues(sessions: &[Arc<Session>], router: &Router) -> Vec<Problem> {
         };
         (Reverse(percent), session.client_id.clone())
     });
-    let named = nearly_full_queues.iter().take(MAX_NAMED);
+    let named = nearly_full_queues.iter().take(MAX_NAMES_LISTED_IN_PROBLEMS);
     let named = named.map(|(session, queue)| full_queue(session, queue));
     let mut problems: Vec<_> = named.collect();
-    if nearly_full_queues.len() > MAX_NAMED {
+    if nearly_full_queues.len() > MAX_NAMES_LISTED_IN_PROBLEMS {
         let title = format!(
             "{} more queues are full or nearly full",
-            format_thousands((nearly_full_queues.len() - MAX_NAMED) as u64)
+            format_thousands((nearly_full_queues.len() - MAX_NAMES_LISTED_IN_PROBLEMS) as u64)
         );
         let text = "If this affects many clients, look for a common cause, such as the network or a topic \
                     with too many messages.";

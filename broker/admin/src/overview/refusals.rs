@@ -18,7 +18,7 @@ const MAX_NAMED: usize = 3;
 const NO_ADDRESS: &str = "a Unix socket";
 
 /// Ongoing incidents of one client ID or address.
-struct Streak<'r> {
+struct RepeatedIncidents<'r> {
     subject: String,
     count: u64,
     /// The incidents, latest first.
@@ -27,15 +27,19 @@ struct Streak<'r> {
 
 /// Finds shared client IDs and repeated login failures. `records` begins with the latest incident. `is_partial` is true
 /// if other nodes may have counted further incidents.
-pub fn find(records: &[IncidentRecord], now: SystemTime, is_partial: bool) -> Vec<Problem> {
-    let takeovers = streaks(records, now, |it| {
+pub fn takeover_and_login_problems(
+    records: &[IncidentRecord],
+    now: SystemTime,
+    is_partial: bool,
+) -> Vec<Problem> {
+    let takeovers = group_repeated_incidents(records, now, |it| {
         (it.event == TAKEOVER_EVENT).then(|| it.client_id.clone())?
     });
-    let logins = streaks(records, now, |it| {
+    let logins = group_repeated_incidents(records, now, |it| {
         let address = || it.address.map_or(NO_ADDRESS.into(), |ip| ip.to_string());
         it.is_login_failure.then(address)
     });
-    let times = |streak: &Streak<'_>| {
+    let times = |streak: &RepeatedIncidents<'_>| {
         let bound = if is_partial { "at least " } else { "" };
         format!("{bound}{}", format_thousands(streak.count))
     };
@@ -43,7 +47,7 @@ pub fn find(records: &[IncidentRecord], now: SystemTime, is_partial: bool) -> Ve
     let mut problems: Vec<_> = named
         .map(|it| shared_client_id_problem(it, &times(it)))
         .collect();
-    if let Some(more) = format_unlisted_count(&takeovers) {
+    if let Some(more) = format_count_beyond_named_limit(&takeovers) {
         problems.push(Problem::new(
             "more_shared_client_ids",
             "",
@@ -54,7 +58,7 @@ pub fn find(records: &[IncidentRecord], now: SystemTime, is_partial: bool) -> Ve
     }
     let named = logins.iter().take(MAX_NAMED);
     problems.extend(named.map(|it| login_failures(it, &times(it))));
-    if let Some(more) = format_unlisted_count(&logins) {
+    if let Some(more) = format_count_beyond_named_limit(&logins) {
         problems.push(Problem::new(
             "more_login_failures",
             "",
@@ -68,10 +72,10 @@ pub fn find(records: &[IncidentRecord], now: SystemTime, is_partial: bool) -> Ve
 
 /// Finds the clients that wait most often because of `limits.plugin_time`.
 pub fn throttled_clients(records: &[IncidentRecord], now: SystemTime) -> Vec<Problem> {
-    let throttled = streaks(records, now, |incident| {
+    let throttled = group_repeated_incidents(records, now, |incident| {
         (incident.event == THROTTLED_EVENT).then(|| incident.client_id.clone())?
     });
-    let problem = |streak: &Streak<'_>| {
+    let problem = |streak: &RepeatedIncidents<'_>| {
         let id = &streak.subject;
         let cause = capitalize(&streak.incidents[0].cause);
         let text = format!("{cause}. Raise the limit, simplify the rules, or add CPUs.");
@@ -83,18 +87,18 @@ pub fn throttled_clients(records: &[IncidentRecord], now: SystemTime) -> Vec<Pro
 
 /// Groups recent incidents by the client ID or address that `subject` returns for them. Returns the groups with at
 /// least [`MIN_STREAK`] occurrences, most frequent first.
-fn streaks(
+fn group_repeated_incidents(
     records: &[IncidentRecord],
     now: SystemTime,
     subject: impl Fn(&Incident) -> Option<String>,
-) -> Vec<Streak<'_>> {
+) -> Vec<RepeatedIncidents<'_>> {
     let mut groups = BTreeMap::new();
     for record in records {
         let age = now.duration_since(record.at).unwrap_or_default();
         let Some(subject) = subject(&record.incident).filter(|_| age <= MAX_STREAK_GAP) else {
             continue;
         };
-        let streak = groups.entry(subject.clone()).or_insert(Streak {
+        let streak = groups.entry(subject.clone()).or_insert(RepeatedIncidents {
             subject,
             count: 0,
             incidents: Vec::new(),
@@ -108,11 +112,11 @@ fn streaks(
     long
 }
 
-fn format_unlisted_count(streaks: &[Streak<'_>]) -> Option<String> {
+fn format_count_beyond_named_limit(streaks: &[RepeatedIncidents<'_>]) -> Option<String> {
     (streaks.len() > MAX_NAMED).then(|| format_thousands((streaks.len() - MAX_NAMED) as u64))
 }
 
-fn shared_client_id_problem(streak: &Streak<'_>, times: &str) -> Problem {
+fn shared_client_id_problem(streak: &RepeatedIncidents<'_>, times: &str) -> Problem {
     let id = &streak.subject;
     let addresses = streak.incidents.iter().filter_map(|it| it.address);
     let addresses: BTreeSet<_> = addresses.map(|address| address.to_string()).collect();
@@ -130,7 +134,7 @@ fn shared_client_id_problem(streak: &Streak<'_>, times: &str) -> Problem {
     Problem::new("shared_client_id", id, title, text, &["refused", id])
 }
 
-fn login_failures(streak: &Streak<'_>, times: &str) -> Problem {
+fn login_failures(streak: &RepeatedIncidents<'_>, times: &str) -> Problem {
     let (address, latest) = (&streak.subject, streak.incidents[0]);
     let client = latest.client_id.as_ref().map(|id| format!(" by {id}"));
     let user = latest.user.as_ref().map(|user| format!(" as user {user}"));
@@ -172,7 +176,8 @@ mod tests {
     fn only_long_and_ongoing_streaks_are_problems() {
         let records = [takeovers("a", 3), takeovers("a", 2), takeovers("b", 4)];
         let subjects = |age| {
-            let problems = find(&records, UNIX_EPOCH + age, false).into_iter();
+            let problems =
+                takeover_and_login_problems(&records, UNIX_EPOCH + age, false).into_iter();
             problems.filter_map(|it| it.subject).collect::<Vec<_>>()
         };
         assert_eq!(subjects(MAX_STREAK_GAP), ["a"]);
@@ -182,7 +187,7 @@ mod tests {
     #[test]
     fn many_shared_client_ids_are_counted() {
         let records: Vec<_> = (0..10).map(|n| takeovers(&n.to_string(), 5)).collect();
-        let problems = find(&records, UNIX_EPOCH, true);
+        let problems = takeover_and_login_problems(&records, UNIX_EPOCH, true);
         assert!(problems[0].text.contains("at least 5 times"));
         assert_eq!(problems.len(), MAX_NAMED + 1);
         assert_eq!(problems[MAX_NAMED].title, "More client IDs are shared: 7");

@@ -16,7 +16,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 const SAMPLES_PER_OVERVIEW: u64 = 5;
 /// Maximum number of new incidents, such as dropped messages or refused clients, that are sent to dashboards each
 /// second. More could displace other events.
-const MAX_DROP_EVENTS: usize = 32;
+const MAX_INCIDENTS_PER_SAMPLE: usize = 32;
 
 /// Samples statistics every second and broadcasts them to open dashboards. Never returns.
 pub async fn run(admin: Rc<Admin>) {
@@ -42,7 +42,7 @@ pub async fn run(admin: Rc<Admin>) {
             continue;
         }
         stats.broadcast(BrokerEvent::Figures(sample));
-        for entry in entries.iter().take(MAX_DROP_EVENTS).rev() {
+        for entry in entries.iter().take(MAX_INCIDENTS_PER_SAMPLE).rev() {
             let incident = drops::describe(&admin.name, entry);
             stats.broadcast(BrokerEvent::Drop(Box::new(incident)));
         }

@@ -34,7 +34,10 @@ pub async fn collect(admin: &Admin) -> Summary {
     let (clients, session_count) = (listing.connected(), listing.sessions());
     let (sessions, in_queues) = {
         let census = census::current(admin);
-        (census.notable(), census.queued().for_clients)
+        (
+            census.busiest_and_nearly_full_sessions(),
+            census.queued().for_clients,
+        )
     };
     let attention = problems::current(admin, &sessions).await;
     let status = admin.cluster.status().await;

@@ -49,7 +49,7 @@ fn check(admin: &Admin, tenant: &TenantConfig) -> Option<Problem> {
     };
     let mut details = String::new();
     let text = if account.is_full() {
-        details = largest_part(admin, name, &account).unwrap_or_default();
+        details = describe_largest_quota_use(admin, name, &account).unwrap_or_default();
         "max_stored_bytes, so its retained messages and those above QoS 0 are refused. Connect its clients or workers, purge long \
          queues, delete retained messages, or raise the quota."
     } else if refuses(
@@ -74,7 +74,11 @@ fn check(admin: &Admin, tenant: &TenantConfig) -> Option<Problem> {
 
 /// Returns a sentence, with a leading space, that says what takes up most of a tenant's storage quota on this node: its
 /// retained messages, one of its sessions, or its messages in declared queues.
-fn largest_part(admin: &Admin, name: &str, account: &TenantAccount) -> Option<String> {
+fn describe_largest_quota_use(
+    admin: &Admin,
+    name: &str,
+    account: &TenantAccount,
+) -> Option<String> {
     let sessions = census::current(admin).of_tenant(name);
     let in_queues = account.queued_bytes.get().saturating_sub(sessions.bytes);
     let mut parts = vec![(

@@ -68,7 +68,9 @@ impl NodeReplies {
     ///
     /// # Errors
     /// An error response, if this node's own reply, which is the first in the list, is an error.
-    pub fn parts<T: DeserializeOwned>(mut self) -> Answer<(Vec<T>, Vec<String>)> {
+    pub fn bodies_and_missing_nodes<T: DeserializeOwned>(
+        mut self,
+    ) -> Answer<(Vec<T>, Vec<String>)> {
         if self
             .replies
             .first()
@@ -94,12 +96,13 @@ impl NodeReplies {
         (parts, self.missing)
     }
 
-    /// Like [`parts`](Self::parts), but extracts a list from each body with `list`, and concatenates these lists.
+    /// Like [`bodies_and_missing_nodes`](Self::bodies_and_missing_nodes), but extracts a list from each body with
+    /// `list`, and concatenates these lists.
     pub fn join<T: DeserializeOwned, E>(
         self,
         list: fn(T) -> Vec<E>,
     ) -> Answer<(Vec<E>, Vec<String>)> {
-        let (parts, missing) = self.parts()?;
+        let (parts, missing) = self.bodies_and_missing_nodes()?;
         Ok((parts.into_iter().flat_map(list).collect(), missing))
     }
 
@@ -131,7 +134,7 @@ impl NodeReplies {
 /// case.
 ///
 /// Several nodes may have entries with the same key. Such entries stay on one page, which may then exceed `limit`.
-pub fn page<T>(
+pub fn sort_and_take_page<T>(
     mut entries: Vec<(String, T)>,
     limit: usize,
     is_cut: bool,
@@ -161,9 +164,9 @@ mod tests {
                 .map(|key| (key.to_owned(), ()))
                 .to_vec()
         };
-        let (some, next) = page(entries(), 2, false);
+        let (some, next) = sort_and_take_page(entries(), 2, false);
         assert_eq!((some.len(), next.as_deref()), (3, Some("b")));
-        let (all, next) = page(entries(), 4, false);
+        let (all, next) = sort_and_take_page(entries(), 4, false);
         assert_eq!((all.len(), next), (4, None));
     }
 }

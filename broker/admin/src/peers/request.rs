@@ -239,7 +239,7 @@ mod tests {
             AFTER,
             Parameter::new("state", ParameterType::Text, ""),
             Parameter::new("connected", ParameterType::Flag, "")
-                .replaced_by("state", |_| "connected"),
+                .deprecated_in_favor_of("state", |_| "connected"),
         ];
         let target = |uri: &str| {
             let (head, ()) = Request::get(uri).body(()).expect("a request").into_parts();

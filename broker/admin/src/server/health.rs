@@ -15,7 +15,7 @@ pub fn handle(startup: &Startup, path: &str) -> Option<Reply> {
         "/readyz" => match startup.admin() {
             Ok(admin) => admin
                 .unready_reason()
-                .map(|reason| reason.to_owned() + &problems(admin)),
+                .map(|reason| reason.to_owned() + &health_warnings_suffix(admin)),
             Err(starting) => Some(starting),
         },
         _ => return None,
@@ -27,7 +27,7 @@ pub fn handle(startup: &Startup, path: &str) -> Option<Reply> {
 }
 
 /// Returns the text of a successful health check: `ok`, with warnings about memory pressure, failing plugins and [other
-/// problems](problems).
+/// problems](health_warnings_suffix).
 ///
 /// Failing plugins are only a warning, because they fail on every node alike. Memory pressure is usually only a warning
 /// too: a node that stays ready lets offline clients reconnect and empty their queues, which frees memory.
@@ -45,12 +45,12 @@ fn ok_text(startup: &Startup) -> String {
             text.push_str(&format!("; plugin {} fails and is paused", plugin.name));
         }
     }
-    text + &problems(admin)
+    text + &health_warnings_suffix(admin)
 }
 
 /// Lists the problems of the cluster and a rejected configuration, each after a semicolon. They don't make this node
 /// unready: it still serves its clients, and the same configuration is usually rejected by all nodes.
-fn problems(admin: &Admin) -> String {
+fn health_warnings_suffix(admin: &Admin) -> String {
     let mut titles = admin.cluster_problems.borrow().clone();
     if admin.cluster.sessions().is_none() && admin.config.rejection().is_some() {
         titles.push("the configuration was rejected".into());

@@ -57,7 +57,7 @@ impl Startup {
         // Whether clients have to log in is known only once the managed users have arrived from the cluster. A token
         // in the data directory shows that they had to before. Without a data directory, assume that they have to.
         let mut tokens = config.admin.all_tokens();
-        let created = local_token::kept(&config.data_dir);
+        let created = local_token::read_saved_admin_token(&config.data_dir);
         if created.is_some() || config.store != StoreKind::Disk {
             let has_admin_token = tokens.iter().any(|it| it.role == AdminRole::Admin);
             tokens.push(AdminToken {
@@ -90,7 +90,7 @@ impl Startup {
         &self.progress
     }
 
-    /// Returns the channel through which this process sends requests to the "copier": its child process that restores
+    /// Returns the channel through which this process sends requests to its child process that restores
     /// this node's store from a replica, and acts as the cluster member meanwhile.
     pub fn copier(&self) -> &CopierRequests {
         &self.copier
@@ -101,8 +101,8 @@ impl Startup {
         self.stage.replace(stage);
         let mut tokens = self.waiting_tokens.borrow_mut();
         match self.address.get() {
-            Some(address) if self.awaits_copy() => tokens.offer(address),
-            _ => tokens.withdraw(),
+            Some(address) if self.awaits_copy() => tokens.create_local_admin_token(address),
+            _ => tokens.release_local_admin_token(),
         }
     }
 
@@ -144,7 +144,7 @@ impl Startup {
         })
     }
 
-    pub(super) fn waiting_tokens(&self) -> Vec<AdminToken> {
+    pub(super) fn tokens_accepted_during_startup(&self) -> Vec<AdminToken> {
         self.waiting_tokens.borrow().accepted()
     }
 
@@ -176,11 +176,13 @@ impl Startup {
         if !lacks_majority || guard::check(&Method::GET, headers, &self.tokens).is_err() {
             return None;
         }
-        Some(exposition::while_starting(match self.member.get() {
-            Some((cluster, router)) => cluster.metrics(router).await,
-            // This process has no cluster metrics while a child process acts as the cluster member and restores the
-            // store. The check above has shown that there is no leader, so report only that.
-            None => vec![leader_metric(false)],
-        }))
+        Some(exposition::metrics_reply_during_startup(
+            match self.member.get() {
+                Some((cluster, router)) => cluster.metrics(router).await,
+                // This process has no cluster metrics while a child process acts as the cluster member and restores the
+                // store. The check above has shown that there is no leader, so report only that.
+                None => vec![leader_metric(false)],
+            },
+        ))
     }
 }

@@ -38,7 +38,7 @@ pub async fn handle(
         }
         _ => return None,
     };
-    let tokens = startup.waiting_tokens();
+    let tokens = startup.tokens_accepted_during_startup();
     let caller = match guard::check(request.method(), request.headers(), &tokens) {
         Ok(caller) => Caller {
             address: Some(address),

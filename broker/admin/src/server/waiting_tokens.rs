@@ -28,22 +28,22 @@ impl WaitingTokens {
 
     /// Creates an admin token and stores it where local CLI commands look for the token of `address`, so that they can
     /// use the API during startup. Does nothing if an admin token is configured or was already created.
-    pub fn offer(&mut self, address: SocketAddr) {
+    pub fn create_local_admin_token(&mut self, address: SocketAddr) {
         let is_admin = |token: &AdminToken| token.role == AdminRole::Admin;
         if self.created.is_some() || self.configured.iter().any(is_admin) {
             return;
         }
         // Use the data directory only if it already has a token file. `Startup::new` takes that file as a sign that the
         // broker requires tokens, so creating it would make later starts refuse metrics requests without a token.
-        let has_file = local_token::kept(&self.data_dir).is_some();
-        match LocalToken::publish(address, has_file.then_some(&self.data_dir)) {
+        let has_file = local_token::read_saved_admin_token(&self.data_dir).is_some();
+        match LocalToken::load_or_create_token_files(address, has_file.then_some(&self.data_dir)) {
             Ok(token) => self.created = Some(token),
             Err(error) => tracing::error!("cannot create an admin token: {error}; set admin.token"),
         }
     }
 
     /// Releases the locks on the token files, so that the running broker can take the files over.
-    pub fn withdraw(&mut self) {
+    pub fn release_local_admin_token(&mut self) {
         self.created = None;
     }
 

@@ -37,7 +37,7 @@ pub async fn collect(admin: &Admin, selection: &Selection<'_>) -> NodeActivity {
         }
         yield_now().await;
     }
-    let is_row = |name: &str| selection.row_of(name) == Some(name);
+    let is_row = |name: &str| selection.row_name_for_topic(name) == Some(name);
     let rows = activity.topics.iter();
     let mut rows: Vec<_> = rows
         .filter(|(name, ..)| is_row(name) && selection.is_after_cursor(name))
@@ -51,7 +51,7 @@ pub async fn collect(admin: &Admin, selection: &Selection<'_>) -> NodeActivity {
         let latest = &table.get(name)?.latest;
         Some((
             name.clone(),
-            value::recent(&admin.name, latest, admin.router.read_clock()),
+            value::from_topic_history(&admin.name, latest, admin.router.read_clock()),
         ))
     });
     activity.latest = latest.collect();
@@ -71,7 +71,7 @@ fn scan(
     let topics = table.range(after.map_or(Bound::Included(prefix), Bound::Excluded));
     let topics = topics.take_while(|(name, _)| name.starts_with(prefix));
     for (visited, (name, entry)) in (1..).zip(topics) {
-        if selection.matches_filter(name) && selection.row_of(name).is_some() {
+        if selection.matches_filter(name) && selection.row_name_for_topic(name).is_some() {
             let rate = entry.window.rate(now);
             let topic = (name.to_owned(), rounded(rate.messages), rounded(rate.bytes));
             activity.topics.push(topic);

@@ -69,7 +69,7 @@ pub fn routes() -> Vec<Route> {
 }
 
 async fn list(call: &Call) -> Answer<Topics> {
-    let target = node_target(call, "list", LIST_PARAMETERS);
+    let target = request_path_for_other_nodes(call, "list", LIST_PARAMETERS);
     let default = default_filter(call.text("search").unwrap_or_default());
     respond(call, target, call.text("filter").unwrap_or(&default), None).await
 }
@@ -90,12 +90,12 @@ async fn tree(call: &Call) -> Answer<Topics> {
     if !prefix.is_empty() && !prefix.ends_with('/') {
         prefix.push('/');
     }
-    let target = node_target(call, "tree", TREE_PARAMETERS);
+    let target = request_path_for_other_nodes(call, "tree", TREE_PARAMETERS);
     respond(call, target, &format!("{prefix}#"), Some(&prefix)).await
 }
 
 /// Returns the path and query with which other nodes get the request.
-fn node_target(call: &Call, route: &str, parameters: &[Parameter]) -> String {
+fn request_path_for_other_nodes(call: &Call, route: &str, parameters: &[Parameter]) -> String {
     let pairs = parameters
         .iter()
         .filter_map(|Parameter { name, .. }| Some(format!("{name}={}", encode(call.text(name)?))));
@@ -147,7 +147,7 @@ async fn respond(
             decoder.annotate(topic, &mut value.content, value.bytes);
         }
     }
-    let has_next = page.has_more && selection.is_by_name();
+    let has_next = page.has_more && selection.is_sorted_by_name();
     // The cursor of the next page is the name of the last row. An empty name (the first level of topics such as `/a`)
     // is not a valid cursor, so use `/` instead. That skips no row, because no other name sorts before `/`.
     let next = page.rows.last().filter(|_| has_next);

@@ -57,13 +57,13 @@ impl<'a> Rows<'a> {
 
     /// Adds a topic from the history of one node.
     pub fn add_active(&mut self, topic: &'a str, rate: Rate) {
-        let Some(name) = self.selection.row_of(topic) else {
+        let Some(name) = self.selection.row_name_for_topic(topic) else {
             return;
         };
         let row = self.active_rows.entry(name).or_default();
         row.rate += rate;
         if self.active_topics.insert(topic) {
-            row.count(name, topic);
+            row.count_topic_or_subtopic(name, topic);
             self.total_topics += 1;
         }
         self.total_rows = self.active_rows.len();
@@ -71,13 +71,13 @@ impl<'a> Rows<'a> {
 
     /// Adds a topic with a retained message.
     pub fn add_retained(&mut self, topic: &str) {
-        let name = self.selection.row_of(topic);
+        let name = self.selection.row_name_for_topic(topic);
         let Some(name) = name.filter(|_| !self.active_topics.contains(topic)) else {
             return;
         };
         self.total_topics += 1;
         if let Some(row) = self.active_rows.get_mut(name) {
-            return row.count(name, topic);
+            return row.count_topic_or_subtopic(name, topic);
         }
         if self.current.as_deref() != Some(name) {
             name.clone_into(self.current.get_or_insert_default());
@@ -90,7 +90,7 @@ impl<'a> Rows<'a> {
         if let Some((last, row)) = self.retained_rows.last_mut()
             && last == name
         {
-            row.count(name, topic);
+            row.count_topic_or_subtopic(name, topic);
         }
     }
 
@@ -113,7 +113,7 @@ impl<'a> Rows<'a> {
 }
 
 impl Row {
-    fn count(&mut self, name: &str, topic: &str) {
+    fn count_topic_or_subtopic(&mut self, name: &str, topic: &str) {
         if name.len() == topic.len() {
             self.is_topic = true;
         } else {

@@ -25,7 +25,7 @@ pub struct Selection<'a> {
 impl Selection<'_> {
     /// Returns the name of the row that a topic belongs to, or `None` if the topic is not selected. In a list, that is
     /// the topic itself. In a level of the tree, it is the topic up to that level.
-    pub fn row_of<'t>(&self, topic: &'t str) -> Option<&'t str> {
+    pub fn row_name_for_topic<'t>(&self, topic: &'t str) -> Option<&'t str> {
         if let Some(search) = &self.search
             && !topic.to_lowercase().contains(search)
         {
@@ -49,7 +49,7 @@ impl Selection<'_> {
     }
 
     /// Returns whether the result is sorted by name, not by a rate.
-    pub fn is_by_name(&self) -> bool {
+    pub fn is_sorted_by_name(&self) -> bool {
         self.sort == "topic"
     }
 

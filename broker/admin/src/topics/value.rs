@@ -8,7 +8,7 @@ use dunlin_time::ClockReading;
 use crate::messages::payload::payload_excerpt;
 
 /// Describes a message from the topic history of `node`.
-pub fn recent(node: &str, value: &RecentValue, now: ClockReading) -> TopicValue {
+pub fn from_topic_history(node: &str, value: &RecentValue, now: ClockReading) -> TopicValue {
     TopicValue {
         at: Some(now.date_ms(value.at)),
         client_id: (!value.client_id.is_empty()).then(|| value.client_id.to_string()),

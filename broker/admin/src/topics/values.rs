@@ -32,7 +32,8 @@ async fn values(call: &Call) -> Answer<TopicValues> {
     let rate = rate.unwrap_or_default();
     let values = entry.into_iter();
     let values = values.flat_map(|entry| entry.earlier.iter().chain([&entry.latest]).rev());
-    let values = values.map(|recent| value::recent(&admin.name, recent, admin.router.read_clock()));
+    let values = values
+        .map(|recent| value::from_topic_history(&admin.name, recent, admin.router.read_clock()));
     // Leave out the retained message in replies to other nodes, because every node has its own copy.
     let topic = TopicName::new_bounded(name, usize::MAX).ok();
     let topic = topic.filter(|_| !call.caller.is_node);

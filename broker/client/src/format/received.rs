@@ -13,7 +13,7 @@ use time::OffsetDateTime;
 /// Letters of the message fields in an output format, such as `t` for `%t`.
 pub(super) const FIELDS: &str = "ACDEFIJPRSUXjlmpqrtx";
 /// Letters of the date and time fields in an output format, such as `H` for `@H`.
-pub(super) const TIMES: &str = "YmdHMSNyjbBaAFTsZz";
+pub(super) const TIME_FIELD_LETTERS: &str = "YmdHMSNyjbBaAFTsZz";
 
 /// Received message to print.
 pub(crate) struct ReceivedMessage<'a> {
@@ -134,7 +134,7 @@ impl ReceivedMessage<'_> {
             object.pop();
             object.extend_from_slice(b",\"payload\":");
             match serde_json::from_slice::<serde::de::IgnoredAny>(self.publish.payload) {
-                Ok(_) => object.extend(without_space(self.publish.payload)),
+                Ok(_) => object.extend(minify_json(self.publish.payload)),
                 Err(_) => object.extend_from_slice(b"null"),
             }
             object.push(b'}');
@@ -144,7 +144,7 @@ impl ReceivedMessage<'_> {
 }
 
 /// Removes whitespace between JSON tokens, so that the output is a single line.
-fn without_space(json: &[u8]) -> impl Iterator<Item = u8> {
+fn minify_json(json: &[u8]) -> impl Iterator<Item = u8> {
     let (mut in_text, mut is_escaped) = (false, false);
     json.iter().copied().filter(move |byte| {
         let is_kept = in_text || !byte.is_ascii_whitespace();

@@ -17,7 +17,7 @@ use tokio::task::spawn_local;
 use tokio::time::timeout;
 
 use super::error::BackupError;
-use super::protocol::{self, CUT, Reply, SEND};
+use super::protocol::{self, END_BACKUP_HERE, Reply, SEND};
 use super::store::LocalStore;
 use crate::clients::bans;
 use crate::managed_access::document::Document;
@@ -80,17 +80,17 @@ impl Backup {
             stores.push(StoreStream::open(store, cluster, local).await?);
         }
         for store in &mut stores {
-            store.wait_until_pinned().await?;
+            store.wait_until_segments_are_protected().await?;
         }
         // The locations are read after all stores have pinned their logs, and before any store notes the end of its log. So
         // the store that a location names has a copy of that session in the backup.
         let locations = cluster.session_locations().await;
         let locations = locations.map_err(BackupError::cluster)?;
         for store in &mut stores {
-            store.request(CUT).await?;
+            store.request(END_BACKUP_HERE).await?;
         }
         for store in &mut stores {
-            store.wait_until_cut().await?;
+            store.receive_segment_list().await?;
         }
         let still_served = cluster.served_stores().await;
         if still_served.map_err(BackupError::cluster)? != served {
@@ -173,7 +173,11 @@ impl StoreStream {
         let stream: Box<dyn ByteStream> = if let Some(id) = &store.other_node {
             let member = cluster.find_member(id).await;
             let member = member.ok_or(BackupError::StoresChanged)?;
-            with_store_timeout(&store.node, cluster.connect(&member, &protocol::request())).await?
+            with_store_timeout(
+                &store.node,
+                cluster.connect(&member, &protocol::backup_stream_header()),
+            )
+            .await?
         } else {
             let (near, far) = duplex(CHUNK_BYTES);
             spawn_local(local.clone().serve(Box::new(far)));
@@ -191,7 +195,7 @@ impl StoreStream {
         })
     }
 
-    async fn wait_until_pinned(&mut self) -> Result<(), BackupError> {
+    async fn wait_until_segments_are_protected(&mut self) -> Result<(), BackupError> {
         match with_store_timeout(&self.saved.node, Reply::read(&mut *self.stream)).await? {
             Reply::Pinned(begin) => self.saved.begin = Some(begin),
             other => return Err(self.unexpected(other)),
@@ -199,7 +203,7 @@ impl StoreStream {
         Ok(())
     }
 
-    async fn wait_until_cut(&mut self) -> Result<(), BackupError> {
+    async fn receive_segment_list(&mut self) -> Result<(), BackupError> {
         match with_store_timeout(&self.saved.node, Reply::read(&mut *self.stream)).await? {
             Reply::Cut(segments) => self.segments = segments,
             other => return Err(self.unexpected(other)),

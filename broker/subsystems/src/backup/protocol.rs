@@ -20,7 +20,7 @@ const FRAMING: Framing = Framing {
 };
 
 /// Request to fix the log position at which the backup ends.
-pub(super) const CUT: u8 = 1;
+pub(super) const END_BACKUP_HERE: u8 = 1;
 /// Request to send the segments.
 pub(super) const SEND: u8 = 2;
 
@@ -30,7 +30,7 @@ pub(super) const SEND: u8 = 2;
 pub(super) enum Reply {
     /// The log is pinned. Contains the number and length of its newest segment.
     Pinned((u64, u64)),
-    /// Reply to [`CUT`]: the number and the length in bytes of each log segment that the backup contains.
+    /// Reply to [`END_BACKUP_HERE`]: the number and the length in bytes of each log segment that the backup contains.
     Cut(Vec<(u64, u64)>),
     /// The store cannot be sent, for this reason.
     Refused(String),
@@ -52,7 +52,7 @@ impl Reply {
 /// Returns the header with which this node opens a stream to fetch another node's store for a backup. Streams between
 /// nodes normally relay MQTT clients, so the header describes a client. Its reserved listener name marks the stream as
 /// a backup request.
-pub(super) fn request() -> PreAuthenticated {
+pub(super) fn backup_stream_header() -> PreAuthenticated {
     PreAuthenticated {
         listener: LISTENER.into(),
         ..PreAuthenticated::default()
@@ -73,7 +73,7 @@ mod tests {
 
     #[tokio::test]
     async fn replies_have_the_bytes_of_cluster_version_4() {
-        assert_eq!((LISTENER, CUT, SEND), ("$backup", 1, 2));
+        assert_eq!((LISTENER, END_BACKUP_HERE, SEND), ("$backup", 1, 2));
         let cases: [(Reply, &[u8]); 3] = [
             (Reply::Pinned((2, 48)), b"\0\0\0\x11{\"pinned\":[2,48]}"),
             (Reply::Cut(vec![(1, 9)]), b"\0\0\0\x0f{\"cut\":[[1,9]]}"),

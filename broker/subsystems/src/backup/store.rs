@@ -14,7 +14,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::error::StoreError;
-use super::protocol::{CUT, Reply, SEND};
+use super::protocol::{END_BACKUP_HERE, Reply, SEND};
 use crate::storage::Storage;
 
 /// Maximum time that a backup waits for the latest changes to be written. Acknowledged changes are already written.
@@ -33,7 +33,7 @@ impl LocalStore {
     /// Answers the requests on a stream until it ends. Files are read on other threads.
     pub async fn serve(self, mut stream: Box<dyn ByteStream>) {
         let stream = &mut *stream;
-        let outcome = match self.cut(stream).await {
+        let outcome = match self.agree_on_backup_segments(stream).await {
             Ok((disk, pin, segments)) => send(stream, disk, &pin, segments).await,
             Err(StoreError::Io(error)) => Err(error.into()),
             Err(refusal) => {
@@ -56,7 +56,7 @@ impl LocalStore {
     /// sends the current end of the log. Then waits until that node asks to end the backup at the current log position,
     /// and sends the final list of segments. Returns the store, the guard that protects the segments, and the number
     /// and length of each segment.
-    async fn cut(
+    async fn agree_on_backup_segments(
         &self,
         stream: &mut dyn ByteStream,
     ) -> Result<(&Arc<DiskStore>, SegmentPin, Vec<(u64, u64)>), StoreError> {
@@ -70,7 +70,7 @@ impl LocalStore {
         Reply::Pinned((end.segment, end.offset))
             .write(stream)
             .await?;
-        expect_request(stream, CUT).await?;
+        expect_request(stream, END_BACKUP_HERE).await?;
         // Write the latest changes first. Otherwise, the backup would contain messages that were delivered a moment ago.
         let written = self.router.commit_now(self.router.last_recorded());
         let _ = timeout(WRITE_TIMEOUT, written).await;

@@ -16,7 +16,7 @@ use tokio::time::sleep;
 use super::prepared::{SystemInstance, SystemSpec};
 use super::replaceable::ReplaceableMapper;
 use super::session::SystemSession;
-use crate::internal_connections::{ConnectionTerms, Connector};
+use crate::internal_connections::{Connector, RemoteSystemConnectionSettings};
 use crate::ports::BridgePlacement;
 
 /// Interval at which a remote system checks whether this node may run it, while it waits for another node of the
@@ -130,8 +130,13 @@ impl RunningSystem {
     }
 
     /// Applies a new configuration that doesn't require a restart.
-    pub fn update(&mut self, config: &Config, terms: ConnectionTerms, next: &SystemInstance) {
-        self.connector.update(config, terms);
+    pub fn update(
+        &mut self,
+        config: &Config,
+        terms: RemoteSystemConnectionSettings,
+        next: &SystemInstance,
+    ) {
+        self.connector.apply_config_to_connections(config, terms);
         self.mapper.replace(&next.mapper);
         self.spec.update(&next.spec);
     }
@@ -147,7 +152,7 @@ impl RunningSystem {
     }
 
     /// Asks the remote system to skip the message that blocks it. Returns `None` if it doesn't run on this node.
-    pub fn request_skip(&self) -> Option<oneshot::Receiver<SkipOutcome>> {
+    pub fn request_skip_of_blocking_message(&self) -> Option<oneshot::Receiver<SkipOutcome>> {
         let is_running = self.runs_here.load(Ordering::Relaxed) && !self.thread.is_finished();
         is_running.then(|| self.status.request_skip())
     }
@@ -191,7 +196,7 @@ async fn run(
     mut stopped: oneshot::Receiver<()>,
 ) -> Result<Ending, String> {
     tokio::select! {
-        () = wait_for_claim(placement, &session) => {}
+        () = wait_until_bridge_may_run_here(placement, &session) => {}
         _ = &mut stopped => return Ok(Ending::Stopped),
     }
     runs_here.store(true, Ordering::Relaxed);
@@ -218,7 +223,7 @@ async fn run(
 
 /// Waits until this node may run the remote system. Usually, a wait means that another node of the cluster runs the system
 /// or still has its queued messages. If this node has to wait, the broker's startup continues without the system.
-async fn wait_for_claim(placement: &dyn BridgePlacement, session: &SystemSession) {
+async fn wait_until_bridge_may_run_here(placement: &dyn BridgePlacement, session: &SystemSession) {
     let client_id = session.client_id();
     if placement.claim_bridge(client_id).await {
         return;
@@ -228,7 +233,7 @@ async fn wait_for_claim(placement: &dyn BridgePlacement, session: &SystemSession
         "bridge is on standby on this node, which checks every second whether it may take over; this is normal if \
          another node runs the bridge or still stores its queued messages"
     );
-    session.release_waiters();
+    session.stop_delaying_startup();
     while !placement.claim_bridge(client_id).await {
         sleep(CLAIM_INTERVAL).await;
     }

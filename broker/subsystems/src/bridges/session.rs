@@ -14,7 +14,7 @@ use dunlin_sdk::sparkplug::LazyBirth;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use crate::births::Births;
+use crate::births::SparkplugBirthCache;
 use crate::clients::sessions;
 use crate::internal_connections::Connector;
 
@@ -36,7 +36,7 @@ pub async fn systems_with_sessions(router: &Router) -> Vec<String> {
 pub struct SystemSession {
     client_id: String,
     router: Arc<Router>,
-    births: Arc<Births>,
+    births: Arc<SparkplugBirthCache>,
     connector: Arc<Connector>,
     /// Notified when the remote system has subscribed in this broker.
     subscribed: Mutex<Option<oneshot::Sender<()>>>,
@@ -47,7 +47,7 @@ impl SystemSession {
     pub fn new(name: &str, router: Arc<Router>, connector: Arc<Connector>) -> Self {
         SystemSession {
             client_id: local_client_id(name),
-            births: Births::new(&router),
+            births: SparkplugBirthCache::new(&router),
             router,
             connector,
             subscribed: Mutex::new(None),
@@ -68,7 +68,7 @@ impl SystemSession {
 
     /// Lets the broker's startup or reload continue without waiting until this remote system has subscribed. Call this
     /// if the system cannot start yet, for example because another node runs it.
-    pub fn release_waiters(&self) {
+    pub fn stop_delaying_startup(&self) {
         *self.subscribed.lock() = None;
     }
 

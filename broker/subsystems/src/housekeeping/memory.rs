@@ -60,7 +60,7 @@ pub async fn watch_memory(
             allocator::release_unused();
         }
         let before = router.memory_pressure();
-        let Some(resident) = measure(budget, before) else {
+        let Some(resident) = measure_memory_use_bytes(budget, before) else {
             continue;
         };
         router.note_memory_use(resident, budget.limit);
@@ -81,11 +81,11 @@ pub async fn watch_memory(
     }
 }
 
-/// Returns the memory use in bytes, if the system measures it. `before` is the current pressure.
-fn measure(budget: MemoryBudget, before: MemoryPressure) -> Option<u64> {
+/// Returns the memory use in bytes, if the system measures it.
+fn measure_memory_use_bytes(budget: MemoryBudget, current_pressure: MemoryPressure) -> Option<u64> {
     let resident = budgeted_memory_bytes()?;
-    let pressure = budget.pressure(resident, before);
-    if pressure <= before || pressure < MemoryPressure::High {
+    let pressure = budget.pressure(resident, current_pressure);
+    if pressure <= current_pressure || pressure < MemoryPressure::High {
         return Some(resident);
     }
     // Release unused memory and measure again, so that no client is refused because of memory that the allocator merely

@@ -17,7 +17,7 @@ pub enum AnonymousNotice {
 impl AnonymousNotice {
     /// Returns the log notice about clients without a user name that applies to the running listeners, or `None` if no
     /// notice is needed.
-    pub fn of(running: &[RunningListener], config: &Config) -> Option<Self> {
+    pub fn for_listeners(running: &[RunningListener], config: &Config) -> Option<Self> {
         let mut refused = None;
         for running in running {
             let Some(rules) = running.access() else {
@@ -39,7 +39,7 @@ impl AnonymousNotice {
     }
 
     /// Logs which clients may connect without a user name.
-    pub fn log(&self) {
+    pub fn log_anonymous_access(&self) {
         match self {
             AnonymousNotice::Local => tracing::info!(
                 "clients without a user name are accepted from this machine only; other clients need a user in \

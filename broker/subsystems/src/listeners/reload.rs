@@ -80,7 +80,7 @@ impl Listeners {
             Presence(&self.shared.router).set_lifetime(config.presence.lifetime);
             let event_filters = EventFilters::new(&self.shared.router, &staged.contexts());
             Presence(&self.shared.router).set_rules(Arc::new(event_filters));
-            self.review.request(SessionTerms {
+            self.review.apply_to_all_sessions(SessionTerms {
                 listeners: Some(staged.contexts()),
                 ..SessionTerms::default()
             });
@@ -116,7 +116,7 @@ impl Listeners {
         let needs_review = self.generation > 0 && !self.has_same_access(&staged);
         let opened = self.replace_running(staged)?;
         (self.plugins, self.files) = (plugins, files);
-        self.update_closed(config);
+        self.update_access_of_removed_listeners(config);
         Presence(&self.shared.router).set_lifetime(config.presence.lifetime);
         let event_filters = EventFilters::new(&self.shared.router, &contexts);
         if !event_filters.is_empty() && !config.presence.enabled {
@@ -132,12 +132,12 @@ impl Listeners {
             admissions: self.shared.admissions.clone(),
         }));
         if needs_review {
-            self.review.request(SessionTerms {
+            self.review.apply_to_all_sessions(SessionTerms {
                 listeners: Some(contexts),
                 policies: self.connection_policies(),
             });
         }
-        self.withhold_unauthorized();
+        self.hide_retained_of_unauthorized_publishers();
         opened.iter().for_each(OpenListener::log);
         let is_used =
             |address: &ListenAddress| self.running.iter().any(|it| it.has_address(address));
@@ -148,7 +148,7 @@ impl Listeners {
     /// Applies the access rules and limits of a new configuration to clients that are still connected through a
     /// listener that a reload has removed. They keep the old policy if the new one is invalid, or has fewer authorizers
     /// (such as ACL files and plugins) or fewer publish filters.
-    fn update_closed(&mut self, config: &Config) {
+    fn update_access_of_removed_listeners(&mut self, config: &Config) {
         self.closed.retain(|closed| closed.connections() > 0);
         for closed in &mut self.closed {
             let listener = &closed.listener;
@@ -210,7 +210,7 @@ impl Listeners {
         mut staged: StagedListeners,
     ) -> Result<Vec<OpenListener>, ListenerError> {
         if let Err(error) = staged.bind_deferred(&self.shared.inherited) {
-            return Err(self.restore_released(&staged, error));
+            return Err(self.reopen_previous_listeners(&staged, error));
         }
         debug_assert!(
             !staged.is_waiting_for_ports(),
@@ -246,7 +246,7 @@ impl Listeners {
 
     /// Reopens the listeners that [`release_ports`](Listeners::release_ports) has closed. Returns `error`, extended by
     /// the reason if a listener can't be reopened.
-    fn restore_released(
+    fn reopen_previous_listeners(
         &mut self,
         staged: &StagedListeners,
         mut error: ListenerError,
@@ -269,14 +269,15 @@ impl Listeners {
         listener: &ListenerConfig,
     ) -> Result<Vec<SocketPlan>, ListenerError> {
         let plan = |settings: ListenerSettings| {
-            let context = self.context(config, plugins, files, listener, &settings)?;
+            let context =
+                self.build_listener_context(config, plugins, files, listener, &settings)?;
             Ok((settings, context))
         };
         let sockets = wiring::socket_settings(config, listener)?;
         sockets.into_iter().map(plan).collect()
     }
 
-    fn context(
+    fn build_listener_context(
         &self,
         config: &Config,
         plugins: &Plugins,

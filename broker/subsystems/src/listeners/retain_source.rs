@@ -14,7 +14,9 @@ use dunlin_topic::TopicName;
 /// - A listener with `check_retain_source` still lets the publisher write the topic.
 /// - The message was published on a listener without access rules, and a listener without rules still exists.
 /// - The message has no recorded publisher.
-pub fn check(policies: impl Iterator<Item = Arc<AccessPolicy>>) -> Option<WithholdCheck> {
+pub fn build_withhold_check(
+    policies: impl Iterator<Item = Arc<AccessPolicy>>,
+) -> Option<WithholdCheck> {
     let recording = policies.filter(|policy| policy.records_retain_source());
     let (checking, open): (Vec<_>, Vec<_>) = recording.partition(|it| it.checks_retain_source());
     let has_open_listener = !open.is_empty();

@@ -19,9 +19,9 @@ use crate::clients::sessions;
 const MAX_IMMEDIATE_SESSIONS: usize = 1_000;
 
 /// Reviews all sessions after each change of users or access rules.
-pub struct SessionReview(Rc<Shared>);
+pub struct SessionReview(Rc<SessionReviewState>);
 
-struct Shared {
+struct SessionReviewState {
     router: Arc<Router>,
     /// Changed users and access rules, which the background task is applying to one session after the other. `None`
     /// while that task doesn't run.
@@ -44,7 +44,7 @@ pub struct ReviewCompletion {
 
 impl SessionReview {
     pub fn new(router: Arc<Router>) -> Self {
-        SessionReview(Rc::new(Shared {
+        SessionReview(Rc::new(SessionReviewState {
             router,
             terms: RefCell::default(),
             progress: watch::Sender::default(),
@@ -53,21 +53,21 @@ impl SessionReview {
 
     /// Applies the users and access rules in `terms` to all sessions. With few sessions, this is complete when the call
     /// returns.
-    pub fn request(&self, terms: SessionTerms) {
+    pub fn apply_to_all_sessions(&self, terms: SessionTerms) {
         let shared = &self.0;
         let mut pending = shared.terms.borrow_mut();
         match &mut *pending {
-            Some(pending) => pending.supersede(terms),
+            Some(pending) => pending.replace_with_newer(terms),
             None if terms.is_empty() => return,
             None if shared.router.total_sessions() <= MAX_IMMEDIATE_SESSIONS => {
                 for session in shared.router.list_sessions(usize::MAX) {
-                    terms.apply(&shared.router, &session);
+                    terms.enforce_on_session(&shared.router, &session);
                 }
                 return;
             }
             None => {
                 *pending = Some(terms);
-                spawn_local(shared.clone().run());
+                spawn_local(shared.clone().apply_access_changes_in_background());
             }
         }
         shared.progress.send_modify(|it| it.requested += 1);
@@ -98,14 +98,14 @@ impl ReviewCompletion {
     }
 }
 
-impl Shared {
+impl SessionReviewState {
     /// Applies the changed users and access rules to every session. Starts over if they change again meanwhile.
-    async fn run(self: Rc<Self>) {
+    async fn apply_access_changes_in_background(self: Rc<Self>) {
         loop {
             let change = self.progress.borrow().requested;
             sessions::for_each(&self.router, |session| {
                 if let Some(terms) = &*self.terms.borrow() {
-                    terms.apply(&self.router, &session);
+                    terms.enforce_on_session(&self.router, &session);
                 }
             })
             .await;

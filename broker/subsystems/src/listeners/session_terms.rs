@@ -26,14 +26,14 @@ impl SessionTerms {
     }
 
     /// Replaces the users and access rules to apply with those of a later change.
-    pub fn supersede(&mut self, newer: SessionTerms) {
+    pub fn replace_with_newer(&mut self, newer: SessionTerms) {
         self.listeners = newer.listeners.or(self.listeners.take());
         self.policies = newer.policies;
     }
 
     /// Updates the read permissions of a session. If the new users and rules would refuse its client's login,
     /// disconnects the client without publishing its will. If its user was deleted, also ends the session.
-    pub fn apply(&self, router: &Router, session: &Arc<Session>) {
+    pub fn enforce_on_session(&self, router: &Router, session: &Arc<Session>) {
         if let Some(listeners) = &self.listeners {
             apply_read_permissions(router, session, listeners);
             // Wake an idle consumer of a queue, because the new rules may allow it to take messages that are already

@@ -110,7 +110,7 @@ impl Document {
     ///
     /// # Errors
     /// A password hash or rule is invalid.
-    pub fn compile(
+    pub fn to_managed_access(
         &self,
         revision: u64,
         pool: &Arc<HashingPool>,
@@ -165,7 +165,7 @@ impl Document {
     }
 
     /// Returns the document as nodes of cluster version 3 can read it.
-    pub(crate) fn without_generations(mut self) -> Self {
+    pub(crate) fn in_cluster_version_3_format(mut self) -> Self {
         self.generations.clear();
         self
     }

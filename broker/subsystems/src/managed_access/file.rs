@@ -86,7 +86,7 @@ pub fn check(config: &Config) -> Result<ManagedAccess, AccessError> {
     let is_node = config.data_dir.join("cluster").is_dir();
     let compiled = match read(&path) {
         Ok(document) => {
-            (document.feeds.catalog()).and_then(|_| document.compile(0, &Arc::default()))
+            (document.feeds.catalog()).and_then(|_| document.to_managed_access(0, &Arc::default()))
         }
         Err(error) if error.kind() == ErrorKind::InvalidData && !is_node => Err(error.into()),
         Err(_) => Ok(ManagedAccess::default()),

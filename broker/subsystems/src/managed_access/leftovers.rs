@@ -18,7 +18,7 @@ const MAX_LOGGED_USERS: usize = 10;
 
 /// Returns the edit that removes the managed rules of these deleted users. Skips names that a password file still
 /// contains.
-pub fn removal(policies: &Policies, mut users: BTreeSet<String>) -> RuleRemoval {
+pub fn plan_rule_removal(policies: &Policies, mut users: BTreeSet<String>) -> RuleRemoval {
     let policies = policies.iter().map(|(_, policy)| policy);
     let mut affected = policies.filter(|policy| policy.uses_managed_rules());
     for policy in affected.clone() {
@@ -39,7 +39,7 @@ pub fn files_with_rules(policies: &Policies, user: &str) -> BTreeSet<String> {
 }
 
 /// Writes the audit log entries of rules that were removed from `base` together with their users.
-pub fn audit(base: &Document, removal: &RuleRemoval) {
+pub fn log_removed_rules(base: &Document, removal: &RuleRemoval) {
     for (id, rule) in base.rules.iter().filter(|(_, it)| removal.contains(it)) {
         let RuleRecord {
             user,
@@ -62,7 +62,7 @@ pub async fn clean_up(
     // don't remove the managed rules for its name.
     let document = store.document();
     users.retain(|user| !document.users.contains_key(user));
-    let removal = removal(&policies, users.clone());
+    let removal = plan_rule_removal(&policies, users.clone());
     if store.is_writable() {
         remove_rules(&store, &removal).await;
     }
@@ -91,7 +91,7 @@ async fn remove_rules(store: &AccessStore, removal: &RuleRemoval) {
         Ok(next)
     };
     let error = match store.change(None, prepare).await {
-        Ok((base, Ok(()))) => return audit(&base, removal),
+        Ok((base, Ok(()))) => return log_removed_rules(&base, removal),
         Err(None) => return,
         Ok((_, Err(error))) => error.to_string(),
         Err(Some(

@@ -124,9 +124,9 @@ impl AccessStore {
             store.load_error.set(Some(AccessError::Load(path, error)));
         }
         if let Some(log) = store.log.clone() {
-            store.adopt(&*log)?;
+            store.apply_access_from_metadata_log(&*log)?;
             spawn_local(store.clone().follow(log));
-            spawn_local(store.clone().keep_saved());
+            spawn_local(store.clone().rewrite_access_file_on_each_change());
         }
         Ok(store)
     }
@@ -140,7 +140,7 @@ impl AccessStore {
             return Ok(());
         };
         self.is_caught_up.set(true);
-        self.adopt(&*log)?;
+        self.apply_access_from_metadata_log(&*log)?;
         if let Some(error) = self.load_error.take().filter(|_| log.version() == 0) {
             return Err(error);
         }
@@ -153,7 +153,7 @@ impl AccessStore {
     pub fn set_tenants(self: &Rc<Self>, config: &Config) {
         self.tenancy.replace(configured_tenants(config));
         if self.path.is_some() && !self.is_recording.replace(true) {
-            spawn_local(self.clone().record_tenants());
+            spawn_local(self.clone().store_user_tenants_until_done());
         }
     }
 
@@ -168,7 +168,7 @@ impl AccessStore {
         self.document.borrow().clone()
     }
 
-    /// Returns a barrier with which new clients wait until this node has applied the latest managed users and rules.
+    /// Returns a handle with which new clients wait until this node has applied the latest managed users and rules.
     pub fn barrier(&self) -> AccessBarrier {
         AccessBarrier {
             log: self.log.clone(),
@@ -241,7 +241,7 @@ impl AccessStore {
             return Ok(());
         };
         if !log.stores_generations().await {
-            next = next.without_generations();
+            next = next.in_cluster_version_3_format();
         }
         log.check_edit(&next.entries_since(base)).await
     }
@@ -266,12 +266,13 @@ impl AccessStore {
             // Load the cluster's users and rules before `base` is compared with them. They can differ from this node's
             // even if the version numbers are equal, for example if another node has imported its own `access.json`
             // first.
-            self.adopt(log).map_err(unavailable)?;
+            self.apply_access_from_metadata_log(log)
+                .map_err(unavailable)?;
             if !log.stores_generations().await {
-                next = next.without_generations();
+                next = next.in_cluster_version_3_format();
             }
             let own = self.document();
-            if *own != *base && *own != base.clone().without_generations() {
+            if *own != *base && *own != base.clone().in_cluster_version_3_format() {
                 return Err(CommitError::Conflict);
             }
             log.edit(base.version, next.entries_since(&own)).await?;
@@ -292,7 +293,7 @@ impl AccessStore {
     /// Computes which tenants the managed users in `document` belong to. Returns `None` if `document.tenants` already
     /// says the same.
     fn changed_tenants(&self, document: &Document) -> Option<TenantRecord> {
-        let tenants = document.tenants.updated(
+        let tenants = document.tenants.recomputed_for_users(
             document.users.keys(),
             self.document().users.keys(),
             &self.tenancy.borrow(),
@@ -305,7 +306,7 @@ impl AccessStore {
     }
 
     /// Updates the recorded tenants. During a rolling update, waits until the last node has been updated.
-    async fn record_tenants(self: Rc<Self>) {
+    async fn store_user_tenants_until_done(self: Rc<Self>) {
         let prepare = |base: &Document| {
             let tenants = self.changed_tenants(base).ok_or(())?;
             Ok::<_, ()>(Document {
@@ -353,7 +354,7 @@ impl AccessStore {
 
     fn compile(&self, document: &Document) -> Result<(ManagedAccess, Catalog), DocumentError> {
         self.revision.set(self.revision.get() + 1);
-        let access = document.compile(self.revision.get(), &self.pool)?;
+        let access = document.to_managed_access(self.revision.get(), &self.pool)?;
         Ok((access, document.feeds.catalog()?))
     }
 
@@ -395,7 +396,7 @@ impl AccessStore {
 
     /// Puts the document of the metadata log into effect. Until the node has caught up with the log, only a higher version
     /// is applied, because the node's file may be newer than its log.
-    fn adopt(&self, log: &dyn AccessLog) -> Result<(), AccessError> {
+    fn apply_access_from_metadata_log(&self, log: &dyn AccessLog) -> Result<(), AccessError> {
         let ((version, entries), own) = (log.document(), self.document());
         if version == 0 || (version <= own.version && !self.is_caught_up.get()) {
             return Ok(());
@@ -406,7 +407,7 @@ impl AccessStore {
         }
         let compiled = self.compile(&logged).map_err(AccessError::Log)?;
         let is_successor = version > own.version && logged.head.origin == own.head.origin;
-        let is_import = || logged == Document::clone(&own).without_generations();
+        let is_import = || logged == Document::clone(&own).in_cluster_version_3_format();
         if own.version > 0 && !is_successor && !is_import() {
             self.keep_replaced_file();
         }
@@ -430,7 +431,7 @@ impl AccessStore {
     /// Applies each change of the metadata log, until the node stops.
     async fn follow(self: Rc<Self>, mut log: Box<dyn AccessLog>) {
         while log.changed().await {
-            if let Err(error) = self.adopt(&*log) {
+            if let Err(error) = self.apply_access_from_metadata_log(&*log) {
                 tracing::error!(
                     error = error.to_string(),
                     "cannot apply the cluster's latest managed users and rules (those set through the API or \
@@ -442,7 +443,7 @@ impl AccessStore {
     }
 
     /// Keeps the file of a cluster node up to date. Changes take effect even if it cannot be written.
-    async fn keep_saved(self: Rc<Self>) {
+    async fn rewrite_access_file_on_each_change(self: Rc<Self>) {
         loop {
             self.unsaved.notified().await;
             let mut is_logged = false;
@@ -478,7 +479,7 @@ impl AccessStore {
         }
         let mut own = Document::clone(&own);
         if !log.stores_generations().await {
-            own = own.without_generations();
+            own = own.in_cluster_version_3_format();
         }
         let entries = own.entries_since(&Document::default());
         log.import(own.version, entries).await

@@ -36,7 +36,7 @@ impl TenantRecord {
     /// - Each `configured` tenant that has one of `users`.
     /// - Each tenant in `self` that is no longer configured, until its last user is deleted.
     /// - Each tenant in `self` that had no users before, because a restore has added it, until it is configured.
-    pub(super) fn updated<'u>(
+    pub(super) fn recomputed_for_users<'u>(
         &self,
         users: impl Iterator<Item = &'u String>,
         earlier_users: impl Iterator<Item = &'u String>,

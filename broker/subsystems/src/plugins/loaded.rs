@@ -24,7 +24,7 @@ use super::mapper::PluginMapper;
 use super::requests::{PluginRequests, execute_requests, request_channel};
 use super::settings::{connector_settings, plugin_settings, with_source_file};
 use super::stats::PluginStats;
-use crate::births::Births;
+use crate::births::SparkplugBirthCache;
 
 /// Loaded plugins, in the order in which they are called.
 pub struct Plugins {
@@ -63,7 +63,8 @@ impl Plugins {
         router: &Arc<Router>,
         dispatch: &Rc<RefCell<Dispatch>>,
     ) -> Result<Self, PluginError> {
-        let (requests, receiver) = request_channel(&loaded.config, Births::new(router));
+        let (requests, receiver) =
+            request_channel(&loaded.config, SparkplugBirthCache::new(router));
         spawn_local(execute_requests(receiver, router.clone(), dispatch.clone()));
         Ok(Self::empty(
             code_cache(&loaded.config, loaded.is_failover),
@@ -228,16 +229,16 @@ impl Plugins {
 
     /// Adds the plugins of a listener to its access policy.
     pub fn extend_policy(&self, access: AccessPolicy, listener: &ListenerConfig) -> AccessPolicy {
-        self.extend_chain(access, &listener.label(), true)
+        self.add_plugins_to_policy(access, &listener.label(), true)
     }
 
     /// Adds the plugins of a bridge to its access policy. `label` identifies the bridge. Authentication plugins are
     /// skipped, because the configuration defines the identity of a bridge.
     pub fn extend_bridge_policy(&self, access: AccessPolicy, label: &str) -> AccessPolicy {
-        self.extend_chain(access, label, false)
+        self.add_plugins_to_policy(access, label, false)
     }
 
-    fn extend_chain(
+    fn add_plugins_to_policy(
         &self,
         mut access: AccessPolicy,
         label: &str,

@@ -15,7 +15,7 @@ use dunlin_sdk::sparkplug::LazyBirth;
 use dunlin_topic::TopicName;
 use tokio::sync::mpsc;
 
-use crate::births::Births;
+use crate::births::SparkplugBirthCache;
 use crate::message_limits::{MessageLimits, refusal_on_full_disk};
 
 /// Maximum number of queued requests from plugins to the broker. Further requests are rejected.
@@ -25,7 +25,7 @@ const MAX_QUEUED_REQUESTS: usize = 1024;
 pub struct PluginRequests {
     queue: mpsc::Sender<PluginRequest>,
     limits: ArcSwap<MessageLimits>,
-    births: Arc<Births>,
+    births: Arc<SparkplugBirthCache>,
 }
 
 /// A request of a plugin to the broker.
@@ -48,7 +48,7 @@ pub enum PluginRequest {
 /// Creates the queue for requests of plugins, and its receiver.
 pub fn request_channel(
     config: &Config,
-    births: Arc<Births>,
+    births: Arc<SparkplugBirthCache>,
 ) -> (PluginRequests, mpsc::Receiver<PluginRequest>) {
     let (queue, receiver) = mpsc::channel(MAX_QUEUED_REQUESTS);
     let limits = ArcSwap::from_pointee(MessageLimits::new(config));

@@ -31,16 +31,18 @@ pub fn boot_id() -> Option<String> {
 fn memory() -> Option<u64> {
     let machine = proc_bytes("/proc/meminfo", "MemTotal:")?;
     let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let limits = limit_files(&groups).into_iter().filter_map(|file| {
-        let text = fs::read_to_string(file).ok()?;
-        text.trim().parse().ok()
-    });
+    let limits = cgroup_memory_limit_files(&groups)
+        .into_iter()
+        .filter_map(|file| {
+            let text = fs::read_to_string(file).ok()?;
+            text.trim().parse().ok()
+        });
     Some(limits.fold(machine, u64::min))
 }
 
 /// Returns the files with the memory limits of the control group and its parents. `groups` is the content of
 /// `/proc/self/cgroup`. In a container, some of the files don't exist.
-fn limit_files(groups: &str) -> Vec<PathBuf> {
+fn cgroup_memory_limit_files(groups: &str) -> Vec<PathBuf> {
     let mut files = Vec::new();
     for line in groups.lines() {
         let mut parts = line.splitn(3, ':').skip(1);
@@ -102,7 +104,7 @@ mod tests {
 
     #[test]
     fn limits_of_parent_groups_apply() {
-        let files = limit_files("0::/system.slice/dunlin.service\n");
+        let files = cgroup_memory_limit_files("0::/system.slice/dunlin.service\n");
         for expected in [
             "/sys/fs/cgroup/system.slice/dunlin.service/memory.max",
             "/sys/fs/cgroup/system.slice/memory.high",
@@ -110,7 +112,7 @@ mod tests {
         ] {
             assert!(files.contains(&expected.into()), "{expected}: {files:?}");
         }
-        let files = limit_files("12:pids:/a\n4:memory:/docker/x\n1:name=systemd:/\n");
+        let files = cgroup_memory_limit_files("12:pids:/a\n4:memory:/docker/x\n1:name=systemd:/\n");
         let expected = "/sys/fs/cgroup/memory/docker/x/memory.limit_in_bytes";
         assert_eq!(files[0], Path::new(expected));
         assert_eq!(files.len(), 3);

@@ -16,7 +16,7 @@ use crate::process::workers::Heartbeat;
 /// Maximum time to send a notification to the process supervisor.
 const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval at which the supervisor's startup timeout is extended.
-const EXTENSION_INTERVAL: Duration = Duration::from_secs(5);
+const STARTUP_TIMEOUT_EXTENSION_INTERVAL: Duration = Duration::from_secs(5);
 /// Duration of each extension of the supervisor's startup timeout.
 const EXTENSION: Duration = Duration::from_secs(30);
 
@@ -51,7 +51,7 @@ impl Supervisor {
         loop {
             let grace = EXTENSION.as_micros();
             self.notify(&format!("EXTEND_TIMEOUT_USEC={grace}\nSTATUS=starting"));
-            tokio::time::sleep(EXTENSION_INTERVAL).await;
+            tokio::time::sleep(STARTUP_TIMEOUT_EXTENSION_INTERVAL).await;
         }
     }
 
@@ -138,11 +138,11 @@ mod tests {
         let workers = [Heartbeat::default(), Heartbeat::default()];
         let mut seen = vec![0; 2];
         assert!(!have_all_advanced(&workers, &mut seen));
-        workers[0].beat();
+        workers[0].report_progress();
         assert!(!have_all_advanced(&workers, &mut seen));
-        workers[1].beat();
+        workers[1].report_progress();
         assert!(have_all_advanced(&workers, &mut seen));
-        workers[1].beat();
+        workers[1].report_progress();
         assert!(!have_all_advanced(&workers, &mut seen));
     }
 }

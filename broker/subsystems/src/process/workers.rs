@@ -43,7 +43,7 @@ pub struct Heartbeat(Arc<AtomicU64>);
 
 impl Heartbeat {
     /// Reports that the worker thread makes progress.
-    pub(crate) fn beat(&self) {
+    pub(crate) fn report_progress(&self) {
         self.0.fetch_add(1, Ordering::Relaxed);
     }
 
@@ -196,7 +196,7 @@ async fn clean_up(
 ) {
     for tick in (0..CLEANUPS_PER_RELEASE).cycle() {
         tokio::time::sleep(CLEANUP_INTERVAL).await;
-        heartbeat.beat();
+        heartbeat.report_progress();
         worker.sweep();
         samples.collect_from(&worker);
         let pressure = router.memory_pressure();

@@ -7,7 +7,7 @@ use dunlin_config::ScrubConfig;
 
 /// The pause after a scrub pass is this many times as long as reading its files takes at `scrub.rate`, but no longer
 /// than `scrub.interval`.
-const PAUSE_FACTOR: u32 = 100;
+const PAUSE_TO_READ_TIME_RATIO: u32 = 100;
 const MIN_PAUSE: Duration = Duration::from_secs(60);
 
 /// Returns the time that reading this number of bytes must take at least.
@@ -25,7 +25,7 @@ pub(super) fn pause_after(settings: &ScrubConfig, last: Option<&ScrubPass>) -> O
     };
     let mut pause = read_time(settings, last.bytes);
     if last.errors.is_empty() {
-        pause = pause.saturating_mul(PAUSE_FACTOR);
+        pause = pause.saturating_mul(PAUSE_TO_READ_TIME_RATIO);
     }
     Some(pause.max(MIN_PAUSE).min(settings.interval))
 }

@@ -28,7 +28,7 @@ const TICK: Duration = Duration::from_secs(1);
 const REPAIR_WAIT: Duration = Duration::from_secs(20);
 /// Time for which a pass waits at its end if damaged files are beyond repair. The pager, which manages the backlog files,
 /// moves the intact pages out of such files meanwhile.
-const SWEEP_WAIT: Duration = Duration::from_secs(3);
+const UNREPAIRABLE_FILE_WAIT: Duration = Duration::from_secs(3);
 
 /// Settings and requests that the broker sends to the scrub thread.
 pub(super) struct ScrubControl {
@@ -115,10 +115,10 @@ impl Passes {
         self.check_store(&store).await?;
         let metadata = self.repairer.cluster.scrub_metadata();
         if let Some(checked) = self.ok_or_record_error("cluster metadata", metadata) {
-            self.add(checked).await?;
+            self.record_results_and_throttle(checked).await?;
         }
         let documents = documents::check(&self.repairer.data_dir, true);
-        self.add(documents).await?;
+        self.record_results_and_throttle(documents).await?;
         self.wait_for_repairs(&store).await;
         Continue(())
     }
@@ -129,14 +129,14 @@ impl Passes {
             let limit = if store.is_repairing() {
                 REPAIR_WAIT
             } else {
-                SWEEP_WAIT
+                UNREPAIRABLE_FILE_WAIT
             };
             if began_at.elapsed() >= limit {
                 break;
             }
             self.wait(TICK / 10).await;
         }
-        self.repairer.follow_up().await;
+        self.repairer.check_and_retry_repairs().await;
     }
 
     async fn check_replica(&mut self, replica: &LocalReplica) -> ControlFlow<()> {
@@ -161,7 +161,7 @@ impl Passes {
                         .repair_replica(replica, Some(checked.segment))
                         .await;
                 }
-                self.count(1, checked.bytes).await?;
+                self.record_progress_and_throttle(1, checked.bytes).await?;
             }
         }
         Continue(())
@@ -172,27 +172,28 @@ impl Passes {
             let checked = scrub_file(store, segment);
             if let Some(Some(checked)) = self.ok_or_record_error(&segment_name(segment), checked) {
                 if !checked.is_intact {
-                    self.repairer.watch(segment);
+                    self.repairer.track_repair_of_segment(segment);
                 }
-                self.count(1, checked.bytes).await?;
+                self.record_progress_and_throttle(1, checked.bytes).await?;
             }
         }
         Continue(())
     }
 
     /// Adds the results for files that another component has checked and repaired itself, such as the cluster metadata.
-    async fn add(&mut self, checked: ScrubPass) -> ControlFlow<()> {
+    async fn record_results_and_throttle(&mut self, checked: ScrubPass) -> ControlFlow<()> {
         for file in checked.repaired {
             self.repairer.progress.lock().add_repaired(file);
         }
         for error in checked.errors {
             self.repairer.progress.lock().add_error(error);
         }
-        self.count(checked.files, checked.bytes).await
+        self.record_progress_and_throttle(checked.files, checked.bytes)
+            .await
     }
 
     /// Counts checked files, and pauses as `scrub.rate` demands. Breaks if the pass is no longer wanted.
-    async fn count(&mut self, files: u64, bytes: u64) -> ControlFlow<()> {
+    async fn record_progress_and_throttle(&mut self, files: u64, bytes: u64) -> ControlFlow<()> {
         self.repairer.progress.lock().add_checked(files, bytes);
         let free_bytes = self.burst_bytes.min(bytes);
         self.burst_bytes -= free_bytes;
@@ -221,7 +222,7 @@ impl Passes {
         // It doesn't matter whether the timeout has elapsed or `orders` has changed, because the callers check both
         // again.
         let _ = timeout(time.min(TICK), self.orders.changed()).await;
-        self.repairer.follow_up().await;
+        self.repairer.check_and_retry_repairs().await;
     }
 
     fn ok_or_record_error<T>(&self, subject: &str, result: io::Result<T>) -> Option<T> {

@@ -52,7 +52,7 @@ impl Repairer {
     }
 
     /// Starts to track the repair of a file of this process's store.
-    pub fn watch(&mut self, segment: u64) {
+    pub fn track_repair_of_segment(&mut self, segment: u64) {
         if !self.own.contains_key(&segment) {
             self.note_new_damage(&segment_name(segment));
         }
@@ -105,7 +105,7 @@ impl Repairer {
     }
 
     /// Logs the results of repairs, and repeats the failed ones if that is due.
-    pub async fn follow_up(&mut self) {
+    pub async fn check_and_retry_repairs(&mut self) {
         let Storage::Disk(store) = self.storage.clone() else {
             return;
         };
@@ -125,7 +125,7 @@ impl Repairer {
     fn track_own_store_repairs(&mut self, store: &DiskStore) {
         let damaged = store.damage().files();
         for (&segment, &repair) in &damaged {
-            self.watch(segment);
+            self.track_repair_of_segment(segment);
             if repair == RepairState::Failed && self.own.insert(segment, true) == Some(false) {
                 tracing::error!(
                     file = segment_name(segment),

@@ -62,7 +62,9 @@ pub(super) fn resume(storage: &Storage, grace: Duration) -> Clock {
 /// clock might be wrong. First waits until `clock_grace` has passed, or until a corrected system clock shows that the
 /// downtime was short. Call this after the bans are loaded, and before any bans arrive from other nodes.
 pub async fn count_downtime(storage: Storage, router: Arc<Router>, admissions: Arc<Admissions>) {
-    let (Storage::Disk(disk), Some(postponed)) = (&storage, storage.postponed_downtime()) else {
+    let (Storage::Disk(disk), Some(postponed)) =
+        (&storage, storage.downtime_not_yet_counted_for_expiry())
+    else {
         return;
     };
     let bans = admissions.bans().list(postponed.start.wall);

@@ -93,7 +93,10 @@ pub fn adopt(data_dir: &Path, instance: &Path) -> io::Result<()> {
 
 /// Copies the bytes that follow the valid end of a log to a file, without preallocated space. Returns the path of that file,
 /// or `None` if there are no such bytes.
-pub(super) fn save_invalid_end(store: &Directory, end: LogOffset) -> io::Result<Option<PathBuf>> {
+pub(super) fn save_bytes_after_valid_log_end(
+    store: &Directory,
+    end: LogOffset,
+) -> io::Result<Option<PathBuf>> {
     let image = SegmentImage::read(store, end.segment)?;
     let rest = image.bytes().get(end.offset as usize..).unwrap_or_default();
     let Some(last) = rest.iter().rposition(|byte| *byte != 0) else {

@@ -14,7 +14,7 @@ const IDLE_INTERVAL: Duration = Duration::from_millis(100);
 const SHORT_PAUSE: Duration = Duration::from_millis(1);
 /// Interval at which the pager's options are updated with the current disk budget, and the space that the data
 /// directory holds back for a full disk is allocated again.
-const OPTIONS_INTERVAL: Duration = Duration::from_secs(1);
+const DISK_BUDGET_UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 /// Minimum interval between log lines about failed reads.
 const ERROR_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -30,8 +30,8 @@ pub fn run(
     let (mut next_error_at, mut next_options_at) = (Instant::now(), Instant::now());
     while keep_running.try_recv() == Err(TryRecvError::Empty) {
         if Instant::now() >= next_options_at {
-            next_options_at = Instant::now() + OPTIONS_INTERVAL;
-            reserve.fill();
+            next_options_at = Instant::now() + DISK_BUDGET_UPDATE_INTERVAL;
+            reserve.allocate_reserved_space();
             pager.set_options(options(disk));
         }
         let next = pager.step().unwrap_or_else(|error| {

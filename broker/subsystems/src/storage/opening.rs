@@ -18,12 +18,12 @@ pub(super) fn open(
     let path = directory.path();
     let refused =
         |error: OpenError| StorageError::Open(path.into(), repair::explain(&error, directory));
-    let mut opened = read_with_end(directory, read);
+    let mut opened = open_and_recover_log_end(directory, read);
     let is_damaged = opened.as_ref().is_err_and(OpenError::is_damage);
     // Only repair if no other copy can help. Otherwise, another node may still have intact files.
     if is_damaged && auto_repair && CopyRole::of(path) == CopyRole::Only {
         repair_unattended(directory).map_err(|error| StorageError::Repair(path.into(), error))?;
-        opened = read_with_end(directory, read);
+        opened = open_and_recover_log_end(directory, read);
     }
     let store = opened.map_err(refused)?;
     let removed = repair::mark_unrepairable(path, false).and_then(|()| session_file::remove(path));
@@ -36,7 +36,7 @@ pub(super) fn open(
 
 /// Opens the store with `read`, which truncates the log after its last valid batch. Before that, saves the bytes that
 /// will be removed, or repairs the store if that loses less. Logs whether acknowledged changes may have been lost.
-fn read_with_end(
+fn open_and_recover_log_end(
     directory: &Directory,
     read: &mut dyn FnMut() -> Result<DiskStore, OpenError>,
 ) -> Result<DiskStore, OpenError> {
@@ -70,7 +70,7 @@ fn read_with_end(
     }
     let mut kept = None;
     if end.is_torn && end.state != EndState::Complete {
-        match damaged::save_invalid_end(directory, end.valid) {
+        match damaged::save_bytes_after_valid_log_end(directory, end.valid) {
             Ok(copy) => kept = copy.map(|path| path.display().to_string()),
             Err(error) => {
                 tracing::warn!(

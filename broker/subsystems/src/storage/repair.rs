@@ -44,9 +44,9 @@ impl CopyRole {
         let has_copies = parent.ends_with("copies") || parent.ends_with("stand-ins");
         if path.join(NO_COPY_MARK).exists() {
             CopyRole::Only
-        } else if has_copies && parent.parent().is_some_and(is_node) {
+        } else if has_copies && parent.parent().is_some_and(is_cluster_node_directory) {
             CopyRole::Replica
-        } else if is_node(&path) {
+        } else if is_cluster_node_directory(&path) {
             CopyRole::Member
         } else {
             CopyRole::Only
@@ -194,6 +194,6 @@ pub fn mark_unrepairable(directory: &Path, is_unrepairable: bool) -> io::Result<
     }
 }
 
-fn is_node(data_dir: &Path) -> bool {
+fn is_cluster_node_directory(data_dir: &Path) -> bool {
     data_dir.join("cluster").is_dir()
 }

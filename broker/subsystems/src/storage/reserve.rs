@@ -23,7 +23,7 @@ impl Reserve {
     }
 
     /// Allocates the missing part of the reserved disk space, if the disk has room for it.
-    pub fn fill(&mut self) {
+    pub fn allocate_reserved_space(&mut self) {
         if let Some(data_dir) = &self.data_dir
             && let Err(error) = dunlin_log::fill_reserve(data_dir, self.min_free_bytes)
             && !self.has_warned

@@ -22,10 +22,11 @@ use crate::version;
 /// Shortest pause between two comparisons of the sessions with the file. It grows by a second for each megabyte.
 const MIN_PAUSE: Duration = Duration::from_millis(250);
 /// Limits for the bytes written to the file, which reduce the wear of SD cards. The budget starts at `BURST_BYTES`, and is
-/// refilled by `BYTES_PER_SECOND`, and by one byte for every `LOG_BYTES_PER_BYTE` bytes written to the log.
+/// refilled by `WRITE_BUDGET_REFILL_BYTES_PER_SECOND`, and by one byte for every `LOG_BYTES_PER_WRITE_BUDGET_BYTE`
+/// bytes written to the log.
 const BURST_BYTES: i64 = 2 << 20;
-const BYTES_PER_SECOND: f64 = 128.0;
-const LOG_BYTES_PER_BYTE: u64 = 16;
+const WRITE_BUDGET_REFILL_BYTES_PER_SECOND: f64 = 128.0;
+const LOG_BYTES_PER_WRITE_BUDGET_BYTE: u64 = 16;
 /// Approximate number of bytes that a file system writes to replace a file, besides its content.
 const REPLACEMENT_BYTES: u64 = 16 << 10;
 
@@ -68,8 +69,8 @@ pub fn keep_updated(store: &DiskStore, data_dir: &Path, keep_running: &Receiver<
             return;
         }
         let before = std::mem::replace(&mut log_bytes, store.log().stats().bytes);
-        budget += ((log_bytes - before) / LOG_BYTES_PER_BYTE) as i64;
-        budget += (pause.as_secs_f64() * BYTES_PER_SECOND) as i64;
+        budget += ((log_bytes - before) / LOG_BYTES_PER_WRITE_BUDGET_BYTE) as i64;
+        budget += (pause.as_secs_f64() * WRITE_BUDGET_REFILL_BYTES_PER_SECOND) as i64;
         budget = budget.min(BURST_BYTES);
     }
 }

@@ -28,7 +28,7 @@ pub fn router_settings(config: &Config) -> Settings {
         queue: client_queue_limits(config),
         back_pressure_timeout: limits.backpressure_timeout,
         node_queue_bytes: quarter,
-        node_when_full: node_when_full(config),
+        node_when_full: full_queue_policy_for_forwarding(config),
         feed_bytes: (quarter / 4).clamp(2 << 20, 1 << 30),
         message_expiry: MessageExpiry {
             default: limits.default_message_expiry,
@@ -112,7 +112,7 @@ pub fn system_queue_limits(config: &Config, system: &dyn SystemConfig) -> QueueL
 
 /// Returns what the queue for another node does when it is full. The queue must refuse messages if the queue of any client
 /// or remote system is configured to refuse them.
-fn node_when_full(config: &Config) -> WhenFull {
+fn full_queue_policy_for_forwarding(config: &Config) -> WhenFull {
     let systems = config.remote_systems.iter();
     let own = systems.filter_map(|(_, system)| system.when_full());
     let mut all = own.chain([config.limits.when_full]).map(WhenFull::from);

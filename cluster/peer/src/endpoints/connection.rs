@@ -33,7 +33,7 @@ pub(crate) const LARGE_MESSAGE_CONNECTION: u8 = 5;
 pub(crate) const REGISTRATION_CONNECTION: u8 = 6;
 /// Number that identifies a connection between a worker of the node that opens it and a worker of the peer. It is also
 /// written into the QUIC connection ID, where this value routes packets to the workers' sockets.
-pub(crate) const WORKER_CONNECTION: u8 = WORKER_SOCKETS;
+pub(crate) const WORKER_CONNECTION_NUMBER: u8 = WORKER_SOCKETS;
 /// Largest connection number, because QUIC connection IDs have three bits for the number.
 pub(crate) const MAX_CONNECTION_NUMBER: u8 = 0b111;
 
@@ -159,12 +159,12 @@ pub(crate) fn number_from_cid(first_id: ConnectionId) -> u8 {
 }
 
 /// Generates a connection ID with a connection or socket number. `worker` is only included if the number is
-/// [`WORKER_CONNECTION`].
+/// [`WORKER_CONNECTION_NUMBER`].
 pub(crate) fn random_cid(number: u8, worker: u16) -> ConnectionId {
     let mut bytes = [0; 8];
     getrandom::fill(&mut bytes).expect("the system has randomness: TLS has just used it");
     bytes[0] = bytes[0] & !MAX_CONNECTION_NUMBER | number;
-    if number == WORKER_CONNECTION {
+    if number == WORKER_CONNECTION_NUMBER {
         bytes[1..3].copy_from_slice(&worker.to_be_bytes());
     }
     ConnectionId::new(&bytes)
@@ -174,7 +174,7 @@ pub(crate) fn random_cid(number: u8, worker: u16) -> ConnectionId {
 #[derive(Clone, Copy)]
 pub(crate) struct SocketCidGenerator {
     pub socket: u8,
-    /// Number of the worker, if `socket` is [`WORKER_CONNECTION`].
+    /// Number of the worker, if `socket` is [`WORKER_CONNECTION_NUMBER`].
     pub worker: u16,
 }
 

@@ -111,7 +111,7 @@ mod steering {
         const JUMP_IF_EQUAL: u16 = 0x15;
         const ADD: u16 = 0x04;
         const AND: u16 = 0x54;
-        const MODULO: u16 = 0x94;
+        const BPF_OPCODE_MODULO: u16 = 0x94;
         const RETURN_ACCUMULATOR: u16 = 0x16;
         const RETURN_CONSTANT: u16 = 0x06;
         let mut program = [
@@ -132,7 +132,7 @@ mod steering {
             // a worker's socket. If there are no workers, no socket has that index, and the kernel selects an arbitrary
             // one.
             SockFilter::new(LOAD_TWO_BYTES_AT_OFFSET, 0, 0, 1),
-            SockFilter::new(MODULO, 0, 0, u32::from(workers.max(1))),
+            SockFilter::new(BPF_OPCODE_MODULO, 0, 0, u32::from(workers.max(1))),
             SockFilter::new(ADD, 0, 0, u32::from(SOCKET_COUNT + 1)),
             SockFilter::new(RETURN_ACCUMULATOR, 0, 0, 0),
         ];

@@ -70,7 +70,7 @@ impl Authority {
         let link = link.map_err(io::Error::other)?.der().clone();
         let trust = self.trust.without_expired(now);
         Ok(Self {
-            trust: trust.with_newest(next.certificate().clone(), link)?,
+            trust: trust.with_new_authority(next.certificate().clone(), link)?,
             cluster: self.cluster,
             ..next
         })

@@ -42,7 +42,7 @@ impl TrustBundle {
 
     /// Returns this bundle with a newer CA. `newest` is the certificate that the new CA signed itself, `link` the one
     /// that the previous CA signed for it.
-    pub(crate) fn with_newest(
+    pub(crate) fn with_new_authority(
         &self,
         newest: CertificateDer<'static>,
         link: CertificateDer<'static>,

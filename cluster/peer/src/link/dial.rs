@@ -39,7 +39,7 @@ pub(crate) async fn dial(
         LinkConnection::initiate(connection, &local.hello(link, number)).await
     };
     let control = begin(connection, CONTROL_CONNECTION).await?;
-    peer.check_process(&control)?;
+    peer.refuse_replaced_process(&control)?;
     let next = async |number| {
         let connection = connect(local, peer, number, address).await;
         begin(connection.map_err(|error| error.to_string())?, number).await

@@ -22,7 +22,7 @@ pub(crate) const SUPPORTED_VERSIONS: RangeInclusive<u8> = 1..=1;
 
 /// Feature bit in the hello: the node supports message paths, which are separate connections for the MQTT messages of
 /// each worker and for large messages. A node only opens them if the peer has this bit too.
-pub(crate) const MESSAGE_PATHS: u64 = 1;
+pub(crate) const MESSAGE_PATHS_FEATURE_BIT: u64 = 1;
 
 /// Maximum length in bytes of a hello, the first message on a connection between nodes, without the length field.
 pub(crate) const MAX_HELLO_BYTES: usize = 1024;

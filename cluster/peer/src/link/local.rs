@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 
 use crate::endpoints::Endpoints;
 use crate::endpoints::members::Members;
-use crate::link::hello::{Hello, MESSAGE_PATHS, SUPPORTED_VERSIONS};
+use crate::link::hello::{Hello, MESSAGE_PATHS_FEATURE_BIT, SUPPORTED_VERSIONS};
 use crate::link::link_connection::unix_time_ms;
 use crate::link::peer::Peer;
 use crate::transport::{LinkHandler, MessagePath, PathHandler, PathHandlers};
@@ -72,7 +72,7 @@ impl LocalNode {
             versions: SUPPORTED_VERSIONS,
             connection,
             features: if self.endpoints.worker_count() > 0 {
-                MESSAGE_PATHS
+                MESSAGE_PATHS_FEATURE_BIT
             } else {
                 0
             },

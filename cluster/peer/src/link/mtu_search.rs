@@ -21,7 +21,7 @@ pub(crate) struct MtuSearch {
 
 impl MtuSearch {
     /// Returns whether probes have shown that packets above the current size don't arrive.
-    pub fn has_found_limit(&mut self, path: &PathStats) -> bool {
+    pub fn update_and_check_for_mtu_limit(&mut self, path: &PathStats) -> bool {
         if self.black_holes != path.black_holes_detected {
             self.black_holes = path.black_holes_detected;
             self.earlier_lost_probes = path.lost_plpmtud_probes;
@@ -37,11 +37,11 @@ mod tests {
     #[test]
     fn lost_packets_only_count_after_a_new_search() {
         let (mut search, mut path) = (MtuSearch::default(), PathStats::default());
-        assert!(!search.has_found_limit(&path));
+        assert!(!search.update_and_check_for_mtu_limit(&path));
         path.lost_plpmtud_probes = 100;
         path.black_holes_detected = 1;
-        assert!(!search.has_found_limit(&path));
+        assert!(!search.update_and_check_for_mtu_limit(&path));
         path.lost_plpmtud_probes += MIN_LOST_PROBES;
-        assert!(search.has_found_limit(&path));
+        assert!(search.update_and_check_for_mtu_limit(&path));
     }
 }

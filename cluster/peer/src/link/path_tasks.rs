@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 use crate::endpoints::addresses::ConnectError;
 use crate::endpoints::close_reason::{CloseReason, LinkError};
 use crate::endpoints::connection::{
-    HANDSHAKE_TIMEOUT, LARGE_MESSAGE_CONNECTION, WORKER_CONNECTION,
+    HANDSHAKE_TIMEOUT, LARGE_MESSAGE_CONNECTION, WORKER_CONNECTION_NUMBER,
 };
 use crate::endpoints::{PathEndpoint, connect_to_worker};
 use crate::link::dial::tls_for;
@@ -192,7 +192,7 @@ impl OutgoingPath {
             // worker that has received them before can discard the duplicates.
             MessagePath::Worker(worker) => {
                 let offset = u16::from(local.node().0.get() as u8);
-                (WORKER_CONNECTION, worker.wrapping_add(offset))
+                (WORKER_CONNECTION_NUMBER, worker.wrapping_add(offset))
             }
         };
         let connect = async |from: &quinn::Endpoint| {

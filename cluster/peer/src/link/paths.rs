@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::endpoints::close_reason::CloseReason;
-use crate::endpoints::connection::{WORKER_CONNECTION, max_buffered_bytes};
+use crate::endpoints::connection::{WORKER_CONNECTION_NUMBER, max_buffered_bytes};
 use crate::link::frame_io::ReceivedCounts;
 use crate::link::outbox::Outbox;
 use crate::transport::{ChannelCounts, MessagePath, ReturnPath, SendError};
@@ -26,7 +26,7 @@ use crate::transport::{ChannelCounts, MessagePath, ReturnPath, SendError};
 const MAX_CONNECTIONS: usize = 4096;
 
 /// How long the end of a link waits for workers to handle the frames that they have already received.
-const HANDLING_TIMEOUT: Duration = Duration::from_secs(1);
+const RECEIVED_FRAMES_DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Message paths to a peer, over all its links.
 #[derive(Default)]
@@ -213,7 +213,7 @@ impl LinkPaths {
         connections
             .iter()
             .for_each(|it| reason.close(&it.connection));
-        let _ = timeout(HANDLING_TIMEOUT, self.phase.closed()).await;
+        let _ = timeout(RECEIVED_FRAMES_DRAIN_TIMEOUT, self.phase.closed()).await;
         self.phase.send_replace(Phase::Ended);
     }
 
@@ -237,7 +237,7 @@ impl LinkPaths {
 }
 
 fn open_outbox() -> Arc<Outbox> {
-    let outbox = Outbox::new(max_buffered_bytes(WORKER_CONNECTION));
+    let outbox = Outbox::new(max_buffered_bytes(WORKER_CONNECTION_NUMBER));
     outbox.open();
     Arc::new(outbox)
 }

@@ -145,7 +145,7 @@ impl Peer {
     /// Refuses a connection from a process that was the peer earlier, before another process connected with the same
     /// node identity. Each start of a node picks a new random process ID. So if an earlier ID appears again, two
     /// processes are running with the same identity.
-    pub fn check_process(&self, part: &LinkConnection) -> Result<(), String> {
+    pub fn refuse_replaced_process(&self, part: &LinkConnection) -> Result<(), String> {
         if !self
             .link_state
             .lock()
@@ -230,7 +230,8 @@ impl Peer {
             packets_lost: packets.lost + paths.packets_lost,
             round_trip: control.map(Connection::rtt),
             path_mtu: path.map(|path| path.current_mtu),
-            drops_larger_packets: path.is_some_and(|it| progress.mtu_search.has_found_limit(&it)),
+            drops_larger_packets: path
+                .is_some_and(|it| progress.mtu_search.update_and_check_for_mtu_limit(&it)),
         }
     }
 }

@@ -35,7 +35,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RemoteCopy<S> {
     /// # Errors
     /// The other node didn't answer.
     pub async fn open(mut stream: S, store: StoreId, is_current: bool) -> io::Result<Self> {
-        let response = ask(&mut stream, &RepairRequest::Describe { store }).await?;
+        let response =
+            request_from_remote_copy(&mut stream, &RepairRequest::Describe { store }).await?;
         let RepairResponse::Described { copy } = response else {
             return Err(io::ErrorKind::InvalidData.into());
         };
@@ -72,20 +73,20 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RemoteCopy<S> {
 
     /// Returns whether this copy is known to contain every acknowledged change, because it is up to date and has lost
     /// nothing at its end.
-    pub(super) fn knows_end(&self) -> bool {
+    pub(super) fn has_all_acknowledged_changes(&self) -> bool {
         self.is_current && self.is_complete
     }
 
     /// Returns whether this copy has its own end mark and its data reaches that mark. If so, there is no sign of data
     /// loss or of a rollback.
-    pub(super) async fn reaches_mark(&mut self) -> bool {
+    pub(super) async fn reaches_its_recorded_end(&mut self) -> bool {
         if self.is_complete || self.end.segment == 0 {
             return self.is_complete;
         }
         let Some(mut stream) = self.stream.take() else {
             return false;
         };
-        let response = ask(&mut stream, &RepairRequest::CheckMark {}).await;
+        let response = request_from_remote_copy(&mut stream, &RepairRequest::CheckMark {}).await;
         let Ok(RepairResponse::Mark { is_reached }) = response else {
             return false;
         };
@@ -106,7 +107,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RemoteCopy<S> {
         while (content.len() as u64) < length {
             let offset = content.len() as u64;
             let bytes = (length - offset).min(PIECE_BYTES as u64);
-            match ask(
+            match request_from_remote_copy(
                 &mut stream,
                 &RepairRequest::Read {
                     segment,
@@ -128,7 +129,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RemoteCopy<S> {
     }
 }
 
-async fn ask(
+async fn request_from_remote_copy(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     request: &RepairRequest,
 ) -> io::Result<RepairResponse> {

@@ -17,7 +17,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'_, S> {
     /// Truncates the follower's replica to the part that matches the local log. Data that differs is damaged, was never
     /// committed, or was discarded when an outdated replica was promoted. Segments that the local log has dropped are
     /// kept until the follower has caught up, because its replica may soon be the only copy.
-    pub(super) async fn align(&mut self, extents: &[Extent]) -> io::Result<()> {
+    pub(super) async fn truncate_replica_to_common_history(
+        &mut self,
+        extents: &[Extent],
+    ) -> io::Result<()> {
         while !self.try_align(extents).await? {}
         Ok(())
     }
@@ -49,7 +52,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'_, S> {
         for &(segment, bytes) in &own[..older] {
             // An attachment that was cut short is later repaired from the replica.
             let is_cut = has(segment) > bytes && attachments.binary_search(&segment).is_ok();
-            if !is_cut && !self.is_whole(segment, has(segment), bytes) {
+            if !is_cut && !self.replica_has_whole_segment(segment, has(segment), bytes) {
                 incomplete.push((segment, bytes));
             }
         }
@@ -151,17 +154,25 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'_, S> {
         Ok(())
     }
 
-    /// Returns whether a replica with the first `has` bytes of a finished segment has all its data. After a power
+    /// Returns whether a replica with the first `replica_bytes` of a finished segment has all its data. After a power
     /// failure, the local file can end with preallocated space, which the replica lacks.
-    fn is_whole(&self, segment: u64, has: u64, bytes: u64) -> bool {
-        if has >= bytes || has < LogReplica::HEADER_BYTES || bytes - has > MAX_PADDING_BYTES {
-            return has == bytes;
+    fn replica_has_whole_segment(
+        &self,
+        segment: u64,
+        replica_bytes: u64,
+        local_bytes: u64,
+    ) -> bool {
+        if replica_bytes >= local_bytes
+            || replica_bytes < LogReplica::HEADER_BYTES
+            || local_bytes - replica_bytes > MAX_PADDING_BYTES
+        {
+            return replica_bytes == local_bytes;
         }
-        let mut rest = vec![0; (bytes - has) as usize];
+        let mut rest = vec![0; (local_bytes - replica_bytes) as usize];
         let read = self
             .log
             .open_segment(segment)
-            .and_then(|file| file.read_at(has, &mut rest));
+            .and_then(|file| file.read_at(replica_bytes, &mut rest));
         read.is_ok_and(|read| read == rest.len()) && rest.iter().all(|byte| *byte == 0)
     }
 

@@ -60,7 +60,7 @@ impl AlarmLog {
 
     /// Records the problems that a check has found; their times are ignored. An alarm is raised or cleared when two
     /// checks in a row agree, and gets the time of the first of them.
-    pub fn check(&mut self, now: u64, mut found: Vec<Alarm>) {
+    pub fn update_from_current_problems(&mut self, now: u64, mut found: Vec<Alarm>) {
         let last_check = std::mem::replace(&mut self.last_check, now);
         let confirm = |problem: Alarm, raised_at| Alarm {
             raised_at,
@@ -147,7 +147,7 @@ mod tests {
                 kind: kind.into(),
                 ..Alarm::default()
             };
-            log.check(now, kinds.chars().map(problem).collect());
+            log.update_from_current_problems(now, kinds.chars().map(problem).collect());
         }
         log
     }

@@ -61,7 +61,7 @@ impl Range {
     }
 
     /// Returns the oldest step of this range, counted in steps since 1970, if the range ends at `now_ms`.
-    pub fn first_step(self, now_ms: u64) -> u64 {
+    pub fn oldest_time_step(self, now_ms: u64) -> u64 {
         (now_ms / self.step_ms + 1).saturating_sub(self.points)
     }
 }
@@ -93,7 +93,7 @@ impl Series {
     /// `1h`. Also removes points that a wrong clock has dated further into the future than the length of the range.
     pub fn expire(&mut self, now_ms: u64) {
         for range in RANGES {
-            let first = range.first_step(now_ms);
+            let first = range.oldest_time_step(now_ms);
             let kept = first..first + 2 * range.points;
             let points = self.points_mut(range);
             points.retain(|step, _| kept.contains(step));
@@ -112,7 +112,7 @@ impl Series {
 
     /// Returns the point to show for a step, or `None` if the node wasn't running then. `is_running` is set if newer
     /// points are still to come.
-    pub fn point(&self, range: Range, step: u64, is_running: bool) -> Option<Point> {
+    pub fn chart_point_at_step(&self, range: Range, step: u64, is_running: bool) -> Option<Point> {
         let points = self.0.get(range.name)?;
         let (found, point) = points.range(..=step).next_back()?;
         let is_newest = points.keys().next_back() == Some(found);
@@ -176,7 +176,9 @@ mod tests {
         series.add(10_000, sample(10.0, Some(1.0)));
         series.add(11_000, sample(20.0, None));
         series.add(12_000, sample(60.0, Some(9.0)));
-        let point = series.point(RANGES[1], 1, false).expect("a point");
+        let point = series
+            .chart_point_at_step(RANGES[1], 1, false)
+            .expect("a point");
         assert_eq!(
             (point.received, point.p50_ms, point.p99_ms),
             (30.0, 5.0, 9.0)
@@ -189,7 +191,13 @@ mod tests {
         let mut series = Series::default();
         series.add(10_000, sample(1.0, None));
         series.add(30_000, sample(2.0, None));
-        let at = |step, is_running| Some(series.point(RANGES[0], step, is_running)?.received);
+        let at = |step, is_running| {
+            Some(
+                series
+                    .chart_point_at_step(RANGES[0], step, is_running)?
+                    .received,
+            )
+        };
         assert_eq!(
             [at(9, true), at(12, true), at(20, true)],
             [None, Some(1.0), None]
@@ -214,7 +222,11 @@ mod tests {
         for range in RANGES {
             assert!(series.0[range.name].len() as u64 <= range.points);
         }
-        let first = RANGES[3].first_step(end);
-        assert!(series.point(RANGES[3], first, false).is_some());
+        let first = RANGES[3].oldest_time_step(end);
+        assert!(
+            series
+                .chart_point_at_step(RANGES[3], first, false)
+                .is_some()
+        );
     }
 }

@@ -56,11 +56,11 @@ async fn delete(call: &Call) -> Answer<TenantDeleted> {
         return Err(still_configured(name, &admin.name));
     }
     if call.caller.is_node {
-        return erase::on_this_node(admin, name)
+        return erase::erase_tenant_on_this_node(admin, name)
             .await
             .map_err(|cause| unavailable(&cause));
     }
-    let is_known = check_nodes(admin, name).await?;
+    let is_known = check_nodes_and_find_tenant(admin, name).await?;
     // Without tenants, `pi@home` is an ordinary user name.
     let has_users = is_known || admin.router.tenants().configured_count() > 0;
     let mut deleted = delete_messages(call, name).await.map_err(|cause| {
@@ -81,7 +81,7 @@ async fn delete(call: &Call) -> Answer<TenantDeleted> {
 }
 
 /// Checks that all nodes are up and can delete the tenant. Returns whether any node knows the tenant.
-async fn check_nodes(admin: &Admin, name: &str) -> Answer<bool> {
+async fn check_nodes_and_find_tenant(admin: &Admin, name: &str) -> Answer<bool> {
     let refuse = |cause: String| unavailable(&format!("nothing was deleted: {cause}"));
     let request = NodeRequest::from_this_node("/api/v1/tenants");
     let (replies, mut missing) = request.send_to_all(&admin.cluster).await;
@@ -136,7 +136,7 @@ async fn run_deletion_pass(call: &Call, name: &str) -> Result<TenantDeleted, Str
     let admin = &call.admin;
     let request = NodeRequest::delete(&call.caller, format!("/api/v1/tenants/{name}"));
     let (own, (replies, missing)) = tokio::join!(
-        erase::on_this_node(admin, name),
+        erase::erase_tenant_on_this_node(admin, name),
         request.send_to_all(&admin.cluster)
     );
     if !missing.is_empty() {
@@ -170,7 +170,7 @@ async fn run_deletion_pass(call: &Call, name: &str) -> Result<TenantDeleted, Str
         .into_iter()
         .map(|(name, messages)| DeletedMessages { name, messages });
     total.queues_and_streams = feeds.collect();
-    total.retained_messages = erase::retained_messages(admin, name).await?;
+    total.retained_messages = erase::clear_retained_messages(admin, name).await?;
     Ok(total)
 }
 
@@ -205,7 +205,7 @@ async fn delete_access(
         .values()
         .filter_map(|rule| rule.user.as_ref());
     let scope = Scope::of(admin);
-    let mut rules = leftovers::removal(
+    let mut rules = leftovers::plan_rule_removal(
         &scope.policies,
         with_rules.filter(is_own).cloned().collect(),
     );
@@ -219,7 +219,7 @@ async fn delete_access(
     if deleted.users + deleted.rules == 0 && !document.tenants.names.contains(name) {
         return Ok(());
     }
-    change::base_document(call, scope.obstacle()).await?;
+    change::access_document_to_change(call, scope.reason_access_is_read_only()).await?;
     let name = name.into();
     let (_, change) =
         change::commit(call, &Edit::DeleteTenant { name, users, rules }, |_| Ok(())).await?;

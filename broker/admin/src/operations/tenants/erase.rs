@@ -23,7 +23,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const DISK_TIMEOUT_ERROR: &str = "timeout while writing to data_dir";
 
 /// Deletes the sessions, bans and topic history of a tenant on this node, and its messages in the queues and streams here.
-pub async fn on_this_node(admin: &Admin, name: &str) -> Result<TenantDeleted, String> {
+pub async fn erase_tenant_on_this_node(admin: &Admin, name: &str) -> Result<TenantDeleted, String> {
     let mut deleted = TenantDeleted {
         bans: lift_bans(admin, name),
         sessions: end_sessions(admin, name).await?,
@@ -56,7 +56,7 @@ pub async fn in_feed(admin: &Admin, id: &FeedId, name: &str) -> Result<DeletedMe
 }
 
 /// Clears the retained messages of a tenant on all nodes, and returns their number.
-pub async fn retained_messages(admin: &Admin, name: &str) -> Result<u64, String> {
+pub async fn clear_retained_messages(admin: &Admin, name: &str) -> Result<u64, String> {
     // Scan the topics of all tenants, because no narrower filter matches all topics that start with `$tenant/NAME:$`.
     let filter = format!("{}#", tenant::PREFIX);
     let filter = TopicFilter::new(&filter).map_err(|error| error.to_string())?;
