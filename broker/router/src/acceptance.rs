@@ -19,11 +19,11 @@ impl SerialRanges {
 }
 
 /// Per-thread state that gives each new message its acceptance time and serial number.
-pub(crate) struct Acceptor {
+pub(crate) struct ProvenanceGenerator {
     clock: Clock,
-    /// Time of the system clock, if it was read since the last [`Acceptor::clear_cached_time`]. Messages get this time
-    /// instead of the broker's wall-clock time, which ignores corrections of the system clock and so means nothing to
-    /// other systems.
+    /// Time of the system clock, if it was read since the last [`ProvenanceGenerator::clear_cached_time`]. Messages get
+    /// this time instead of the broker's wall-clock time, which ignores corrections of the system clock and so means
+    /// nothing to other systems.
     now_ms: Option<u64>,
     /// Reading of the broker's clock, if it was read since the last call of `clear_cached_time`.
     wall: Option<WallTime>,
@@ -31,9 +31,9 @@ pub(crate) struct Acceptor {
     encoded: Vec<u8>,
 }
 
-impl Acceptor {
+impl ProvenanceGenerator {
     pub fn new(ranges: &SerialRanges, clock: Clock) -> Self {
-        Acceptor {
+        ProvenanceGenerator {
             clock,
             now_ms: None,
             wall: None,
@@ -44,7 +44,7 @@ impl Acceptor {
 
     /// Returns the encoded provenance (acceptance time, serial number and publisher) of a new message.
     #[inline]
-    pub fn accept(&mut self, client_id: &str, user_name: &str) -> &[u8] {
+    pub fn encode_next_provenance(&mut self, client_id: &str, user_name: &str) -> &[u8] {
         self.serial = self.serial.wrapping_add(1);
         let provenance = Provenance {
             accepted_ms: *self.now_ms.get_or_insert_with(|| self.clock.system_ms()),
@@ -57,8 +57,9 @@ impl Acceptor {
         &self.encoded
     }
 
-    /// Returns the time from which the expiry of a new message counts.
-    pub fn wall(&mut self) -> WallTime {
+    /// Returns the current time of the broker's wall clock, cached until [`Self::clear_cached_time`]. The expiry
+    /// interval of a new message starts at this time.
+    pub fn cached_wall_time(&mut self) -> WallTime {
         *self.wall.get_or_insert_with(|| self.clock.now().wall)
     }
 

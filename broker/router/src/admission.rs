@@ -36,7 +36,7 @@ pub enum SubscriberProgress {
     Progressing,
 }
 
-/// Inputs of the decision about a message for which a resource is short.
+/// Inputs of [`decide`], which accepts, delays, refuses or drops a message when queue space, disk or memory runs short.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShortageCase {
     pub shortage: Shortage,
@@ -108,8 +108,10 @@ pub fn decide(case: ShortageCase) -> Verdict {
 }
 
 impl ShortageCase {
-    /// Returns the inputs of [`decide`] for a message from a connected client. Assumes that the subscriber is stalled,
-    /// and that its queue uses `drop_new` and can't keep the message on disk.
+    /// Returns the inputs of [`decide`] for a message from a connected client, which can be paused or refused.
+    /// `is_promised` means that the message has QoS 1 or 2, so its publisher expects it to be kept. The other fields
+    /// get defaults that callers can override: a stalled subscriber, `when_full = "drop_new"`, and a message that can't
+    /// wait on disk.
     pub fn of_client(shortage: Shortage, is_promised: bool) -> Self {
         ShortageCase {
             shortage,
@@ -124,7 +126,7 @@ impl ShortageCase {
 }
 
 impl SubscriberProgress {
-    pub(crate) fn of(makes_progress: bool) -> Self {
+    pub(crate) fn progressing_if(makes_progress: bool) -> Self {
         if makes_progress {
             SubscriberProgress::Progressing
         } else {
@@ -216,7 +218,7 @@ mod tests {
                         can_wait: flags[1],
                         can_be_refused: flags[2],
                         can_be_stored: flags[3],
-                        pace: SubscriberProgress::of(flags[4]),
+                        pace: SubscriberProgress::progressing_if(flags[4]),
                         when_full,
                     })
                 });

@@ -16,7 +16,7 @@ use std::time::Duration;
 use dunlin_time::Monotonic;
 use tokio::time::{sleep, timeout};
 
-use self::donor::{ExportedIds, MessageMove, MoveOutcome};
+use self::donor::{ForwardedMessageIds, MemberRebalancing, MoveOutcome};
 use self::unassigned::UnassignedMessages;
 use crate::ports::{MemberCounts, Urgency};
 use crate::publish::dispatch::Dispatch;
@@ -28,12 +28,14 @@ use crate::subscriptions::subscriber::SessionTarget;
 
 /// Interval between checks of a shared subscription in which some members may be idle while messages wait for others.
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
-/// Interval between checks while messages move to members on this node.
+/// Interval at which the balancer checks shared subscriptions while it is moving their queued messages to idle members
+/// on this node.
 const CHECK_INTERVAL_WHILE_MOVING: Duration = Duration::from_millis(1);
 /// Time that is added to the pause between checks for each checked member, so that large shared subscriptions use
 /// little CPU time.
 const PAUSE_PER_MEMBER: Duration = Duration::from_micros(5);
-/// Interval at which the number of members is announced again, for up to 1,000 shared subscriptions.
+/// Interval at which this node repeats to the other nodes how many members each of its shared subscriptions has. The
+/// interval is multiplied by the number of shared subscriptions divided by 1,000, rounded up.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Moves waiting messages of shared subscriptions from offline and stalled members to idle ones. Never returns. Only
@@ -66,7 +68,7 @@ struct Balancer {
     /// Member counts that were already announced, and needn't be repeated before `announce_at`. At most one entry for
     /// each shared subscription.
     announced: BTreeMap<NonZeroU32, MemberCounts>,
-    exported: ExportedIds,
+    exported: ForwardedMessageIds,
     unassigned: UnassignedMessages,
 }
 
@@ -76,14 +78,14 @@ impl Balancer {
     fn step(&mut self, router: &Router, dispatch: &mut Dispatch) -> Duration {
         let groups = &router.subscriptions.groups;
         let now = router.now().monotonic;
-        let finished = router.originals.remove_finished();
+        let finished = router.originals.remove_delivered_messages();
         if !finished.is_empty() {
             router.record(&finished, Urgency::Later);
         }
         if may_move_messages(router) {
             self.unassigned.offer_to_members(router, dispatch, now);
         }
-        for number in groups.uneven.take() {
+        for number in groups.uneven.take_group_ids_to_rebalance() {
             self.uneven.entry(number).or_default();
             // Announce the counts again even if they are unchanged: after a member has left and returned, other nodes
             // may still avoid this node.
@@ -96,8 +98,8 @@ impl Balancer {
             let Some(group) = groups.get(number) else {
                 continue;
             };
-            group.clear_uneven();
-            let [connected, offline] = group.members_in_turn();
+            group.clear_rebalancing_request();
+            let [connected, offline] = group.connected_and_offline_members();
             members += connected.len() + offline.len();
             let (stalled, mut idle): (Vec<_>, Vec<_>) = connected
                 .into_iter()
@@ -105,7 +107,7 @@ impl Balancer {
             let unlimited = stalled
                 .iter()
                 .filter(|member| !member.flags.needs_access_check());
-            group.set_stalled(unlimited.count());
+            group.set_stalled_member_count(unlimited.count());
             idle.retain(|member| member.session.queued_and_reserved() == 0);
             let remote = router
                 .cluster()
@@ -115,14 +117,14 @@ impl Balancer {
             let outcome = if group.counts().connected + remote.connected == 0 {
                 MoveOutcome::Done
             } else {
-                let mut moving = MessageMove {
+                let mut moving = MemberRebalancing {
                     router,
                     dispatch,
                     group: &group,
                     idle,
                     exported: &mut self.exported,
                 };
-                move_from_donors(&mut moving, &offline, &stalled, had_idle, has_idle)
+                move_messages_to_idle_members(&mut moving, &offline, &stalled, had_idle, has_idle)
             };
             if outcome > MoveOutcome::Done {
                 self.uneven.insert(number, has_idle);
@@ -132,13 +134,18 @@ impl Balancer {
             }
             changed.push(group);
         }
-        self.announce(router, changed, now);
+        self.announce_member_counts_to_nodes(router, changed, now);
         pause + PAUSE_PER_MEMBER * members as u32
     }
 
     /// Announces the member counts of the shared subscriptions in `changed` to other nodes, and from time to time the
     /// counts of all shared subscriptions.
-    fn announce(&mut self, router: &Router, changed: Vec<Arc<Group>>, now: Monotonic) {
+    fn announce_member_counts_to_nodes(
+        &mut self,
+        router: &Router,
+        changed: Vec<Arc<Group>>,
+        now: Monotonic,
+    ) {
         let Some(cluster) = router.cluster() else {
             return;
         };
@@ -153,8 +160,9 @@ impl Balancer {
         let mut counts: Vec<(&str, MemberCounts)> = Vec::new();
         for group in &groups {
             let local = group.counts();
-            // Only changed counts are sent. The checks repeat for as long as all local members are offline or stalled,
-            // and must not send a frame each time.
+            // The member counts of a shared subscription are only sent if they have changed. The balancer checks the
+            // subscription every few milliseconds while all local members are offline or stalled, and must not send a
+            // frame to the other nodes each time.
             let previous = self.announced.insert(group.number(), local);
             if previous != Some(local) {
                 counts.push((group.subscription(), local));
@@ -169,10 +177,11 @@ impl Balancer {
     }
 }
 
-/// Moves messages from offline members if this check has found an idle member, and from stalled members if the previous
-/// check has found one too.
-fn move_from_donors(
-    moving: &mut MessageMove<'_>,
+/// Moves queued messages of a shared subscription from its offline and stalled members to idle members. `has_idle` and
+/// `had_idle` say whether the balancer has found an idle member in its current and in its previous check. Moving from
+/// offline members requires `has_idle`; moving from stalled members requires both.
+fn move_messages_to_idle_members(
+    moving: &mut MemberRebalancing<'_>,
     offline: &[SessionTarget],
     stalled: &[SessionTarget],
     had_idle: bool,
@@ -183,7 +192,8 @@ fn move_from_donors(
     let stalled = stalled
         .iter()
         .filter(|_| !moving.group.strategy().is_sticky());
-    // Members stall briefly all the time, so their messages stay unless another member remains idle.
+    // Members of a shared subscription often stall briefly. A stalled member therefore keeps its queued messages unless
+    // two checks in a row have found an idle member.
     let stalled = stalled.map(|member| (member, had_idle));
     let offline = offline.iter().map(|member| (member, true));
     let donors = offline.chain(stalled);

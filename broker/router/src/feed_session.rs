@@ -128,7 +128,8 @@ impl FeedSession {
 
 /// Methods for queues, whose messages are removed when they are consumed.
 impl FeedSession {
-    /// Sets whether the store loads the backlog, so that [`FeedSession::take`] gets its messages.
+    /// Sets whether the queue is being drained (emptied) by [`FeedSession::take`]. While it is, the store loads
+    /// messages from the backlog on disk into memory, because `take` only returns messages that are in memory.
     pub fn set_draining(&self, is_draining: bool) {
         self.session.set_draining(is_draining);
     }
@@ -190,8 +191,9 @@ impl FeedSession {
         erased.await.ok()
     }
 
-    /// Returns up to `limit` of the oldest messages. They stay in the store until they are [consumed](Self::consume).
-    /// If there are none, wakes `waker` when the next message arrives.
+    /// Removes up to `limit` of the oldest messages, with about `bytes` in total, from the queue in memory and returns
+    /// them. They stay on disk until [`Self::consume`] deletes them. If there are no messages, wakes `waker` when the
+    /// next one arrives.
     pub fn take(&self, limit: usize, bytes: usize, waker: &Waker) -> VecDeque<Delivery> {
         let mut taken = VecDeque::new();
         let outcome = self.session.take(limit, bytes, &mut taken, waker);
@@ -240,15 +242,15 @@ impl FeedSession {
             change: ProgressChange::Consumed(taken.id().into_iter().collect()),
         };
         let commit = self.router.record(&[added, removed], Urgency::Now);
-        outbox.push_recorded(queues, &mut Vec::new());
+        outbox.enqueue_stored_deliveries(queues, &mut Vec::new());
         Some(commit)
     }
 }
 
 /// Methods for streams, whose messages are read by offset.
 impl FeedSession {
-    /// Returns the offsets of the recorded messages, which may not be committed yet. If the messages have no offsets
-    /// yet, assigns offsets from 0.
+    /// Returns the range of stream offsets that the messages of this stream have, including messages that aren't
+    /// committed yet. As a side effect, a stream whose messages aren't numbered yet gets offsets that start at 0.
     pub fn offsets(&self) -> Offsets {
         let recorded = || self.router.progress(&self.session).offsets;
         if let Some(offsets) = recorded() {
@@ -258,14 +260,15 @@ impl FeedSession {
         recorded().unwrap_or_default()
     }
 
-    /// Sets the first offset of a new stream, and records the stream's name in the store. The offsets start at 0 only
-    /// if no stream has had this name before. `is_known_elsewhere` is set if the cluster has had a stream with this
+    /// Sets the first offset of a new stream, and records the stream's name in the store. The first offset is 0 for a
+    /// new name. If an earlier stream has had the name, it is a large number derived from the time, so that no offset
+    /// of the earlier stream is reused. `was_name_used_in_cluster` is set if the cluster has had a stream with this
     /// name.
-    pub fn begin_stream(&self, is_known_elsewhere: bool) {
+    pub fn begin_stream(&self, was_name_used_in_cluster: bool) {
         let name = StreamName::of(&self.session.client_id);
         let is_known_here = self.router.store.knows_stream(name);
         if self.router.progress(&self.session).offsets.is_none() {
-            let first = if is_known_here || is_known_elsewhere {
+            let first = if is_known_here || was_name_used_in_cluster {
                 unused_offset(0, self.router.system_ms())
             } else {
                 0

@@ -27,13 +27,15 @@ pub(crate) struct LargeFanOut {
     /// Number of matching subscriptions when the message was published.
     pub expected: usize,
     pub phase: Phase,
-    /// Entries for the message's record in the store.
+    /// Queue entries, one for each persistent session that gets the message. They are written to the store's log
+    /// together with the message, in one record.
     pub stored: Vec<QueuedDelivery>,
-    /// The entries of `stored` in the format of the record.
+    /// The queue entries in `stored`, already encoded for the store's log.
     pub encoded: EncodedDeliveries,
     /// Deliveries that have reserved space in their queues, and enter them once the message is recorded.
     pub reserved: VecDeque<(Arc<Session>, Delivery)>,
-    /// Queues for other nodes that must get the message in the same record as the sessions.
+    /// Queues for other nodes that get the message. Their entries must be written to the store's log atomically with
+    /// the entries for the local sessions.
     pub node_queues: Vec<OfflineDestination>,
     pub pacing: FanOutPacing,
     pub published: Published,
@@ -47,7 +49,8 @@ pub(crate) enum Phase {
     Offer { after: Option<u64> },
     /// Writes the message and all its stored deliveries to the store, in one record.
     Record,
-    /// Passes the entries of the record to the store's view of the queues, starting at index `from`.
+    /// Updates the store's in-memory index of the sessions' queues with the entries that [`Phase::Record`] has written
+    /// to the log, starting at entry number `from`.
     Apply { from: usize },
     /// Adds the reserved deliveries to their queues.
     Release,
@@ -128,7 +131,8 @@ impl LargeFanOuts {
         in_progress
     }
 
-    /// Removes a message that is in all its queues, and passes the result to its publisher.
+    /// Ends a fan-out whose message is now in the queues of all recipients: removes it from the count of unfinished
+    /// fan-outs, and passes the result to its publisher.
     pub fn finish(&self, fan_out: LargeFanOut) {
         let topic = fan_out.message.topic();
         let mut waiting = self.waiting.lock();

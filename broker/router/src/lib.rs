@@ -142,7 +142,7 @@ pub use subscriptions::observer::{ObservedTopic, Observer};
 pub use subscriptions::replaced::QueueFilters;
 pub use subscriptions::strategy::{ShareKey, ShareStrategy};
 pub use subscriptions::subscribe::{SubscribeOutcome, SubscribeRequest};
-pub use subscriptions::subscriber::{Niche, SessionTarget};
+pub use subscriptions::subscriber::{EnumLayoutNiche, SessionTarget};
 pub use subscriptions::target::Target;
 pub use tenants::{TenantAccount, TenantUsage, Tenants, UsageCounter};
 pub use will_access::{WillAccess, WillOwner};

@@ -39,7 +39,7 @@ impl<'r> Listing<'r> {
     /// Does one step of building the index of client IDs. Returns whether another step is needed: the caller should
     /// then let other tasks run and call again.
     pub fn index_clients(self) -> bool {
-        self.0.sessions.directory.sort_step()
+        self.0.sessions.directory.index_client_ids_of_next_shard()
     }
 
     /// Returns the first `count` client IDs that are greater than `after`, in ascending order. Call
@@ -57,7 +57,7 @@ impl<'r> Listing<'r> {
         if router.memory_pressure() != MemoryPressure::Normal {
             return false;
         }
-        sorted.build_step(directory, router.now().monotonic)
+        sorted.continue_building_sorted_list(directory, router.now().monotonic)
     }
 
     /// Returns the first `count` subscriptions whose key is greater than `after`, in ascending order. The key is the

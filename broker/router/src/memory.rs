@@ -21,8 +21,8 @@ pub enum MemoryPressure {
     /// Above the memory budget: all new sessions are refused. Messages that aren't stored on disk are dropped from the
     /// largest queues, and new ones are usually queued only for connected clients that keep up.
     Over = 3,
-    /// More than an eighth of the memory budget above the budget, or above [`MemoryBudget::restored`] if that is
-    /// greater: all clients and their messages are refused.
+    /// Above 112.5 % of the memory budget: all clients and their messages are refused. If the data restored at startup
+    /// ([`MemoryBudget::restored`]) already exceeded the budget, the threshold is that size plus 12.5 % of the budget.
     Exhausted = 4,
 }
 
@@ -40,7 +40,7 @@ impl MemoryPressure {
         limit / 100 * 85
     }
 
-    /// Returns the effect of this memory pressure on clients, for display.
+    /// Returns a sentence for logs and operators that describes this stage of memory pressure and what it refuses.
     pub fn as_str(self) -> &'static str {
         match self {
             MemoryPressure::Normal => "memory is sufficient",

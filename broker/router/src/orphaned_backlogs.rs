@@ -20,18 +20,19 @@ pub struct OrphanedBacklog {
     pub ended_at: Monotonic,
     /// Shared subscriptions that the session has left.
     pub(crate) groups: Vec<Arc<Group>>,
-    /// Whether the session continues on another node, which has all messages except those of `groups`.
+    /// Whether the session ended here because it continues on another node. That node has all messages of the backlog,
+    /// except those of the shared subscriptions in `groups`, so only these must be passed on.
     pub is_copy: bool,
-    pub(crate) _guard: OrphanGuard,
+    pub(crate) _guard: OrphanedBacklogRegistration,
 }
 
 /// Records that a client has an orphaned backlog on this node, or may be about to get one, until it is dropped.
-pub(crate) struct OrphanGuard {
+pub(crate) struct OrphanedBacklogRegistration {
     guards: Arc<GuardCounts>,
     client_id: Arc<str>,
 }
 
-/// Number of [`OrphanGuard`]s by client ID. No other lock is taken while it is held.
+/// Number of [`OrphanedBacklogRegistration`]s by client ID. No other lock is taken while it is held.
 type GuardCounts = Mutex<BTreeMap<Arc<str>, usize>>;
 
 /// Backlogs of ended sessions whose messages must still go to other members of shared subscriptions. The store
@@ -40,7 +41,8 @@ type GuardCounts = Mutex<BTreeMap<Arc<str>, usize>>;
 pub(crate) struct OrphanedBacklogs {
     // Bounded by the stored sessions with backlogs. No other lock is taken while it is held.
     waiting: Mutex<VecDeque<OrphanedBacklog>>,
-    /// Unlike `waiting`, this includes the backlog on which the store is working.
+    /// Clients that have an orphaned backlog, or may be about to get one. Unlike `waiting`, this includes the backlog
+    /// on which the store is working.
     guards: Arc<GuardCounts>,
 }
 
@@ -53,26 +55,26 @@ impl OrphanedBacklogs {
         self.waiting.lock().pop_front()
     }
 
-    pub fn guard(&self, client_id: &Arc<str>) -> OrphanGuard {
+    pub fn register_client(&self, client_id: &Arc<str>) -> OrphanedBacklogRegistration {
         *self.guards.lock().entry(client_id.clone()).or_default() += 1;
-        OrphanGuard {
+        OrphanedBacklogRegistration {
             guards: self.guards.clone(),
             client_id: client_id.clone(),
         }
     }
 
-    /// Returns whether no [`OrphanGuard`] exists.
+    /// Returns whether no [`OrphanedBacklogRegistration`] exists.
     pub fn is_empty(&self) -> bool {
         self.guards.lock().is_empty()
     }
 
-    /// Returns whether an [`OrphanGuard`] exists for this client.
+    /// Returns whether an [`OrphanedBacklogRegistration`] exists for this client.
     pub fn contains(&self, client_id: &str) -> bool {
         self.guards.lock().contains_key(client_id)
     }
 }
 
-impl Drop for OrphanGuard {
+impl Drop for OrphanedBacklogRegistration {
     fn drop(&mut self) {
         let mut guards = self.guards.lock();
         if let Some(count) = guards.get_mut(&self.client_id) {
@@ -85,7 +87,10 @@ impl Drop for OrphanGuard {
 }
 
 /// Returns the number of the first of these shared subscriptions that matches a topic.
-pub(crate) fn matching_group(groups: &[Arc<Group>], topic: &str) -> Option<NonZeroU32> {
+pub(crate) fn id_of_shared_subscription_matching(
+    groups: &[Arc<Group>],
+    topic: &str,
+) -> Option<NonZeroU32> {
     let topic = TopicName::new_bounded(topic, usize::MAX).ok()?;
     let matches = |group: &&Arc<Group>| {
         Subscription::new_bounded(group.subscription(), LEVELS_CEILING)
@@ -95,6 +100,7 @@ pub(crate) fn matching_group(groups: &[Arc<Group>], topic: &str) -> Option<NonZe
 }
 
 /// Returns whether a stored delivery belongs to one of these shared subscriptions.
-pub(crate) fn is_for_groups(delivery: &Delivery, groups: &[Arc<Group>]) -> bool {
-    delivery.group.is_some() && matching_group(groups, delivery.message.topic()).is_some()
+pub(crate) fn belongs_to_shared_subscriptions(delivery: &Delivery, groups: &[Arc<Group>]) -> bool {
+    delivery.group.is_some()
+        && id_of_shared_subscription_matching(groups, delivery.message.topic()).is_some()
 }

@@ -9,7 +9,7 @@ use dunlin_session::Delivery;
 
 use crate::admission::Shortage;
 use crate::memory::MemoryPressure;
-use crate::orphaned_backlogs::{OrphanedBacklog, matching_group};
+use crate::orphaned_backlogs::{OrphanedBacklog, id_of_shared_subscription_matching};
 use crate::publish::dispatch::Dispatch;
 use crate::queues::backlogs::{Erasure, QueueMemory};
 use crate::queues::capacity::Capacity;
@@ -57,9 +57,10 @@ impl Paging {
         session.set_protected(is_protected);
     }
 
-    /// Sets whether a declared queue, or one for another node, is full because of the disk budget.
-    pub fn set_full_for_disk_budget(&self, session: &Session, is_closed: bool) {
-        session.set_full(FullReason::DiskBudget, is_closed);
+    /// Sets whether a declared queue, or the queue of messages for another node, counts as full because the disk budget
+    /// is used up.
+    pub fn set_full_for_disk_budget(&self, session: &Session, is_full: bool) {
+        session.set_full(FullReason::DiskBudget, is_full);
     }
 
     /// Returns the selector that decides which messages of a session are loaded, unless its backlog is being purged.
@@ -75,19 +76,20 @@ impl Paging {
             .cloned()
     }
 
-    /// Adds a session that has a [`Selector`] to the end of the sessions that [`Paging::next_request`] returns.
+    /// Schedules a declared queue's session for another run of its [`Selector`], which chooses the messages to load
+    /// from disk. [`Paging::next_request`] returns the session after all sessions that are already waiting.
     pub fn request_selection(&self, session: &Arc<Session>) {
         self.capacity().backlogs.request_selection(session);
     }
 
     pub fn is_purging(&self, session: &Session) -> bool {
-        session.excess(&QueueLimits::NONE).messages > 0
+        session.excess(&QueueLimits::UNLIMITED).messages > 0
     }
 
-    /// Counts the messages that a declared queue or stream has in memory as a part of its backlog, and returns them.
-    /// Returns `None` if the caller must try again.
+    /// Removes all messages of a declared queue or stream from memory and returns them. They now count as a part of its
+    /// backlog on disk, so the caller must write them there. Returns `None` if the caller must try again later.
     pub fn unload(&self, session: &Session) -> Option<Vec<Delivery>> {
-        session.defer_all()
+        session.take_all_for_disk_backlog()
     }
 
     pub fn next_erasure(&self) -> Option<Erasure> {
@@ -99,8 +101,9 @@ impl Paging {
         self.capacity().backlogs.request_count()
     }
 
-    /// Returns the session that has waited longest. Drop its [excess](Paging::excess), [load](Paging::load) the next
-    /// messages if it [needs them](Paging::needs_load), and then call [`Paging::end_request`].
+    /// Returns the session that has waited longest for the store to load or drop messages of its backlog. The caller
+    /// drops the [messages beyond the queue's limits](Paging::excess), [loads](Paging::load) the next messages if the
+    /// session [needs them](Paging::needs_load), and then calls [`Paging::end_request`].
     pub fn next_request(&self) -> Option<Arc<Session>> {
         self.capacity().backlogs.next_request()
     }
@@ -108,21 +111,22 @@ impl Paging {
     /// Marks a session from [`Paging::next_request`] as handled. Queues it again if more of its backlog must be loaded
     /// or dropped.
     pub fn end_request(&self, session: &Arc<Session>) {
-        session.end_load_request();
+        session.clear_backlog_work_request();
         self.capacity()
             .backlogs
-            .request(session, self.must_load_to_drop_excess(session));
+            .request_load_or_trim(session, self.must_load_page_to_enforce_limits(session));
     }
 
-    /// Drops the oldest messages in memory if the queue exceeds its limits. Returns how many of the oldest messages in
-    /// the backlog must be dropped too, and at least how many bytes.
+    /// Enforces the limits of a queue that drops its oldest messages when full. First drops messages from memory. Then
+    /// returns the remaining excess: the minimum number of messages and bytes that the caller must drop from the front
+    /// of the backlog on disk.
     pub fn excess(&self, session: &Session) -> Amount {
-        let limits = self.drop_oldest_limits(session);
+        let limits = self.limits_for_dropping_oldest(session);
         let has_selection = self
             .selector(session)
             .is_some_and(|selector| selector.has_selection_in_memory());
-        // Messages that a selector has loaded may be newer than those in the backlog, so they aren't dropped as the
-        // oldest.
+        // A declared queue's `Selector` can load messages from the middle of the backlog. The messages in memory are
+        // then not the oldest ones, so they aren't dropped.
         if !has_selection {
             self.capacity()
                 .drop_oldest(session, &limits, Amount::default(), &self.counters);
@@ -133,10 +137,12 @@ impl Paging {
     /// Returns whether the first messages of a backlog must be loaded, to deliver them or to drop only some of them.
     pub fn needs_load(&self, session: &Session) -> bool {
         let read_ahead_bytes = self.capacity().backlogs.memory().read_ahead_bytes;
-        session.needs_load(read_ahead_bytes) || self.must_load_to_drop_excess(session)
+        session.needs_load(read_ahead_bytes) || self.must_load_page_to_enforce_limits(session)
     }
 
-    /// Moves the oldest messages of a backlog into its queue. `amount` includes those that are damaged or expired.
+    /// Adds `deliveries`, which the store has read from the front of a session's backlog on disk, to its queue in
+    /// memory. `amount` is everything that has left the backlog: `deliveries`, plus the damaged or expired messages
+    /// that were skipped.
     pub fn load(&self, session: &Session, amount: Amount, mut deliveries: Vec<Delivery>) {
         if deliveries.iter().any(|delivery| delivery.group.is_some()) {
             set_groups(
@@ -148,21 +154,21 @@ impl Paging {
             .iter()
             .any(|delivery| delivery.message.expires().is_some())
         {
-            self.capacity().expiry_search.request();
+            self.capacity().expiry_search.request_expiry_search();
         }
-        let purged = session.end_deferral(amount, deliveries);
+        let purged = session.move_from_backlog_to_memory(amount, deliveries);
         self.capacity().record_removed(session, &purged);
     }
 
     /// Reports that messages have left a backlog without being loaded, because they are purged or must make room.
     pub fn discard(&self, session: &Session, amount: Amount, shortage: Shortage) {
-        // Purged messages were already counted. The other messages are reported before `end_deferral`, because the
-        // report reads the backlog's size.
-        let purged = session.excess(&QueueLimits::NONE).messages;
+        // Messages that an operator has purged were counted at the purge, so only the others are reported as dropped.
+        // The report shows the backlog's size, so it is made before the messages are subtracted from that size below.
+        let purged = session.excess(&QueueLimits::UNLIMITED).messages;
         if amount.messages > purged {
             self.report_dropped(session, amount.messages - purged, shortage);
         }
-        session.end_deferral(amount, Vec::new());
+        session.move_from_backlog_to_memory(amount, Vec::new());
     }
 
     /// Counts and logs that a session has lost at least one message.
@@ -176,8 +182,9 @@ impl Paging {
         );
     }
 
-    /// Drops the stored messages that a queue has in memory. Called before the backlog loses its oldest messages,
-    /// because the messages in memory are even older.
+    /// Drops, from memory and from the store, the stored messages that a queue has in memory, and reports them as lost
+    /// to the disk budget. A queue must lose its oldest messages first, and these are older than its backlog on disk,
+    /// so call this before dropping from the backlog.
     pub fn discard_in_memory(&self, session: &Session) {
         let dropped = session.take_matching(|delivery| delivery.stored);
         if !dropped.is_empty() {
@@ -210,8 +217,9 @@ impl Paging {
         self.capacity().record_removed(session, &outdated);
     }
 
-    /// Returns the next ended session whose backlog must be [passed on](Paging::pass_on). If messages remain
-    /// afterwards, [put it back](Paging::resume_later).
+    /// Returns the next backlog of an ended session whose messages must go to other members of its shared
+    /// subscriptions, with [`Paging::pass_on`]. If messages remain afterwards, give the backlog to
+    /// [`Paging::resume_later`], so that it is returned again.
     pub fn next_orphaned_backlog(&self) -> Option<OrphanedBacklog> {
         self.router.orphaned_backlogs.take_next()
     }
@@ -221,7 +229,9 @@ impl Paging {
         self.router.orphaned_backlogs.add(backlog);
     }
 
-    /// Returns whether the connected members that get the messages of an orphaned backlog are busy with earlier ones.
+    /// Returns whether the store should wait before it passes on more shared subscription messages from the backlog of
+    /// an ended session. That is the case if the connected members of one of its shared subscriptions all have
+    /// congested queues, and at least one of them makes progress.
     pub fn must_wait(&self, backlog: &OrphanedBacklog) -> bool {
         self.current_groups(backlog).iter().any(|group| {
             let members = group.fallback_members(false);
@@ -232,8 +242,9 @@ impl Paging {
         })
     }
 
-    /// Offers messages of an orphaned backlog to other members, and drops those without a shared subscription. The
-    /// store records this together with `removal`, which takes them out of the backlog.
+    /// Offers messages from the backlog of an ended session to the remaining members of its shared subscriptions.
+    /// Messages that belong to no shared subscription are dropped. The store records the new deliveries together with
+    /// `removal`, which takes the messages out of the backlog.
     pub fn pass_on(
         &mut self,
         backlog: &OrphanedBacklog,
@@ -253,8 +264,8 @@ impl Paging {
         dispatch.flush();
     }
 
-    /// Returns the shared subscriptions of an orphaned backlog. One that has lost all local members may have been
-    /// created again.
+    /// Returns the shared subscriptions that the ended session of `backlog` belonged to. If a shared subscription has
+    /// lost all local members and was then created again, returns the new [`Group`] instead of the old one.
     fn current_groups(&self, backlog: &OrphanedBacklog) -> Vec<Arc<Group>> {
         let find = |left: &Arc<Group>| self.router.subscriptions.groups.find(left.subscription());
         Vec::from_iter(
@@ -267,23 +278,23 @@ impl Paging {
 
     /// Returns whether a page must be loaded so that some of its messages can be dropped. While memory is short, no
     /// page is loaded for this: the queue exceeds its limits until the whole page can be dropped.
-    fn must_load_to_drop_excess(&self, session: &Session) -> bool {
+    fn must_load_page_to_enforce_limits(&self, session: &Session) -> bool {
         self.router.memory_pressure() == MemoryPressure::Normal
-            && session.excess(&self.drop_oldest_limits(session)) != Amount::default()
+            && session.excess(&self.limits_for_dropping_oldest(session)) != Amount::default()
             && self.selector(session).is_none()
             // A message that is loaded during a transfer by pages would be missed or overtake older ones.
             && !session.is_moving()
     }
 
     /// Returns the limits beyond which a queue drops its oldest messages, or no limits if it must not drop them now.
-    fn drop_oldest_limits(&self, session: &Session) -> QueueLimits {
+    fn limits_for_dropping_oldest(&self, session: &Session) -> QueueLimits {
         let capacity = self.capacity();
         let limits = capacity.limits_of(session).with_backlog();
         // If the client makes progress, nothing is dropped: its publishers wait instead.
         if limits.when_full == WhenFull::DropOldest && !capacity.overflow.makes_progress(session) {
             limits
         } else {
-            QueueLimits::NONE
+            QueueLimits::UNLIMITED
         }
     }
 
@@ -292,12 +303,14 @@ impl Paging {
     }
 }
 
-/// Fills in the shared subscriptions of stored deliveries, because the store only knows whether there is one.
+/// Sets `Delivery::group` of deliveries read from disk to the shared subscription in `groups` that matches their topic.
+/// The store only records that a delivery came from a shared subscription, not from which one.
 fn set_groups(deliveries: &mut [Delivery], groups: &[Arc<Group>]) {
     for delivery in deliveries
         .iter_mut()
         .filter(|delivery| delivery.group.is_some())
     {
-        delivery.group = matching_group(groups, delivery.message.topic()).or(delivery.group);
+        delivery.group =
+            id_of_shared_subscription_matching(groups, delivery.message.topic()).or(delivery.group);
     }
 }

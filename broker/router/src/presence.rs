@@ -17,7 +17,7 @@ use crate::presence::seen::SeenEvents;
 
 #[derive(Default)]
 pub(crate) struct PresenceState {
-    /// Retained states of the connections that this node has reported as online.
+    /// Retained presence message ("online") of each client that is connected to this node, by client ID.
     // Locked while a disconnect is reported, so that `report_orphan_offline` on another thread doesn't report the client as
     // offline too.
     pub online: Mutex<HashMap<Arc<str>, Message>>,

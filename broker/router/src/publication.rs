@@ -79,7 +79,8 @@ pub struct Sender<'a> {
     pub user_name: &'a str,
     /// Packet that contains the payload, if it is too large to be copied.
     pub large_packet: Option<&'a Bytes>,
-    /// Fill level of a subscriber's queue from which the message waits, or `None` if it can't wait for queues.
+    /// How full a subscriber's queue must be before this message waits for space in it. `None` if the publisher can't
+    /// be paused, so that the message never waits for a queue.
     pub waits_at: Option<WaitLevel>,
 }
 
@@ -99,14 +100,17 @@ pub enum Origin {
     },
     /// Will of this stored session. The record also deletes the will from the store.
     Will(SessionId),
-    /// Connect or disconnect event that the non-shared subscribers on this node have already received. Only other nodes
-    /// and shared subscriptions get it.
+    /// Connect or disconnect event that is published a second time, because another node has failed. The non-shared
+    /// subscribers on this node already have the event, so only other nodes and shared subscriptions, which may have
+    /// missed it, get it now.
     Repeated,
     /// Another node, which has sent the message without queueing it.
     Forwarded {
-        /// Sessions on this node that get the message: all, or none if the node only replaces a retained message.
+        /// Sessions on this node that get the message: all with a matching subscription, or none if the sending node
+        /// only wants this node to update its retained message.
         recipients: Recipients,
-        /// Whether the other node has retained the message. A limit can prevent this although the RETAIN flag is set.
+        /// Whether the sending node has stored the message as the retained message of its topic. A limit can prevent
+        /// this although the RETAIN flag is set.
         is_retained: bool,
     },
     /// Another node, which had queued the message for sessions on this node.
@@ -119,9 +123,10 @@ pub enum Origin {
 }
 
 impl Origin {
-    /// Returns whether a packet ID or the deletion of a stored will may have to be recorded together with the message.
+    /// Returns whether the store may have to record another change atomically with the message: the packet ID of the
+    /// incoming QoS 2 PUBLISH, or the deletion of the stored will that is being published.
     #[inline]
-    pub(crate) fn is_tracked(self) -> bool {
+    pub(crate) fn may_record_packet_id_or_will_deletion(self) -> bool {
         !matches!(
             self,
             Origin::Untracked | Origin::Repeated | Origin::Forwarded { .. }
@@ -130,7 +135,7 @@ impl Origin {
 
     /// Returns whether another node has sent the message.
     #[inline]
-    pub(crate) fn is_node(self) -> bool {
+    pub(crate) fn is_from_other_node(self) -> bool {
         matches!(self, Origin::Node { .. } | Origin::Forwarded { .. })
     }
 
@@ -198,7 +203,7 @@ pub struct Published {
 }
 
 impl Published {
-    pub(crate) fn incomplete(remaining: oneshot::Receiver<Published>) -> Self {
+    pub(crate) fn awaiting_background_fan_out(remaining: oneshot::Receiver<Published>) -> Self {
         Published {
             remaining: Some(remaining),
             ..Published::default()
@@ -227,24 +232,26 @@ impl Published {
             return Poll::Ready(());
         };
         let rest = ready!(Pin::new(remaining).poll(context));
-        self.add_remaining(rest.ok());
+        self.add_background_fan_out_result(rest.ok());
         Poll::Ready(())
     }
 
-    /// Completes the result if the message is in all its queues. Returns whether it is.
+    /// Returns whether the message is in the queues of all its recipients, without waiting. If so, adds the counts of
+    /// the background fan-out to `self`.
     pub(crate) fn try_complete(&mut self) -> bool {
         match self.remaining.as_mut().map(oneshot::Receiver::try_recv) {
             Some(Err(TryRecvError::Empty)) => return false,
-            Some(rest) => self.add_remaining(rest.ok()),
+            Some(rest) => self.add_background_fan_out_result(rest.ok()),
             None => {}
         }
         true
     }
 
-    fn add_remaining(&mut self, rest: Option<Published>) {
+    fn add_background_fan_out_result(&mut self, rest: Option<Published>) {
         self.remaining = None;
         let Some(rest) = rest else {
-            // The router was dropped, so the message counts as refused.
+            // The router was dropped before the fan-out finished. One recipient with a full queue makes `reason` return
+            // Quota Exceeded, so that the publisher sees a refusal.
             self.matched = 1;
             self.full = 1;
             return;
@@ -262,9 +269,9 @@ impl Published {
         self
     }
 
-    /// Resets the number of full queues to 0 if the message comes from another node's queue, so that this node gives
-    /// the other node no error. The publisher already has its acknowledgement, and after an error the other node would
-    /// only send the message to the full queues again.
+    /// Sets [`Published::full`] to 0 if another node had queued the message and has now sent it here, so that this
+    /// node's PUBACK or PUBREC reports success. An error would not reach the original publisher, which already has its
+    /// acknowledgement, and would only make the sending node retry.
     #[inline]
     pub(crate) fn ignore_full_queues_for(&mut self, origin: Origin) {
         if matches!(origin, Origin::Node { .. }) {

@@ -17,7 +17,7 @@ use crate::sessions::moving::BacklogTransfer;
 use crate::sessions::session::Session;
 use crate::sessions::table::SessionTable;
 use crate::subscriptions::subscribe::Subscriptions;
-use crate::subscriptions::subscriber::{Niche, SessionTarget};
+use crate::subscriptions::subscriber::{EnumLayoutNiche, SessionTarget};
 
 /// Stored session, offline after the restart.
 #[derive(Debug)]
@@ -36,11 +36,11 @@ pub struct RestoredSession {
     /// Subscriptions of the session. Each message for them is checked against the access rules, which may have changed
     /// since the client subscribed.
     pub subscriptions: Vec<(SubscriptionBuf, SubscriptionState)>,
-    /// Queued messages, oldest first. If a message came from a shared subscription, `group` may have any number: the
-    /// right one is determined again.
+    /// Queued messages, oldest first. For a message from a shared subscription, set `Delivery::group` to any `Some`
+    /// value. The router replaces it with the ID of the session's shared subscription that matches the topic.
     pub queue: Vec<Delivery>,
-    /// Inflight messages and packet IDs. If a message came from a shared subscription, its `group` may have any number:
-    /// the right one is determined again.
+    /// Inflight messages and packet IDs. For a message from a shared subscription, set `Delivery::group` to any `Some`
+    /// value. The router replaces it with the ID of the session's shared subscription that matches the topic.
     pub state: SessionState,
 }
 
@@ -58,8 +58,9 @@ impl RestoredSession {
     ) {
         let session = Arc::new(Session::new(self.id, self.client_id, worker, true));
         if transfer.is_some() {
-            // This must precede the subscriptions, because it decides where the first message goes. The tenant isn't
-            // charged yet, because its quota already includes the original session.
+            // The session is marked as moving before its subscriptions are added, because the mark decides whether a
+            // new message stays in memory or goes into the backlog on disk. The tenant isn't charged yet, because its
+            // quota already includes the session on the old node.
             session.set_moving(transfer);
         } else {
             session.charge_to(&sessions.tenants);
@@ -73,7 +74,10 @@ impl RestoredSession {
                 ..ClientInfo::default()
             });
             let restored = Some(Box::new(identity));
-            session.subscriptions.lock().set_access(None, restored);
+            session
+                .subscriptions
+                .lock()
+                .set_permissions_and_identity(None, restored);
         }
         session.set_disconnected_at(self.disconnected_at);
         let mut filters = self.subscriptions;
@@ -85,7 +89,7 @@ impl RestoredSession {
                 session: session.clone(),
                 identifier: state.identifier,
                 flags: state.flags.with_access_checks(),
-                niche: Niche::Value,
+                niche: EnumLayoutNiche::Value,
             };
             subscriptions.add_target(subscription, target);
         }
@@ -108,7 +112,9 @@ impl RestoredSession {
         let detached = DetachedSession::new(state, expiry, self.will, left, now);
         let mut detached = Box::new(detached);
         let mut shard = sessions.directory.lock(&session.client_id);
-        sessions.directory.schedule(&session, &mut detached);
+        sessions
+            .directory
+            .schedule_will_or_expiry_timer(&session, &mut detached);
         shard.insert(DirectoryEntry {
             session: session.clone(),
             owner: SessionOwner::Detached(detached),

@@ -37,7 +37,7 @@ use crate::sessions::memory_limit::SessionMemory;
 use crate::sessions::table::SessionTable;
 use crate::settings::Settings;
 use crate::store_log::StoreLog;
-use crate::stored_originals::StoredOriginals;
+use crate::stored_originals::SharedMessagesKeptOnDisk;
 use crate::subscriptions::subscribe::Subscriptions;
 use crate::tenants::Tenants;
 use crate::unconfirmed_wills::UnconfirmedWills;
@@ -60,7 +60,7 @@ pub struct Router {
     pub(crate) retained: Retained,
     pub(crate) large_fan_outs: LargeFanOuts,
     pub(crate) orphaned_backlogs: OrphanedBacklogs,
-    pub(crate) originals: StoredOriginals,
+    pub(crate) originals: SharedMessagesKeptOnDisk,
     pub(crate) presence: PresenceState,
     pub(crate) retentions: Retentions,
     pub(crate) serials: SerialRanges,
@@ -95,7 +95,7 @@ impl Router {
             presence: PresenceState::default(),
             large_fan_outs: LargeFanOuts::default(),
             orphaned_backlogs: OrphanedBacklogs::default(),
-            originals: StoredOriginals::default(),
+            originals: SharedMessagesKeptOnDisk::default(),
             retentions: Retentions::default(),
             serials: SerialRanges::new(settings.first_serial),
             unconfirmed_wills: UnconfirmedWills::new(store.clone()).into(),

@@ -8,42 +8,49 @@ use dunlin_session::Message;
 /// Chooses which messages the store loads from a declared queue's backlog. Only the store's pager calls the selector
 /// and removes messages, so the backlog can only grow between two calls.
 pub trait Selector: Send + Sync {
-    /// Returns what the pager should do next.
+    /// Returns what the store should do next with the declared queue's backlog on disk: load messages, search for
+    /// wanted ones, move messages back from memory, or nothing.
     fn next_step(&self, backlog: BacklogView) -> SelectionStep;
 
-    /// Returns for each message in a part of the backlog whether it moves into the queue. `positions` contains the
-    /// [positions](dunlin_journal::FeedIndex) of these messages, and of no other messages in the backlog.
+    /// Returns, for each of `messages`, whether the store should move it from the backlog on disk into the queue in
+    /// memory. `messages` are consecutive in the backlog, and `positions` is the range of
+    /// [positions](dunlin_journal::FeedIndex) that they span. No other message of the backlog is in that range.
     fn select(&self, positions: Range<u64>, messages: &[&Message]) -> Vec<bool>;
 
-    /// Returns whether the session has messages from [`Selector::select`], which may be newer than those in its
-    /// backlog.
+    /// Returns whether the queue has messages in memory that [`Selector::select`] picked from the middle of the backlog
+    /// on disk. The messages in memory are then not the oldest, and must not be dropped first when the queue is full.
     fn has_selection_in_memory(&self) -> bool;
 
-    /// Notes that the pager has carried out [`SelectionStep::Unload`].
+    /// Called after the store has moved the queue's messages from memory back to the front of its backlog on disk, as
+    /// requested with [`SelectionStep::Unload`].
     fn unloaded(&self);
 }
 
 /// State of a session with a [`Selector`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BacklogView {
-    /// Size of the first part of the backlog, which is empty if there is none.
+    /// Number and bytes of the messages that [`SelectionStep::LoadFirst`] would load, such as those in the oldest file
+    /// of the backlog. Zero if the backlog is empty.
     pub first: Amount,
     /// Position that the next message gets.
     pub end: u64,
     /// Messages in memory that the session has not handed out yet.
     pub in_memory: Amount,
-    /// Whether messages can be taken out of a page. All nodes must support this.
+    /// Whether the store can load single messages out of a backlog file (page), instead of only whole files. This needs
+    /// a newer record format, which is only used once all nodes of the cluster can read it.
     pub can_select: bool,
 }
 
-/// Work for the pager.
+/// Action that a declared queue's [`Selector`] asks the store to take on the queue's backlog on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SelectionStep {
     Idle,
     /// Moves the first part of the backlog into the queue.
     LoadFirst,
-    /// Passes the part with this position, or else the next one, to [`Selector::select`].
+    /// Reads the part of the backlog (usually one file) that contains the message at this position, or else the next
+    /// part, and lets [`Selector::select`] choose which of its messages are loaded.
     Search(u64),
-    /// Moves the messages that the session has in memory to the front of its backlog.
+    /// Frees the queue's memory for other messages: moves the messages in memory back to the front of the backlog on
+    /// disk.
     Unload,
 }

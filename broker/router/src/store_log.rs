@@ -50,8 +50,9 @@ impl StoreLog {
         }
     }
 
-    /// Changes the stored queue of a session. First waits until any incomplete large record is complete.
-    pub async fn rewrite(
+    /// Changes the stored queue of a session. If a message for very many sessions is still being added to the stored
+    /// queues ([`Store::record_large`]), first waits until that is finished.
+    pub async fn rewrite_session_queue(
         &self,
         session: SessionId,
         mut change: impl FnMut(&mut VecDeque<QueueEntry>),
@@ -61,8 +62,8 @@ impl StoreLog {
         }
     }
 
-    /// Returns the first position that isn't committed with full durability yet. Unless the store has a backlog, there
-    /// may be no change at this position, so that waiting for it lasts until something is recorded.
+    /// Returns the first position in the store's log that isn't committed with full durability yet. If all changes are
+    /// committed, nothing is at this position yet, and waiting for it lasts until the next change is recorded.
     pub fn next_commit(&self) -> Commit {
         Commit(self.last_committed(Durability::Full).0 + 1)
     }

@@ -18,31 +18,35 @@ use parking_lot::Mutex;
 use crate::ports::recipients::Recipients;
 use crate::sessions::session::Session;
 
-/// Store ID of the queue of originals, which keeps stored messages while clean sessions have copies of them. It is one
-/// of the [queues for other nodes](crate::Router::node_queue), but no session store has this ID.
+/// Reserved session store ID that names a special queue. The queue keeps shared subscription messages on disk (the
+/// originals) while members with clean sessions have copies in memory. It is stored like a [queue for another
+/// node](crate::Router::node_queue), under an ID that no real node uses.
 pub const ORIGINALS_QUEUE: u16 = 0;
 
-/// Stored messages whose copies have not been delivered yet. Bounded by the queues and send quotas of the members.
+/// Shared subscription messages that stay on disk (the originals) until the member with a clean session that got an
+/// in-memory copy has acknowledged it. Bounded by the queues and send quotas of these members.
 #[derive(Default)]
-pub(crate) struct StoredOriginals {
-    /// Stored messages, indexed by the memory [`address`] of the copy that a member has.
+pub(crate) struct SharedMessagesKeptOnDisk {
+    /// Messages on disk whose in-memory copy is still outstanding (open) at a member of a shared subscription, by the
+    /// memory [`address`] of that copy.
     // No other lock is taken while it is held.
-    open: Mutex<HashMap<usize, StoredOriginal, RandomState>>,
+    open: Mutex<HashMap<usize, SharedMessageOnDisk, RandomState>>,
 }
 
-pub(crate) struct StoredOriginal {
+pub(crate) struct SharedMessageOnDisk {
     queue: Arc<Session>,
     original: Delivery,
     copy: Message,
 }
 
-impl StoredOriginals {
+impl SharedMessagesKeptOnDisk {
     pub fn is_empty(&self) -> bool {
         self.open.lock().is_empty()
     }
 
-    /// Keeps a stored message (the original) while a member of the shared subscription `group` has a copy. Returns the
-    /// queue entry that the store must record.
+    /// Registers `original` to stay on disk while a clean session in the shared subscription `group` has `copy` in
+    /// memory, so that a crash doesn't lose the message. Returns the entry for `original` in the stored `queue`, which
+    /// the caller must record in the store.
     pub fn add(
         &self,
         queue: Arc<Session>,
@@ -64,7 +68,7 @@ impl StoredOriginals {
             message: original,
         };
         let entry = QueuedDelivery::new(queue.id, &original);
-        let stored = StoredOriginal {
+        let stored = SharedMessageOnDisk {
             queue,
             original,
             copy,
@@ -73,33 +77,35 @@ impl StoredOriginals {
         entry
     }
 
-    /// Returns whether the message of a delivery is on disk: either in the delivery's own session, or in the queue of
-    /// originals.
+    /// Returns whether the message of a delivery is on disk: either in the stored queue of the delivery's own session
+    /// or, for a clean session in a shared subscription, in the queue [`ORIGINALS_QUEUE`].
     pub fn is_on_disk(&self, delivery: &Delivery) -> bool {
         delivery.stored || key(delivery).is_some_and(|key| self.open.lock().contains_key(&key))
     }
 
-    /// Removes and returns the stored message of which a delivery is a copy. Call it when the delivery leaves its
-    /// member without an acknowledgement.
-    pub fn take(&self, delivery: &Delivery) -> Option<StoredOriginal> {
+    /// If `delivery` is a clean session's in-memory copy of a message on disk, stops tracking that message and returns
+    /// it. Call it when the delivery is taken away from a member of a shared subscription without an acknowledgement.
+    pub fn take_original_of(&self, delivery: &Delivery) -> Option<SharedMessageOnDisk> {
         let key = key(delivery)?;
         self.open.lock().remove(&key)
     }
 
-    /// Returns a function that tells, without taking a lock, whether a delivery had a stored original at the time of
-    /// this call.
-    pub fn snapshot(&self) -> impl Fn(&Delivery) -> bool {
+    /// Returns a function that tests, without taking a lock, whether a delivery was a clean session's in-memory copy of
+    /// a message on disk at the time of this call.
+    pub fn has_message_on_disk_predicate(&self) -> impl Fn(&Delivery) -> bool {
         let copies: HashSet<_> = self.open.lock().keys().copied().collect();
         move |delivery| key(delivery).is_some_and(|key| copies.contains(&key))
     }
 
-    /// Removes the originals whose copies were delivered or dropped, and returns the changes to record.
+    /// Stops tracking the shared subscription messages on disk whose in-memory copies were delivered or dropped.
+    /// Returns the changes that delete these messages from the store.
     ///
-    /// A member holds its copy until the client acknowledges the message or the copy is dropped for good, for example
-    /// at its expiry. Code that takes a delivery from a member for any other reason must [take](StoredOriginals::take)
-    /// the original before it drops the copy.
-    pub fn remove_finished(&self) -> Vec<Change<'static>> {
-        let is_finished = |_: &usize, stored: &mut StoredOriginal| stored.copy.is_last_reference();
+    /// A copy counts as delivered or dropped once its clean session no longer holds a reference to it. Code that takes
+    /// a delivery from a session in order to pass it on must therefore call
+    /// [`SharedMessagesKeptOnDisk::take_original_of`] before it drops the copy.
+    pub fn remove_delivered_messages(&self) -> Vec<Change<'static>> {
+        let is_finished =
+            |_: &usize, stored: &mut SharedMessageOnDisk| stored.copy.is_last_reference();
         let mut finished = Vec::from_iter(self.open.lock().extract_if(is_finished));
         // The oldest entries are removed first, because the store searches a queue from its oldest entry.
         finished.sort_unstable_by_key(|(_, stored)| stored.original.message.id());
@@ -110,7 +116,7 @@ impl StoredOriginals {
     }
 }
 
-impl StoredOriginal {
+impl SharedMessageOnDisk {
     /// Returns the change that removes the original from the store.
     pub fn into_removal(self) -> Change<'static> {
         Change::Dequeued {
@@ -119,21 +125,22 @@ impl StoredOriginal {
         }
     }
 
-    /// Puts the stored message into the queue of originals, where it waits until another member of its shared
-    /// subscription accepts it.
+    /// Makes the message on disk available to the balancer, which offers it to other members of its shared
+    /// subscription. Until one accepts it, the message waits in the in-memory part of the queue [`ORIGINALS_QUEUE`].
     pub fn requeue(self) {
         self.queue.put_back([self.original].into_iter());
     }
 }
 
-/// Returns whether the original of a message may stay on disk while a member has a copy with `qos`. After a crash, the
-/// original goes to a second member, which QoS 2 forbids [MQTT-4.8.2-5].
+/// Returns whether a shared subscription message may stay on disk while a member with a clean session gets an in-memory
+/// copy with `qos`. After a crash, the message on disk goes to a second member, which QoS 2 forbids [MQTT-4.8.2-5].
 pub(crate) fn may_keep_original(message: &Message, qos: Qos) -> bool {
     qos.min(message.qos()) != Qos::ExactlyOnce
 }
 
-/// Returns the key under which the stored original of a delivery would be in `StoredOriginals::open`. Returns `None` if
-/// the delivery can't be a copy, so that callers needn't lock the map for most deliveries.
+/// Returns the key for looking up in `SharedMessagesKeptOnDisk::open` whether `delivery` is a clean session's in-memory
+/// copy of a message on disk. Returns `None` if the delivery's flags rule that out, so that callers needn't lock the
+/// map for most deliveries.
 fn key(delivery: &Delivery) -> Option<usize> {
     let message = &delivery.message;
     (!delivery.stored && message.is_held_until_durable()).then(|| address(message))

@@ -36,20 +36,24 @@ pub struct TenantAccount {
     pub queued_bytes: UsageCounter,
     /// Size of the tenant's messages in streams.
     pub stream_bytes: UsageCounter,
-    /// Size of the queues of clean sessions, as far as they exceed 64 KiB each.
+    /// Bytes queued for the tenant's clean sessions. The first 64 KiB of each queue aren't counted.
     pub buffered_bytes: UsageCounter,
-    /// Number and size of the retained states of the tenant's clients.
+    /// Number (`states`) and size (`state_bytes`) of the retained presence messages that say whether the tenant's
+    /// clients are online.
     pub states: UsageCounter,
     pub state_bytes: UsageCounter,
     /// Value of `max_stored_bytes`, or 0.
     quota: UsageCounter,
-    /// Whether the tenant is exempt from the disk budget, because all quotas fit into the budget.
+    /// Whether the tenant keeps its messages even when the disk budget (`limits.disk`) is used up. Set if the budget is
+    /// large enough to reserve the full quota of every tenant, unless this tenant is far beyond its quota.
     is_protected: AtomicBool,
-    /// Whether the tenant is still within its quota if its messages that wait for other nodes are included.
+    /// Whether the tenant's exemption from the disk budget also covers its messages in transit, which wait in this
+    /// node's queues for other nodes. Set while the tenant is within its quota even with these messages included.
     is_protected_in_transit: AtomicBool,
     pub retained_messages: UsageCounter,
     pub retained_bytes: UsageCounter,
-    /// Number and size of the retained messages that have expired, but stay until all nodes have them.
+    /// Number and size of the tenant's expired retained messages. They are only deleted once they are replicated to all
+    /// nodes, because a node with an older message for the topic would otherwise bring that one back.
     pub(crate) expired_messages: UsageCounter,
     pub(crate) expired_bytes: UsageCounter,
     pub received: UsageCounter,
@@ -94,9 +98,12 @@ impl Tenants {
     }
 
     /// Sets the configured tenants, each with its `max_stored_bytes`.
-    pub fn configure<'n>(&self, tenants: impl Iterator<Item = (&'n str, Option<u64>)>) {
+    pub fn configure<'n>(
+        &self,
+        names_and_max_stored_bytes: impl Iterator<Item = (&'n str, Option<u64>)>,
+    ) {
         let mut current = Vec::new();
-        for (name, quota) in tenants {
+        for (name, quota) in names_and_max_stored_bytes {
             let account = self.account(name);
             account.quota.0.store(quota.unwrap_or(0), Ordering::Relaxed);
             current.push(account);
@@ -126,13 +133,20 @@ impl Tenants {
         )
     }
 
-    /// Extends the lifetime of the usage reports from the session stores that `is_kept` selects, because these stores
-    /// wait for their next owner. Their sessions and messages keep counting towards quotas, but their connections
-    /// don't.
-    pub fn extend_usage_reports(&self, is_kept: impl Fn(u16) -> bool, now: Monotonic) {
+    /// Extends the lifetime of the usage reports from the session stores that `is_store_awaiting_owner` selects,
+    /// because these stores wait for their next owner. Their sessions and messages keep counting towards quotas, but
+    /// their connections don't.
+    pub fn extend_usage_reports(
+        &self,
+        is_store_awaiting_owner: impl Fn(u16) -> bool,
+        now: Monotonic,
+    ) {
         for (_, account) in self.all() {
             account.change_reports(|reports| {
-                for (_, report) in reports.iter_mut().filter(|(store, _)| is_kept(**store)) {
+                for (_, report) in reports
+                    .iter_mut()
+                    .filter(|(store, _)| is_store_awaiting_owner(**store))
+                {
                     let (expiry, usage) = report;
                     *expiry = now + REPORT_LIFETIME;
                     usage.connections = 0;
@@ -146,7 +160,8 @@ impl Tenants {
         self.accounts.lock().clone().into_iter().collect()
     }
 
-    /// Removes expired reports, and accounts that are unused and empty.
+    /// Removes the usage reports of other nodes that weren't renewed in time, and the tenant accounts that are unused
+    /// and empty.
     pub(crate) fn sweep(&self, now: Monotonic) {
         self.accounts.lock().retain(|_, account| {
             account.change_reports(|reports| reports.retain(|_, (expiry, _)| *expiry > now));
@@ -181,12 +196,15 @@ impl TenantAccount {
         self.is_protected.load(Ordering::Relaxed) && self.quota().is_some()
     }
 
-    /// Returns whether the exemption from the disk budget includes the queues for other nodes.
+    /// Returns whether this tenant's messages in transit may enter this node's queues for other nodes even when the
+    /// disk budget is used up.
     pub fn is_protected_in_transit(&self) -> bool {
         self.is_protected() && self.is_protected_in_transit.load(Ordering::Relaxed)
     }
 
-    /// Sets whether the tenant is exempt from the disk budget, which the store decides.
+    /// Sets whether the tenant's messages are exempt (protected) from the limits that apply when the disk budget is
+    /// used up. `in_transit` extends the exemption to the tenant's messages in this node's queues for other nodes. The
+    /// store computes both values.
     pub fn set_protected(&self, is_protected: bool, in_transit: bool) {
         self.is_protected.store(is_protected, Ordering::Relaxed);
         self.is_protected_in_transit

@@ -18,9 +18,9 @@ use crate::ports::{PendingAcks, Urgency};
 use crate::store_log::StoreLog;
 
 /// Maximum wait for the confirmation of a will with QoS 0, which is never queued for an unresponsive node.
-const QOS_0_TIMEOUT: Duration = Duration::from_secs(3);
+const QOS_0_WILL_CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum wait for the confirmation of a will with QoS 1. Long enough for a node to be marked as down by default.
-const QOS_1_TIMEOUT: Duration = Duration::from_secs(10);
+const QOS_1_WILL_CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) struct UnconfirmedWills {
     store: StoreLog,
@@ -41,7 +41,12 @@ impl UnconfirmedWills {
     }
 
     /// Deletes the published will of a session from the store once `acks` are complete.
-    pub fn delete_after(self: &Arc<Self>, session: SessionId, qos: Qos, acks: Arc<PendingAcks>) {
+    pub fn delete_will_once_acknowledged(
+        self: &Arc<Self>,
+        session: SessionId,
+        qos: Qos,
+        acks: Arc<PendingAcks>,
+    ) {
         self.sessions.lock().insert(session, (qos, acks.clone()));
         let wills = self.clone();
         let deletion = Waker::from(Arc::new(WillDeletionWaker { wills, session }));
@@ -64,10 +69,12 @@ impl UnconfirmedWills {
             }
         };
         if qos == Some(Qos::AtMostOnce) {
-            let _ = timeout(QOS_0_TIMEOUT, confirmed).await;
+            let _ = timeout(QOS_0_WILL_CONFIRMATION_TIMEOUT, confirmed).await;
             return true;
         }
-        timeout(QOS_1_TIMEOUT, confirmed).await.is_ok()
+        timeout(QOS_1_WILL_CONFIRMATION_TIMEOUT, confirmed)
+            .await
+            .is_ok()
     }
 
     /// Cancels the deletion of a session's will. Call it before a new connection records its own will.

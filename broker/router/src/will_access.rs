@@ -11,7 +11,8 @@ use crate::sessions::session::Session;
 
 /// Current permissions of clients whose wills are published after their connections are gone.
 pub trait WillAccess: Send + Sync {
-    /// Decides whether a will may still be published, and reports it if not. Calls plugins only through `plugin_time`.
+    /// Decides whether a will may still be published, and reports it if not. Implementations must wrap each plugin call
+    /// in [`PluginTime::run`], which enforces the thread's time budget for plugins.
     fn permits(
         &self,
         will: &Will,

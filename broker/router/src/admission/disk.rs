@@ -1,23 +1,29 @@
 //! Shares of the disk budget, and the order in which their owners are limited when the budget is used up.
 
-/// Kind of owner of stored messages. Within a group, the largest owner is limited first.
+/// Category of the sessions, declared queues, streams and tenants whose stored messages use the disk budget
+/// (`limits.disk`). When the budget is used up, one category must refuse or drop messages, starting with its member
+/// that uses the most disk space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum OwnerGroup {
-    /// Stream messages of tenants, as far as they exceed the tenant's quota.
+    /// Disk space of the messages that tenants keep in streams beyond their quotas. This category is limited first.
     OverQuota,
-    /// Clients, bridges and other nodes. Their share is a third of the space that `LimitedFeeds` and `Tenants` don't
-    /// use.
+    /// Disk space of the queues for clients, bridges and other nodes. Together, these queues are entitled to a third of
+    /// the part of the disk budget that `LimitedFeeds` and `Tenants` don't use.
     Sessions,
-    /// Declared queues and streams without a limit that fits the budget. Their share is two thirds of the space that
-    /// `LimitedFeeds` and `Tenants` don't use.
+    /// Disk space of the declared queues and streams that have no `max_bytes`, or one that is too large for the disk
+    /// budget. Together, they are entitled to two thirds of the part of the disk budget that `LimitedFeeds` and
+    /// `Tenants` don't use.
     Feeds,
-    /// Declared queues and streams whose `max_bytes` fits the budget.
+    /// Disk space of the declared queues and streams whose `max_bytes` is small enough to fit into the disk budget.
+    /// When the budget is used up, they are limited only after all other queues and streams.
     LimitedFeeds,
-    /// Tenants within their quota, if all quotas fit the budget. The budget never limits these tenants.
+    /// Disk space of the tenants that stay within their quotas. These tenants lose no messages when the disk budget is
+    /// used up. The category is only used if the sum of all tenants' quotas fits into the budget.
     Tenants,
 }
 
-/// Disk space that each group uses, in bytes.
+/// Bytes of stored messages in each [`OwnerGroup`]: tenants' streams over quota, sessions, declared queues and streams
+/// without and with a size limit, and tenants within quota.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GroupSizes([u64; 5]);
 
@@ -35,8 +41,9 @@ impl GroupSizes {
     }
 }
 
-/// Returns the group of owners to limit when the disk budget is used up, because it exceeds its share. Returns `None`
-/// if only tenants within their quotas use the budget.
+/// Returns the category of stored messages (such as those of sessions, or those of declared queues) that must be
+/// limited when the disk budget `limit` is used up. [`OwnerGroup`] describes the share of the budget that each category
+/// is entitled to. Returns `None` if only tenants within their quotas use the budget.
 pub fn group_over_share(sizes: GroupSizes, limit: u64) -> Option<OwnerGroup> {
     let protected = sizes.get(OwnerGroup::LimitedFeeds) + sizes.get(OwnerGroup::Tenants);
     let share_of_sessions = limit.saturating_sub(protected) / 3;

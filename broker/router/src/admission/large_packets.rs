@@ -12,14 +12,17 @@ use parking_lot::Mutex;
 
 use crate::memory::MemoryPressure;
 
-/// Number of measurements (10 per second) after which a packet that doesn't fit is refused. A measurement doesn't count
-/// if another packet or the store is about to free memory.
-const MAX_IDLE_MEASUREMENTS: u32 = 100;
-/// Number of measurements between two refusals. The next packet may fit into the memory that a refused one frees.
-const REFUSAL_PAUSE: u32 = 2;
+/// Number of memory measurements (10 per second) after which a waiting packet is refused if it still doesn't fit into
+/// `limits.memory`. A measurement doesn't count while another large packet is being received or the store is busy,
+/// because both will free memory soon.
+const MAX_MEMORY_MEASUREMENTS_BEFORE_REFUSAL: u32 = 100;
+/// Number of memory measurements (10 per second) that must pass after a large packet was refused before another one is
+/// refused. The next packet may fit into the memory that the refused one frees.
+const MEMORY_MEASUREMENTS_BETWEEN_REFUSALS: u32 = 2;
 
-/// Large packets of all connections. Packets are admitted in the order of their arrival, but later packets may overtake
-/// one that wouldn't even fit alone.
+/// Memory reservations for the large incoming packets of all connections. Packets get their memory in the order of
+/// their arrival. A packet can be overtaken if it would exceed `limits.memory` even without the reservations of other
+/// packets.
 #[derive(Default)]
 pub struct LargePackets(Mutex<State>);
 
@@ -27,7 +30,8 @@ pub struct LargePackets(Mutex<State>);
 /// either.
 pub struct Reservation {
     packets: Arc<LargePackets>,
-    /// Size of the packet with its copies.
+    /// Memory to reserve: the packet's size times the number of copies of its payload that the broker makes to store
+    /// and forward it.
     bytes: u64,
     /// Key in [`State::waiting`], or `None` once the packet is admitted.
     ticket: Option<u64>,
@@ -36,38 +40,44 @@ pub struct Reservation {
 /// Reason why a large packet gets no memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemoryRefusal {
-    /// The packet is so large that even an idle broker would have to refuse new sessions for lack of memory.
+    /// The packet can never be accepted: with the copies of its payload, it would take even an idle broker above 85 %
+    /// of `limits.memory`, the level at which new persistent sessions are refused.
     TooLarge { max_packet_bytes: u64 },
-    /// Other data keeps using the memory.
+    /// The packet has waited too long, because sessions, queues and other data leave too little of `limits.memory`
+    /// free.
     InUse,
 }
 
 /// Result of a measurement of the process.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Measurement {
+pub(crate) struct MemoryMeasurement {
     pub limit_bytes: u64,
     pub used_bytes: u64,
-    /// Result of [`copies`].
+    /// Number of copies of a message's payload that can be in memory at the same time, as computed by
+    /// [`payload_copies_in_memory`].
     pub copies: u64,
     pub is_store_busy: bool,
 }
 
-/// Accounting of large packets. All sizes of packets include their copies.
+/// Memory that is reserved for large packets. Each packet counts with its size times the number of copies of its
+/// payload that the broker makes to store and forward it.
 #[derive(Default)]
 struct State {
     /// `None` if memory isn't limited or can't be measured.
-    last: Option<Measurement>,
+    last: Option<MemoryMeasurement>,
     lowest_used_bytes: Option<u64>,
     /// Size of the admitted packets that are being received.
     open_bytes: u64,
     /// Size of the packets that were completed since the last measurement.
     completed_bytes: u64,
-    /// Size of earlier packets that the store may still copy.
+    /// Memory that stays reserved for packets that were completed before the last memory measurement, because the store
+    /// may still have to copy their payloads into its write buffers.
     settling_bytes: u64,
-    /// At most one entry for each connection.
+    /// Packets that wait for memory, by ticket (a number that grows in the order of arrival). At most one entry for
+    /// each connection.
     waiting: BTreeMap<u64, Waiter>,
     last_ticket: u64,
-    /// Number of measurements until the next packet may be refused.
+    /// Number of memory measurements (10 per second) that must pass before another waiting packet may be refused.
     refusal_pause: u32,
 }
 
@@ -91,8 +101,9 @@ impl LargePackets {
         let mut state = self.0.lock();
         let copies = state.last.map_or(1, |last| last.copies) + u64::from(has_qos_2);
         if let Some(last) = state.last {
-            // Estimates the memory use of an idle broker as at most half of the limit. The lowest measurement may be too
-            // high: the broker may never have been idle, and a reload may have lowered the limit.
+            // The memory use of an idle broker is estimated as the lowest use measured so far, capped at half of
+            // `limits.memory`. The cap is needed because the broker may never have been idle, and a reload may have
+            // lowered the limit.
             let lowest = state.lowest_used_bytes.unwrap_or(u64::MAX);
             let idle_bytes = lowest.min(last.limit_bytes / 2);
             let free_bytes = MemoryPressure::high_pressure_bytes(last.limit_bytes) - idle_bytes;
@@ -131,7 +142,7 @@ impl LargePackets {
         state.wake_all();
     }
 
-    pub(crate) fn note(&self, measurement: Measurement) {
+    pub(crate) fn record_memory_measurement(&self, measurement: MemoryMeasurement) {
         let state = &mut *self.0.lock();
         let completed_bytes = std::mem::take(&mut state.completed_bytes);
         state.settling_bytes = if measurement.is_store_busy {
@@ -159,26 +170,28 @@ impl Reservation {
         self.ticket.is_none()
     }
 
-    /// Admits the packet if it is its turn and it fits. Otherwise, `waker` is woken when that may have changed.
+    /// Reserves the memory for the packet if it is the packet's turn and enough memory is free. Otherwise, `waker` is
+    /// woken when that may have changed.
     ///
     /// # Errors
-    /// The packet still doesn't fit after `MAX_IDLE_MEASUREMENTS` measurements.
+    /// The packet still doesn't fit into `limits.memory` after about ten seconds in which neither another large packet
+    /// nor the store was about to free memory.
     pub fn poll(&mut self, waker: &Waker) -> Result<(), MemoryRefusal> {
         let Some(ticket) = self.ticket else {
             return Ok(());
         };
         let state = &mut *self.packets.0.lock();
-        let next = state.next_ticket();
+        let next = state.ticket_of_next_packet_to_admit();
         if next == Some(ticket) && state.has_room(self.bytes) {
             self.ticket = None;
             state.waiting.remove(&ticket);
             state.open_bytes += self.bytes;
             state.wake_all();
         } else if let Some(waiter) = state.waiting.get_mut(&ticket) {
-            let is_overdue = waiter.idle_measurements >= MAX_IDLE_MEASUREMENTS;
+            let is_overdue = waiter.idle_measurements >= MAX_MEMORY_MEASUREMENTS_BEFORE_REFUSAL;
             let is_limited = state.last.is_some();
             if is_overdue && is_limited && next != Some(ticket) && state.refusal_pause == 0 {
-                state.refusal_pause = REFUSAL_PAUSE;
+                state.refusal_pause = MEMORY_MEASUREMENTS_BETWEEN_REFUSALS;
                 return Err(MemoryRefusal::InUse);
             }
             waiter.waker.clone_from(waker);
@@ -201,29 +214,32 @@ impl Drop for Reservation {
 
 /// Returns how many copies of a message's payload can be in memory at the same time. The store has one in a record or a
 /// page file, and one in a batch of the log. A cluster node has one more, in a frame for or from another node.
-pub(crate) fn copies(is_durable: bool, is_clustered: bool) -> u64 {
+pub(crate) fn payload_copies_in_memory(is_durable: bool, is_clustered: bool) -> u64 {
     1 + 2 * u64::from(is_durable) + u64::from(is_clustered)
 }
 
-impl Measurement {
+impl MemoryMeasurement {
     fn has_room_for(&self, bytes: u64) -> bool {
         self.used_bytes + bytes <= self.limit_bytes
     }
 }
 
 impl State {
-    /// Returns the first packet that would fit alone.
-    fn next_ticket(&self) -> Option<u64> {
+    /// Returns the ticket (key in `waiting`) of the oldest waiting packet that fits into `limits.memory`, ignoring the
+    /// reservations of other packets.
+    fn ticket_of_next_packet_to_admit(&self) -> Option<u64> {
         let fits = |waiter: &Waiter| self.last.is_none_or(|last| last.has_room_for(waiter.bytes));
         let mut waiting = self.waiting.iter();
         waiting.find_map(|(ticket, waiter)| fits(waiter).then_some(*ticket))
     }
 
-    /// Returns whether a packet that would fit alone also fits next to the others.
+    /// Returns whether `bytes` can be reserved in addition to the memory that other large packets have reserved. The
+    /// caller has checked that `bytes` alone fit into `limits.memory`.
     fn has_room(&self, bytes: u64) -> bool {
         let other_bytes = self.open_bytes + self.completed_bytes + self.settling_bytes;
-        // A packet that can wait for others must not cause the refusal of new sessions.
-        let fits = |last: Measurement| {
+        // If other packets hold reservations, this packet waits for them instead of taking the process to high memory
+        // pressure, at which new persistent sessions are refused.
+        let fits = |last: MemoryMeasurement| {
             last.used_bytes + other_bytes + bytes
                 <= MemoryPressure::high_pressure_bytes(last.limit_bytes)
         };
@@ -242,7 +258,7 @@ mod tests {
     use super::*;
 
     fn measure(packets: &LargePackets, used_bytes: u64, is_store_busy: bool) {
-        packets.note(Measurement {
+        packets.record_memory_measurement(MemoryMeasurement {
             limit_bytes: 1000,
             used_bytes,
             copies: 3,
@@ -276,7 +292,7 @@ mod tests {
     #[test]
     fn a_lower_limit_applies_at_once() {
         let packets = with_use(400);
-        packets.note(Measurement {
+        packets.record_memory_measurement(MemoryMeasurement {
             limit_bytes: 200,
             used_bytes: 400,
             copies: 1,
@@ -304,7 +320,7 @@ mod tests {
         let packets = with_use(800);
         let [mut first, mut second] =
             [100, 100].map(|bytes| packets.reserve(bytes, false).unwrap());
-        for _ in 0..MAX_IDLE_MEASUREMENTS {
+        for _ in 0..MAX_MEMORY_MEASUREMENTS_BEFORE_REFUSAL {
             measure(&packets, 800, false);
         }
         packets.remove_limit();
@@ -321,7 +337,7 @@ mod tests {
         assert!(is_admitted(&mut first));
         assert!(!is_admitted(&mut second) && !is_admitted(&mut small));
         drop(first);
-        for _ in 0..2 * MAX_IDLE_MEASUREMENTS {
+        for _ in 0..2 * MAX_MEMORY_MEASUREMENTS_BEFORE_REFUSAL {
             measure(&packets, 100, true);
             assert!(!is_admitted(&mut second));
         }
@@ -337,7 +353,7 @@ mod tests {
             [100, 100, 50].map(|bytes| packets.reserve(bytes, false).unwrap());
         assert!(is_admitted(&mut small));
         drop(small);
-        for _ in 0..MAX_IDLE_MEASUREMENTS {
+        for _ in 0..MAX_MEMORY_MEASUREMENTS_BEFORE_REFUSAL {
             assert!(!is_admitted(&mut first));
             measure(&packets, 800, false);
         }

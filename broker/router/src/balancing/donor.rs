@@ -13,24 +13,24 @@ use dunlin_time::Monotonic;
 use crate::publish::dispatch::Dispatch;
 use crate::router::Router;
 use crate::sessions::session::Session;
-use crate::stored_originals::{StoredOriginal, may_keep_original};
+use crate::stored_originals::{SharedMessageOnDisk, may_keep_original};
 use crate::subscriptions::groups::Group;
 use crate::subscriptions::subscriber::SessionTarget;
 
 /// Maximum number of messages that move at once.
-const MAX_MOVED_MESSAGES: usize = 256;
+const MAX_MESSAGES_REASSIGNED_PER_STEP: usize = 256;
 /// Time for which an offline member keeps its unacknowledged messages, because it may just be reconnecting.
 const RECONNECT_GRACE_PERIOD: Duration = Duration::from_secs(1);
 /// Maximum time for which a message that was sent to another node is remembered, so that it isn't sent again if it
 /// comes back.
-const EXPORTED_ID_LIFETIME: Duration = Duration::from_secs(2);
+const FORWARDED_MESSAGE_ID_LIFETIME: Duration = Duration::from_secs(2);
 
 /// Result of trying to move a member's messages to other members. The variants are ordered from least to most progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum MoveOutcome {
     /// No message can move.
     Done,
-    /// Messages may move later.
+    /// No message has moved to another member now, but a later check may move some, for example once a member is idle.
     Waiting,
     /// Messages have moved to another node.
     Exported,
@@ -40,18 +40,19 @@ pub(super) enum MoveOutcome {
 
 /// IDs of the messages that were recently sent to other nodes. A message returns if no member there may read it.
 #[derive(Default)]
-pub(super) struct ExportedIds {
-    // Bounded by the messages that move within `EXPORTED_ID_LIFETIME`.
+pub(super) struct ForwardedMessageIds {
+    // Acceptance time and serial number of each message that was sent to another node. The set is cleared after
+    // `FORWARDED_MESSAGE_ID_LIFETIME`, which bounds its size.
     ids: HashSet<(u64, u64)>,
     forget_at: Monotonic,
 }
 
-impl ExportedIds {
+impl ForwardedMessageIds {
     /// Remembers that a message is being sent to another node. Returns `false` if it was already sent recently.
     fn add(&mut self, delivery: &Delivery, now: Monotonic) -> bool {
         if now >= self.forget_at {
             self.ids = HashSet::new();
-            self.forget_at = now + EXPORTED_ID_LIFETIME;
+            self.forget_at = now + FORWARDED_MESSAGE_ID_LIFETIME;
         }
         let Some(provenance) = Provenance::decode(delivery.message.provenance()) else {
             return true;
@@ -60,17 +61,17 @@ impl ExportedIds {
     }
 }
 
-/// Move of messages within one shared subscription.
-pub(super) struct MessageMove<'a> {
+/// State for moving the queued messages of one shared subscription from its offline or stalled members to idle ones.
+pub(super) struct MemberRebalancing<'a> {
     pub router: &'a Router,
     pub dispatch: &'a mut Dispatch,
     pub group: &'a Arc<Group>,
     /// Members on this node that can take messages. If there are none, messages go to other nodes.
     pub idle: Vec<SessionTarget>,
-    pub exported: &'a mut ExportedIds,
+    pub exported: &'a mut ForwardedMessageIds,
 }
 
-impl MessageMove<'_> {
+impl MemberRebalancing<'_> {
     /// Moves the oldest messages of the member `donor` to other members of the shared subscription.
     pub fn take_from(&mut self, donor: &Arc<Session>) -> MoveOutcome {
         let is_offline = !donor.is_connected();
@@ -82,15 +83,18 @@ impl MessageMove<'_> {
         }
         let mut outcome = MoveOutcome::Done;
         if self.router.pending_messages(&donor.client_id) > donor.queue_len() {
-            outcome = self.take_unacknowledged(donor);
+            outcome = self.reassign_unacknowledged_messages(donor);
         }
         // A connected member keeps half of its messages, so that two busy members don't swap them back and forth.
         let limit = if is_offline {
-            MAX_MOVED_MESSAGES
+            MAX_MESSAGES_REASSIGNED_PER_STEP
         } else {
-            donor.queue_len().div_ceil(2).min(MAX_MOVED_MESSAGES)
+            donor
+                .queue_len()
+                .div_ceil(2)
+                .min(MAX_MESSAGES_REASSIGNED_PER_STEP)
         };
-        outcome = outcome.max(self.take_unsent(donor, limit));
+        outcome = outcome.max(self.reassign_unsent_messages(donor, limit));
 
         donor.set_draining(is_offline && donor.deferred().messages > 0);
         self.router.read_ahead(donor);
@@ -108,13 +112,13 @@ impl MessageMove<'_> {
     }
 
     /// Moves QoS 1 messages that an offline member has not acknowledged, as MQTT 5 permits in section 4.8.2.
-    fn take_unacknowledged(&mut self, donor: &Arc<Session>) -> MoveOutcome {
+    fn reassign_unacknowledged_messages(&mut self, donor: &Arc<Session>) -> MoveOutcome {
         let router = self.router;
         let now = self.router.now();
         if now.wall - donor.client_info().since < RECONNECT_GRACE_PERIOD {
             return MoveOutcome::Waiting;
         }
-        let Some(mut detached) = router.sessions.hold_session(donor) else {
+        let Some(mut detached) = router.sessions.take_ownership_if_offline(donor) else {
             return MoveOutcome::Done;
         };
         let group = Some(self.group.number());
@@ -122,18 +126,19 @@ impl MessageMove<'_> {
             if delivery.group != group || delivery.qos != Qos::AtLeastOnce {
                 return false;
             }
-            self.hand_over(delivery, now.monotonic)
+            self.try_move_to_other_member(delivery, now.monotonic)
         });
         let session = donor.id;
         let stored = moved.iter().filter(|(_, delivery)| delivery.stored);
-        // The entry is removed by its packet ID, because nothing else distinguishes it from an entry of another shared
-        // subscription.
+        // `PubcompReceived` is recorded even for QoS 1, because this change removes an entry from the stored queue by
+        // its packet ID. Only the packet ID distinguishes the entry from one that holds the same message for another
+        // shared subscription.
         let removal = stored.map(|&(packet_id, _)| Change::PubcompReceived { session, packet_id });
         let originals = moved
             .iter()
-            .filter_map(|(_, delivery)| router.originals.take(delivery));
+            .filter_map(|(_, delivery)| router.originals.take_original_of(delivery));
         let removal = removal
-            .chain(originals.map(StoredOriginal::into_removal))
+            .chain(originals.map(SharedMessageOnDisk::into_removal))
             .collect();
         let outcome = self.finish(moved.len(), removal);
         router.release(donor, detached, now, self.dispatch);
@@ -141,7 +146,7 @@ impl MessageMove<'_> {
         outcome
     }
 
-    fn take_unsent(&mut self, donor: &Arc<Session>, limit: usize) -> MoveOutcome {
+    fn reassign_unsent_messages(&mut self, donor: &Arc<Session>, limit: usize) -> MoveOutcome {
         let session = donor.id;
         let now = self.router.now().monotonic;
         let taken = donor.take_shared(self.group.number(), limit).into_iter();
@@ -149,7 +154,7 @@ impl MessageMove<'_> {
         let mut kept = VecDeque::new();
         let mut removal = Vec::new();
         for delivery in taken {
-            if !self.hand_over(&delivery, now) {
+            if !self.try_move_to_other_member(&delivery, now) {
                 kept.push_back(delivery);
                 continue;
             }
@@ -158,7 +163,7 @@ impl MessageMove<'_> {
                 let entry = EntryKey::from_delivery(&delivery);
                 removal.push(Change::Dequeued { session, entry });
             }
-            if let Some(original) = self.router.originals.take(&delivery) {
+            if let Some(original) = self.router.originals.take_original_of(&delivery) {
                 removal.push(original.into_removal());
             }
         }
@@ -179,7 +184,7 @@ impl MessageMove<'_> {
     }
 
     /// Queues a delivery for another member. Returns `false` if the delivery must stay with its current member.
-    fn hand_over(&mut self, delivery: &Delivery, now: Monotonic) -> bool {
+    fn try_move_to_other_member(&mut self, delivery: &Delivery, now: Monotonic) -> bool {
         let router = self.router;
         let group = self.group;
         let fan_out = self.dispatch.fan_out();
@@ -187,7 +192,7 @@ impl MessageMove<'_> {
             if !self.exported.add(delivery, now) {
                 return false;
             }
-            return fan_out.hand_over(router, group, delivery, None);
+            return fan_out.move_delivery_to_member(router, group, delivery, None);
         }
         let message = &delivery.message;
         let is_on_disk = router.originals.is_on_disk(delivery);
@@ -197,7 +202,7 @@ impl MessageMove<'_> {
             if is_on_disk && !can_store {
                 return false;
             }
-            fan_out.hand_over(router, group, delivery, Some(member))
+            fan_out.move_delivery_to_member(router, group, delivery, Some(member))
         };
         if group.strategy().is_sticky() {
             let Some(member) = group.next_member(message) else {
@@ -214,7 +219,7 @@ impl MessageMove<'_> {
     fn finish(&mut self, moved: usize, removal: Vec<Change<'static>>) -> MoveOutcome {
         let fan_out = self.dispatch.fan_out();
         fan_out.record_reassigned(self.router, removal);
-        fan_out.reassign_returned(self.router);
+        fan_out.reassign_unqueued_shared_messages(self.router);
         self.dispatch
             .counters()
             .add(Counter::SharedMoved, moved as u64);

@@ -24,7 +24,8 @@ pub(super) struct UnassignedMessages {
     retry_at: Monotonic,
     /// Number of messages that were still in the queue after the last attempt.
     waiting: usize,
-    /// Number of attempts since a message has entered or left the queue.
+    /// Number of failed attempts to find a member for the waiting messages, since a message last entered or left the
+    /// queue.
     attempts: u32,
 }
 
@@ -51,7 +52,12 @@ impl UnassignedMessages {
             let is_placed = match delivery.identifiers.as_slice().first() {
                 Some(&identifier) => {
                     let local = groups.find(identifier, delivery.message.topic());
-                    fan_out.place_stored(router, identifier, local, &delivery.message)
+                    fan_out.queue_stored_message_for_any_member(
+                        router,
+                        identifier,
+                        local,
+                        &delivery.message,
+                    )
                 }
                 None => false,
             };
@@ -74,7 +80,7 @@ impl UnassignedMessages {
         self.waiting = messages.len();
         queue.put_back(messages.into_iter());
         fan_out.record_reassigned(router, removal);
-        fan_out.reassign_returned(router);
+        fan_out.reassign_unqueued_shared_messages(router);
         dispatch.flush();
     }
 }

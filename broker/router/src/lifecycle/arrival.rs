@@ -27,9 +27,10 @@ use crate::sessions::memory_limit::{filter_bytes, will_bytes};
 use crate::sessions::moving::BacklogTransfer;
 use crate::sessions::session::Session;
 
-/// Maximum distance between two serial numbers that are assumed to come from the same thread. Only such numbers show the
-/// order of their messages.
-const MAX_SERIAL_DISTANCE: u64 = 1 << 32;
+/// Maximum difference between the serial numbers of two messages that are assumed to have been accepted by the same
+/// thread. Each thread numbers its messages in a separate range, so only numbers that are close together show which
+/// message is newer.
+const MAX_SERIAL_NUMBER_GAP_WITHIN_THREAD: u64 = 1 << 32;
 
 /// Stored session that collects messages, but that no client can use yet. Must end with [`open`](Self::open) or
 /// [`discard`](Self::discard).
@@ -38,15 +39,16 @@ pub struct ArrivingSession {
     session: Arc<Session>,
     record: SessionRecord,
     filters: Vec<(SubscriptionBuf, SubscriptionState)>,
-    /// Queue of the original session. Its messages are in the store, but enter the copy's queue only after the move is
-    /// decided.
+    /// Queue entries received from the session's old node. Their messages are already in this node's store, but enter
+    /// the queue in memory only once it is certain that the session moves here.
     imported: Vec<MovedEntry>,
     state: SessionState,
 }
 
 impl ArrivingSession {
-    /// Creates the copy and announces its subscriptions. Returns `None` if the client has a session or an orphaned
-    /// backlog on this node, or if a limit is reached. No connection of the client may attach during this call.
+    /// Creates this node's copy of a session that is moving here, and announces its subscriptions to the other nodes.
+    /// Returns `None` if the client has a session on this node, or the backlog of an ended one, or if a limit is
+    /// reached. No connection of the client may attach during this call.
     pub fn new(
         record: SessionRecord,
         transfer: BacklogTransfer,
@@ -79,7 +81,7 @@ impl ArrivingSession {
             record: Cow::Borrowed(&record),
         };
         router.store.record(&[snapshot], Urgency::Later);
-        // The session is restored without an expiry and a will, so that no timer can take it before `hold` below does.
+        // The session is restored without an expiry and a will, so that no timer can take it before this function does.
         let restored = RestoredSession {
             id,
             client_id: (*record.client_id).into(),
@@ -93,13 +95,15 @@ impl ArrivingSession {
         };
         router.insert_session(restored, Some(transfer), now, dispatch.counters());
         dispatch.counters().add(Counter::SessionsCreated, 1);
-        let (session, _) = router.sessions.hold(&record.client_id)?;
+        let (session, _) = router
+            .sessions
+            .take_ownership_of_offline_session(&record.client_id)?;
         router
             .sessions
             .memory
             .set_will(&session, record.will.as_deref());
         if record.disconnected_at.is_none() {
-            session.await_client();
+            session.mark_as_awaiting_client();
         }
         for (filter, state) in &filters {
             router.subscriptions.sorted.insert(&session, filter);
@@ -130,7 +134,8 @@ impl ArrivingSession {
         &self.session
     }
 
-    /// Stores the next entries of the original's queue. Their messages must not be in the store yet.
+    /// Stores the next queue entries that the session's old node has sent. Their messages must not be in this node's
+    /// store yet.
     pub fn import(&mut self, entries: Vec<MovedEntry>) {
         let stored = entries
             .iter()
@@ -152,33 +157,41 @@ impl ArrivingSession {
         self.imported.extend(entries);
     }
 
-    /// Removes the collected messages in memory that the original session has too, and stores the imported messages in
-    /// front of the remaining ones. Call it when no imported message can arrive again. The copy can replace the original
+    /// Merges the queue that the session's old node has sent (the imported messages) with the messages that publishers
+    /// have sent directly to this node during the move. Removes duplicates from memory, and stores the imported
+    /// messages in front of the others.
+    ///
+    /// Call it when no imported message can arrive from its publisher any more. This node can take over the session
     /// once this change and any [imported backlog](crate::BacklogImport) are committed.
     pub async fn merge(&self) {
-        self.router.queues.deliver_to(self.session.worker());
+        self.router
+            .queues
+            .flush_mailboxes_to_worker(self.session.worker());
         let imported = self.imported.iter().filter_map(MovedEntry::delivery);
-        let ids: HashSet<_> = imported.clone().filter_map(identity_of).collect();
+        let ids: HashSet<_> = imported.clone().filter_map(deduplication_key).collect();
         let is_imported =
-            |delivery: &Delivery| identity_of(delivery).is_some_and(|id| ids.contains(id));
-        // The copy may have a QoS 0 message that was lost on its way to the original session. If the original has newer
-        // messages of the same flow, the old one is dropped, because it would be delivered out of order.
-        let newest: HashMap<_, _> = imported.filter_map(qos_0_position).collect();
+            |delivery: &Delivery| deduplication_key(delivery).is_some_and(|id| ids.contains(id));
+        // This node may have a QoS 0 message that never reached the session's old node. If the old node's queue has
+        // newer messages with the same publisher and topic, that message is dropped here, because it would be delivered
+        // after them.
+        let newest: HashMap<_, _> = imported.filter_map(qos_0_flow_and_serial_number).collect();
         let is_overtaken = |delivery: &Delivery| {
-            let lead = qos_0_position(delivery)
+            let lead = qos_0_flow_and_serial_number(delivery)
                 .and_then(|(flow, serial)| newest.get(&flow)?.checked_sub(serial));
-            lead.is_some_and(|lead| lead < MAX_SERIAL_DISTANCE)
+            lead.is_some_and(|lead| lead < MAX_SERIAL_NUMBER_GAP_WITHIN_THREAD)
         };
         let duplicates = self
             .session
             .take_matching(|delivery| is_imported(delivery) || is_overtaken(delivery));
-        // If the copy is deleted after a crash, imported messages must not go to other members of shared subscriptions.
+        // The `shared` flag is cleared, because a deleted session passes flagged messages on to other members of its
+        // shared subscriptions. If a crash cancels the move and this node's session is deleted, the old node still has
+        // these messages.
         let front = self.imported.iter().filter_map(queue_entry);
         let front = front.map(|entry| QueueEntry {
             shared: false,
             ..entry
         });
-        self.store_front(front.collect(), self.stored_keys(&duplicates))
+        self.replace_front_of_stored_queue(front.collect(), self.stored_keys(&duplicates))
             .await;
     }
 
@@ -195,7 +208,9 @@ impl ArrivingSession {
                     find_group(subscriptions, &self.filters, delivery).or(delivery.group);
             }
         }
-        self.router.queues.deliver_to(self.session.worker());
+        self.router
+            .queues
+            .flush_mailboxes_to_worker(self.session.worker());
         let collected = self
             .session
             .take_matching(|delivery| delivery.group.is_some());
@@ -203,15 +218,18 @@ impl ArrivingSession {
         let mut entries = std::mem::take(&mut self.imported);
         if !collected.is_empty() {
             entries.extend(collected.into_iter().map(MovedEntry::Pending));
-            sort_shared(&mut entries);
+            sort_shared_subscription_messages(&mut entries);
         }
         if entries
             .iter()
             .filter_map(MovedEntry::delivery)
             .any(|delivery| delivery.group.is_some())
         {
-            self.store_front(entries.iter().filter_map(queue_entry).collect(), replaced)
-                .await;
+            self.replace_front_of_stored_queue(
+                entries.iter().filter_map(queue_entry).collect(),
+                replaced,
+            )
+            .await;
         }
         let mut sent = Vec::new();
         let mut pending = Vec::new();
@@ -256,7 +274,9 @@ impl ArrivingSession {
             && router
                 .session(&self.session.client_id)
                 .is_some_and(|session| is_own(&session))
-            && let Some((session, detached)) = router.sessions.hold(&self.session.client_id)
+            && let Some((session, detached)) = router
+                .sessions
+                .take_ownership_of_offline_session(&self.session.client_id)
         {
             let will = self.record.will.filter(|_| session.revocation().is_none());
             let request = DetachRequest {
@@ -270,14 +290,15 @@ impl ArrivingSession {
         }
     }
 
-    /// Deletes the copy, because the original continues. Messages that it has collected for shared subscriptions go to
-    /// other members.
+    /// Deletes this node's copy of the session, because the move is cancelled and the session stays on its old node.
+    /// Messages of shared subscriptions that were queued here during the move go to other members.
     pub fn discard(self, dispatch: &mut Dispatch) {
         dispatch.end_copy(&self.session);
         dispatch.flush();
     }
 
-    /// Returns the keys under which the imported messages and some collected ones are in the stored queue.
+    /// Returns the message ID and `shared` flag that identify entries in the stored queue, for all messages imported
+    /// from the session's old node and for `collected`, which publishers have sent directly to this node.
     fn stored_keys(&self, collected: &VecDeque<Delivery>) -> HashSet<(MessageId, bool)> {
         let imported = self
             .imported
@@ -293,42 +314,50 @@ impl ArrivingSession {
     }
 
     /// Makes the stored queue start with `front`, in place of the entries with the keys in `replaced`.
-    async fn store_front(&self, front: Vec<QueueEntry>, replaced: HashSet<(MessageId, bool)>) {
+    async fn replace_front_of_stored_queue(
+        &self,
+        front: Vec<QueueEntry>,
+        replaced: HashSet<(MessageId, bool)>,
+    ) {
         if front.is_empty() && replaced.is_empty() {
             return;
         }
-        let rewrite = self.router.store.rewrite(self.session.id, |queue| {
-            queue.retain(|entry| {
-                entry
-                    .message
-                    .is_some_and(|id| !replaced.contains(&(id, entry.shared)))
+        let rewrite = self
+            .router
+            .store
+            .rewrite_session_queue(self.session.id, |queue| {
+                queue.retain(|entry| {
+                    entry
+                        .message
+                        .is_some_and(|id| !replaced.contains(&(id, entry.shared)))
+                });
+                for entry in front.iter().rev() {
+                    queue.push_front(entry.clone());
+                }
             });
-            for entry in front.iter().rev() {
-                queue.push_front(entry.clone());
-            }
-        });
         rewrite.await;
     }
 }
 
-/// Returns the provenance, which identifies a message in the queues of both the original and the copy. Returns `None` for
-/// a message that can be in only one of them: it belongs to a shared subscription, or has no provenance and so stays on
-/// its node.
-pub(super) fn identity_of(delivery: &Delivery) -> Option<&[u8]> {
+/// Returns the bytes by which a message is recognized in the queues of a moving session on both its old and its new
+/// node: the encoded provenance (acceptance time, serial number and publisher). Returns `None` for a message that can
+/// be on only one of the nodes, because it belongs to a shared subscription or has no provenance.
+pub(super) fn deduplication_key(delivery: &Delivery) -> Option<&[u8]> {
     let provenance = delivery.message.provenance();
     (delivery.group.is_none() && !provenance.is_empty()).then_some(provenance)
 }
 
 /// Client ID of a publisher, and a topic. The messages of a flow keep their order.
-type Flow<'a> = (&'a str, &'a str);
+type PublisherAndTopic<'a> = (&'a str, &'a str);
 
-/// Returns the flow of a QoS 0 message that both queues should get, and its serial number.
-fn qos_0_position(delivery: &Delivery) -> Option<(Flow<'_>, u64)> {
+/// Returns the publisher's client ID, the topic and the serial number of a QoS 0 message. Returns `None` for other QoS
+/// levels, and for a message that can't reach a moving session on both its old and its new node.
+fn qos_0_flow_and_serial_number(delivery: &Delivery) -> Option<(PublisherAndTopic<'_>, u64)> {
     let message = &delivery.message;
     if message.qos() != Qos::AtMostOnce {
         return None;
     }
-    let provenance = Provenance::decode(identity_of(delivery)?)?;
+    let provenance = Provenance::decode(deduplication_key(delivery)?)?;
     let flow = (provenance.client_id, message.topic());
     Some((flow, provenance.serial))
 }
@@ -355,7 +384,7 @@ fn queue_entry(entry: &MovedEntry) -> Option<QueueEntry> {
 
 /// Sorts the unsent messages of shared subscriptions by the time at which they were accepted, because the original
 /// session and the copy have received them in turns. Other entries keep their places.
-fn sort_shared(entries: &mut [MovedEntry]) {
+fn sort_shared_subscription_messages(entries: &mut [MovedEntry]) {
     let shared = entries.iter_mut().filter_map(|entry| match entry {
         MovedEntry::Pending(delivery) if delivery.group.is_some() => Some(delivery),
         _ => None,

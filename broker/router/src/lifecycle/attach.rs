@@ -56,7 +56,8 @@ impl Router {
             // The client's previous connection may have been to another node. This node has acknowledged that
             // connection's will and last messages, but they may still be in a mailbox between threads, so they are
             // moved into their queues now.
-            self.queues.deliver_from(self.settings().workers);
+            self.queues
+                .flush_mailboxes_from_thread(self.settings().workers);
         }
         let (session, detached) = match self.sessions.claim(&request, self.memory_pressure())? {
             ClaimResult::New(session) => {
@@ -87,8 +88,8 @@ impl Router {
         self.resume_or_replace(&request, session, detached, &mut dispatch.borrow_mut())
     }
 
-    /// If the new connection would add changes to the store, waits up to `STORE_TIMEOUT` while the store has a backlog.
-    /// Fails at once if the store is unavailable.
+    /// If the new connection would add changes to the store, waits up to `STORE_TIMEOUT` while the store has too many
+    /// uncommitted changes. Fails at once if the store is unavailable.
     async fn check_store(&self, request: &AttachRequest<'_>) -> Result<(), AttachError> {
         let unavailable = self.store.unavailable_reason();
         if unavailable.is_none() && !self.store.is_busy() || !self.adds_to_store(request) {
@@ -113,8 +114,9 @@ impl Router {
         }))
     }
 
-    /// Returns whether a new connection would add too many changes to a busy store. That is the case if its client
-    /// requests or has a persistent session, and, while the store is overloaded, if it has a will.
+    /// Returns whether a new connection must wait for a busy store, because it would add changes. That is so in either
+    /// of two cases: the client requests or has a persistent session; or it has a will and the store is overloaded (has
+    /// at least twice as many uncommitted changes as a busy store).
     fn adds_to_store(&self, request: &AttachRequest<'_>) -> bool {
         let session = || self.session(request.client_id);
         request.session_expiry > 0
@@ -182,7 +184,7 @@ impl Router {
         let worker = session.worker();
         if worker != request.worker {
             session.set_worker(request.worker);
-            self.queues.deliver_to(worker);
+            self.queues.flush_mailboxes_to_worker(worker);
         }
         if session.is_stored() {
             self.unconfirmed_wills.forget(session.id);
@@ -192,8 +194,9 @@ impl Router {
             expiry: request.session_expiry,
             will: None,
         };
-        // If the session has moved here with its connected client, nothing is recorded: the client already has its
-        // CONNACK, so its will must stay in the store without a gap.
+        // `SessionResumed` deletes the stored will until the connection records its will again. The change is skipped
+        // if the session has moved here with its connected client: that client already has its CONNACK, so its will
+        // must be in the store at all times.
         let is_recorded = session.is_stored() && !session.is_awaiting_client();
         let commit = self.store.record_if(is_recorded, change);
         self.finish_attach(session, Some(state), request, commit)
@@ -233,8 +236,8 @@ async fn wait_for_handover(
             _ => break,
         }
     }
-    // Closing the channel keeps the old connection from handing over the session any more. If it did so just after the
-    // timeout, the session is still accepted.
+    // After the channel is closed, the old connection can't send the session any more. If the old connection has sent
+    // the session between the end of `HANDOVER_TIMEOUT` and this line, `try_recv` still gets it.
     receiver.close();
     receiver.try_recv().map_err(|_| AttachError::Busy)
 }

@@ -12,8 +12,8 @@ use std::time::Duration;
 use dunlin_journal::{Amount, Change, Page, ProgressChange, QueuePart, QueueSnapshot};
 use dunlin_session::Delivery;
 
-use super::arrival::identity_of;
-use crate::orphaned_backlogs::is_for_groups;
+use super::arrival::deduplication_key;
+use crate::orphaned_backlogs::belongs_to_shared_subscriptions;
 use crate::ports::Urgency;
 use crate::router::Router;
 use crate::sessions::session::Session;
@@ -31,7 +31,8 @@ pub struct BacklogPart {
     pub deliveries: Vec<Delivery>,
     /// Offset that the oldest message of the whole copy must get, based on the parts that were read so far.
     pub first_offset: u64,
-    /// Numbers of the damaged messages that leave gaps in the offsets, newest first.
+    /// Sequence numbers of the messages that were left out because they are damaged, newest first. Each leaves a gap in
+    /// the offsets of a stream.
     pub damaged: Vec<u64>,
 }
 
@@ -43,7 +44,7 @@ pub struct BacklogExport {
     end: u64,
     /// Number of the newest unread message, plus one.
     unread_end: u64,
-    /// Whether all nodes can record gaps.
+    /// Whether the record format of all nodes supports gaps in the offsets of a stream, which damaged messages leave.
     has_gaps: bool,
     /// Shared subscriptions whose messages are left out.
     skipped_groups: Vec<Arc<Group>>,
@@ -54,13 +55,15 @@ pub struct BacklogExport {
 pub struct BacklogImport {
     router: Arc<Router>,
     session: Arc<Session>,
-    /// Provenance of the messages that the copy has got from their publishers, and that the original may have too.
+    /// Identities (encoded provenance) of the messages that publishers have sent directly to this node during the move.
+    /// The backlog from the session's old node may contain the same messages, which are then skipped as duplicates.
     collected: HashSet<Box<[u8]>>,
 }
 
 impl BacklogExport {
-    /// Takes the current backlog of a session without a reader. For a declared queue or stream, this includes its messages
-    /// in memory. Commit the store before reading the messages.
+    /// Takes a snapshot of a session's backlog, without removing any message. No client or consumer may be reading from
+    /// the session. For a declared queue or stream, the snapshot includes the messages in memory. Commit the store
+    /// before reading the messages.
     pub async fn new(router: &Arc<Router>, session: &Arc<Session>) -> Self {
         let mut unread = loop {
             if let Some(snapshot) = router.store.snapshot_queue(session.id) {
@@ -119,7 +122,7 @@ impl BacklogExport {
                 };
                 // Skipped messages count too, which limits the time for one part.
                 bytes += delivery.memory_bytes();
-                if !is_for_groups(&delivery, &self.skipped_groups) {
+                if !belongs_to_shared_subscriptions(&delivery, &self.skipped_groups) {
                     deliveries.push(delivery);
                 }
             }
@@ -158,16 +161,18 @@ impl BacklogExport {
 }
 
 impl BacklogImport {
-    /// Begins to fill a copy. Call it when no message of the [`BacklogExport`] can arrive from its publisher any more.
+    /// Begins to import the backlog of a session that moves to this node. Call it only after all messages of the old
+    /// node's [`BacklogExport`] that publishers also send directly to this node have arrived, so that duplicates are
+    /// recognized.
     ///
     /// # Errors
-    /// The messages of the copy cannot be read.
+    /// The messages that the session already has on this node cannot be read.
     pub async fn new(router: &Arc<Router>, session: &Arc<Session>) -> io::Result<Self> {
         let mut own = BacklogExport::new(router, session).await;
         let mut collected = HashSet::new();
         router.commit_now(router.last_recorded()).await;
         while let Some(part) = own.previous().await? {
-            let ids = part.deliveries.iter().filter_map(identity_of);
+            let ids = part.deliveries.iter().filter_map(deduplication_key);
             collected.extend(ids.map(Box::from));
         }
         Ok(BacklogImport {
@@ -177,10 +182,12 @@ impl BacklogImport {
         })
     }
 
-    /// Stores the next older part.
+    /// Writes a part of the backlog from the session's old node in front of the session's backlog on this node. Parts
+    /// must be passed from newest to oldest.
     ///
     /// # Errors
-    /// The disk budget is used up, or the gaps can't be recorded.
+    /// The disk budget is used up, or the record format can't express the gaps that damaged messages leave in the
+    /// offsets of a stream.
     pub fn prepend(&self, mut part: BacklogPart) -> io::Result<()> {
         let router = &self.router;
         let session = &self.session;
@@ -194,11 +201,11 @@ impl BacklogImport {
             return Err(io::Error::other("the disk budget is used up (limits.disk)"));
         }
         self.add_gaps(&part.damaged)?;
-        // Messages that the copy has already collected are left out. No reader has seen them, so it doesn't matter if
-        // their offsets change.
+        // Messages that this node already has directly from their publishers are removed from the imported part. No
+        // consumer has read them, so it doesn't matter if their stream offsets change.
         let is_collected = |id: &[u8]| self.collected.contains(id);
         part.deliveries
-            .retain(|delivery| !identity_of(delivery).is_some_and(is_collected));
+            .retain(|delivery| !deduplication_key(delivery).is_some_and(is_collected));
         if !part.deliveries.is_empty() {
             let sizes = part.deliveries.iter().map(Delivery::memory_bytes);
             let amount: Amount = sizes.map(Amount::one).sum();
@@ -217,7 +224,7 @@ impl BacklogImport {
         Ok(())
     }
 
-    /// Leaves out the offsets of damaged messages, so that the others keep theirs.
+    /// Records the stream offsets of damaged messages as unused (gaps), so that the intact messages keep their offsets.
     fn add_gaps(&self, damaged: &[u64]) -> io::Result<()> {
         let mut progress = self.router.progress(&self.session);
         if damaged.is_empty() || progress.offsets.is_none() {

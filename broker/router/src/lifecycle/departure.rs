@@ -13,7 +13,7 @@ use dunlin_session::{Delivery, MessageId, Outbound};
 use dunlin_topic::SubscriptionBuf;
 
 use super::backlog_copy::BacklogExport;
-use crate::orphaned_backlogs::OrphanGuard;
+use crate::orphaned_backlogs::OrphanedBacklogRegistration;
 use crate::publish::dispatch::Dispatch;
 use crate::router::Router;
 use crate::sessions::detached::DetachedSession;
@@ -58,18 +58,23 @@ pub struct DepartingSession {
     detached: Option<Box<DetachedSession>>,
     inflight: Outbound,
     transfer: BacklogTransfer,
-    /// Keeps the store of a removed node in use until the session's backlog has become an orphaned backlog.
-    _orphan_guard: OrphanGuard,
+    /// Keeps this node's session store in service, even if the node is being removed from the cluster, until the
+    /// session has ended here and its backlog is registered as an `OrphanedBacklog`, whose shared subscription messages
+    /// go to other members.
+    _orphan_guard: OrphanedBacklogRegistration,
     /// Shared subscriptions that the session has left for the time of the move.
     left_groups: Vec<(SubscriptionBuf, Arc<Group>, SessionTarget)>,
-    /// Provenance of the messages of shared subscriptions that the copy has got.
+    /// Identities (encoded acceptance time, serial number and publisher) of the shared subscription messages that were
+    /// exported to the session's new node.
     exported_shared: HashSet<Box<[u8]>>,
-    /// Number of stored entries whose `shared` flag was cleared for the move, by message and QoS.
+    /// Number of stored queue entries, by message and QoS, whose `shared` flag (message of a shared subscription) was
+    /// cleared when they were exported to the session's new node. Used to restore the flags if the move is cancelled.
     unmarked: HashMap<(Option<MessageId>, u8), usize>,
 }
 
 impl DepartingSession {
-    /// Holds the session of an offline client. Returns `None` if there is no such session in the store.
+    /// Begins to move the session of an offline client to another node. New connections of the client wait until the
+    /// move has ended. Returns `None` if the client has no stored offline session that can move now.
     pub fn offline(
         router: &Arc<Router>,
         client_id: &str,
@@ -81,14 +86,17 @@ impl DepartingSession {
             session.is_stored() && !router.unconfirmed_wills.contains(session.id)
         };
         router.session(client_id).filter(is_movable)?;
-        let (session, detached) = router.sessions.hold(client_id)?;
+        let (session, detached) = router
+            .sessions
+            .take_ownership_of_offline_session(client_id)?;
         let inflight = detached.state.outbound.clone();
         let mut departing = Self::parked(router, session, inflight, transfer);
         departing.detached = Some(detached);
         Some(departing)
     }
 
-    /// Holds a session whose connection neither reads nor writes until the move has ended.
+    /// Begins to move the session of a connected client to another node. The caller has paused (parked) the connection,
+    /// which neither reads nor writes until the move has ended.
     pub fn parked(
         router: &Arc<Router>,
         session: Arc<Session>,
@@ -98,7 +106,7 @@ impl DepartingSession {
         session.set_moving(Some(transfer));
         DepartingSession {
             router: router.clone(),
-            _orphan_guard: router.orphaned_backlogs.guard(&session.client_id),
+            _orphan_guard: router.orphaned_backlogs.register_client(&session.client_id),
             session,
             detached: None,
             inflight,
@@ -124,8 +132,9 @@ impl DepartingSession {
         self.router.store.session(self.session.id)
     }
 
-    /// Leaves the session's shared subscriptions. Each of their messages goes to only one member, which must now be the
-    /// copy. Other nodes keep their routes to this node, so that the routes still exist if both nodes of the move fail.
+    /// Removes the session from its shared subscriptions on this node, because each of their messages goes to only one
+    /// member, which must now be the session on its new node. The subscriptions aren't withdrawn from the other nodes,
+    /// so that these still have a route for the messages if both the old and the new node fail.
     pub fn leave_groups(&mut self) {
         let subscriptions = &self.router.subscriptions;
         let shared: Vec<_> = self
@@ -151,8 +160,9 @@ impl DepartingSession {
         }
     }
 
-    /// Undoes [`leave_groups`](Self::leave_groups). If the session moves nevertheless, the messages that it gets from now
-    /// on go to other members.
+    /// Undoes [`leave_groups`](Self::leave_groups). If the move to the other node is completed after this call, the
+    /// shared subscription messages queued here in the meantime are passed to other members when this node deletes the
+    /// session.
     pub fn rejoin_groups(&mut self) {
         let subscriptions = &self.router.subscriptions;
         for (subscription, group, member) in self.left_groups.drain(..) {
@@ -166,8 +176,9 @@ impl DepartingSession {
         }
     }
 
-    /// Waits until the store has loaded the backlog or, for a transfer by pages, has stopped loading it. If the move is
-    /// cancelled, the loaded messages stay in memory.
+    /// Waits until the store moves no more messages from the session's backlog on disk into memory, so that an export
+    /// misses none. With [`BacklogTransfer::InMemory`], the whole backlog is then in memory, and stays there if the
+    /// move is cancelled. With [`BacklogTransfer::ByPages`], only a load that is already requested must finish.
     pub async fn prepare_export(&self) {
         while !self.session.is_ready_for_export() {
             self.router.read_ahead(&self.session);
@@ -175,10 +186,12 @@ impl DepartingSession {
         }
     }
 
-    /// Returns a reader for the current backlog of a session that moves by pages. The reader leaves out the messages of
-    /// the session's shared subscriptions, because their marks in files can't be cleared: if both nodes had these
-    /// messages, the node that deletes its session would pass them on to other members a second time. Instead, they are
-    /// passed on once, after the move.
+    /// Returns a reader for the session's backlog on disk, for a move that copies the backlog file by file
+    /// ([`BacklogTransfer::ByPages`]).
+    ///
+    /// The reader skips the messages of the session's shared subscriptions, which this node passes to other members
+    /// once, after the move. If both nodes had these messages, the node that deletes its session would pass them on a
+    /// second time, because the `shared` flag that causes this can't be cleared in a backlog file.
     pub async fn export_backlog(&self) -> BacklogExport {
         let left = self.left_groups.iter().map(|(_, group, _)| group.clone());
         let export = BacklogExport::new(&self.router, &self.session).await;
@@ -188,7 +201,9 @@ impl DepartingSession {
     /// Returns the inflight messages and the queued ones in memory, oldest first. Call
     /// [`prepare_export`](Self::prepare_export) before, and commit the store before the copy may replace the session.
     pub async fn export(&mut self) -> Vec<MovedEntry> {
-        self.router.queues.deliver_to(self.session.worker());
+        self.router
+            .queues
+            .flush_mailboxes_to_worker(self.session.worker());
         let sent = self
             .inflight
             .unfinished()
@@ -203,25 +218,32 @@ impl DepartingSession {
             .map(|delivery| delivery.message.provenance().into())
             .collect();
         if !self.exported_shared.is_empty() {
-            // If this session is deleted after a crash, its messages must not go to other members: the copy has them.
+            // The session's new node gets the messages of shared subscriptions. Their `shared` flags are cleared here,
+            // so that this node doesn't also pass them to other members if it deletes the session after a crash.
+            // `unmarked` counts the cleared flags, so that `cancel` can restore them.
             let unmarked = &mut self.unmarked;
-            let rewrite = self.router.store.rewrite(self.session.id, |queue| {
-                for entry in queue.iter_mut().filter(|entry| entry.shared) {
-                    entry.shared = false;
-                    *unmarked
-                        .entry((entry.message, entry.qos as u8))
-                        .or_default() += 1;
-                }
-            });
+            let rewrite = self
+                .router
+                .store
+                .rewrite_session_queue(self.session.id, |queue| {
+                    for entry in queue.iter_mut().filter(|entry| entry.shared) {
+                        entry.shared = false;
+                        *unmarked
+                            .entry((entry.message, entry.qos as u8))
+                            .or_default() += 1;
+                    }
+                });
             rewrite.await;
         }
         entries
     }
 
-    /// Deletes the session, because the copy has replaced it.
+    /// Completes the move: deletes the session on this node, because its new node has taken over.
     pub fn complete(mut self, dispatch: &mut Dispatch) {
         if self.transfer == BacklogTransfer::ByPages {
-            // The backlog is only passed on to the shared subscriptions that the session is a member of when it ends.
+            // The backlog still has messages for the shared subscriptions that the session left for the move. An ending
+            // session only passes messages to other members of subscriptions that it belongs to, so it joins them again
+            // first.
             self.rejoin_groups();
         }
         self.session
@@ -230,21 +252,26 @@ impl DepartingSession {
         dispatch.flush();
     }
 
-    /// Continues the session on this node. A parked connection may continue afterwards.
+    /// Cancels the move to another node, so that the session continues on this node. A connection that was paused for
+    /// the move may read and write again afterwards.
     pub async fn cancel(mut self, dispatch: &RefCell<Dispatch>) {
         self.session.set_moving(None);
         self.rejoin_groups();
         let router = &self.router;
         let unmarked = &mut self.unmarked;
         if !unmarked.is_empty() {
-            let rewrite = router.store.rewrite(self.session.id, |queue| {
-                for entry in queue {
-                    if let Some(count @ 1..) = unmarked.get_mut(&(entry.message, entry.qos as u8)) {
-                        entry.shared = true;
-                        *count -= 1;
+            let rewrite = router
+                .store
+                .rewrite_session_queue(self.session.id, |queue| {
+                    for entry in queue {
+                        if let Some(count @ 1..) =
+                            unmarked.get_mut(&(entry.message, entry.qos as u8))
+                        {
+                            entry.shared = true;
+                            *count -= 1;
+                        }
                     }
-                }
-            });
+                });
             rewrite.await;
         }
         if let Some(detached) = self.detached {

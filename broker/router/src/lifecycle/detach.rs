@@ -23,7 +23,8 @@ use crate::sessions::session::Session;
 /// Maximum number of offline sessions whose expiry or delayed will is handled in one call of
 /// [`Router::run_due_timers`]. After a long downtime, all sessions may be due.
 const MAX_DUE_SESSIONS_PER_CALL: usize = 256;
-/// Interval between checks whether an expired session can end, because other nodes have confirmed its will.
+/// Interval at which an expired session checks whether other nodes have acknowledged its published will. The session is
+/// only deleted after that.
 const WILL_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// State that a closing connection leaves to its session.
@@ -141,7 +142,7 @@ impl Router {
                     Some(now.monotonic + WILL_CHECK_INTERVAL),
                 );
             } else {
-                directory.schedule(session, &mut detached);
+                directory.schedule_will_or_expiry_timer(session, &mut detached);
             }
             entry.owner = SessionOwner::Detached(detached);
         }
@@ -201,7 +202,9 @@ impl Router {
             return;
         }
         detached.will = None;
-        self.sessions.directory.schedule(session, detached);
+        self.sessions
+            .directory
+            .schedule_will_or_expiry_timer(session, detached);
         // The will is withdrawn while the shard is locked. Otherwise, a new connection could announce its own will
         // first, which this call would then withdraw.
         self.withdraw_will(session);
@@ -234,7 +237,7 @@ impl Router {
             let Some(session) = self.sessions.directory.next_due(now.monotonic) else {
                 return is_searching || has_leftovers;
             };
-            self.run_due_session(&session, now, dispatch);
+            self.handle_due_will_and_expiry(&session, now, dispatch);
             if dispatch.should_yield() {
                 break;
             }
@@ -253,7 +256,7 @@ impl Router {
                 return false;
             };
             let Some(sessions) = self.sessions_in_shard(shard) else {
-                search.finish(now.monotonic, self.total_sessions());
+                search.finish_search_and_schedule_next(now.monotonic, self.total_sessions());
                 return false;
             };
             visited += sessions.len();
@@ -261,7 +264,7 @@ impl Router {
                 .iter()
                 .filter(|session| session.next_expiry().is_some())
             {
-                search.request();
+                search.request_expiry_search();
                 // Declared queues and streams are skipped: a declared queue drops its expired messages itself, and
                 // expired messages of a stream keep their offsets.
                 if !session.owner().is_feed() && !session.has_client() && !session.is_moving() {
@@ -272,7 +275,12 @@ impl Router {
         true
     }
 
-    fn run_due_session(&self, session: &Arc<Session>, now: Now, dispatch: &mut Dispatch) {
+    fn handle_due_will_and_expiry(
+        &self,
+        session: &Arc<Session>,
+        now: Now,
+        dispatch: &mut Dispatch,
+    ) {
         let mut detached = {
             let mut shard = self.sessions.directory.lock(&session.client_id);
             let Some(entry) = shard.entry() else {

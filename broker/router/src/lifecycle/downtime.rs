@@ -23,9 +23,9 @@ pub struct Downtime {
     /// Grace period after the start, during which the downtime doesn't count towards expiry, so that a wrong system
     /// clock can be corrected.
     pub grace: Duration,
-    /// Highest ID of a session at the start.
+    /// Highest session ID when this process started. Sessions with higher IDs were created after the downtime.
     pub last_session: SessionId,
-    /// Highest ID of a message at the start.
+    /// Highest message ID when this process started. Messages with higher IDs were published after the downtime.
     pub last_message: u64,
 }
 
@@ -50,7 +50,8 @@ impl Downtime {
         session.number() <= self.last_session.number()
     }
 
-    /// Lets the retained messages from before the downtime expire earlier.
+    /// Counts the downtime towards the expiry of the retained messages that were published before it. They then expire
+    /// `duration` earlier on the broker's clock, which doesn't include the downtime.
     pub fn apply_to_retained(&self, router: &Router) {
         router
             .retained
@@ -75,7 +76,7 @@ impl Downtime {
             if let Some((due, _)) = &mut detached.will {
                 *due = earlier(*due);
             }
-            directory.schedule(session, detached);
+            directory.schedule_will_or_expiry_timer(session, detached);
             session.set_disconnected_at(at);
             let change = Change::SessionDisconnected {
                 session: session.id,

@@ -40,8 +40,9 @@ impl Dispatch {
                 self.request_all_acks(),
             );
         }
-        // A will with QoS 2 needs no confirmation: it must not be published twice, and is kept in this node's queues
-        // for the persistent sessions of other nodes.
+        // In a cluster, a published will stays in the store until the other nodes confirm that they have it, so a
+        // failover can publish it again. QoS 2 forbids such a duplicate, so a QoS 2 will is deleted at once. It isn't
+        // lost, because this node's queues keep it for the persistent sessions of other nodes.
         let needs_confirmation = router.cluster().is_some() && will.qos != Qos::ExactlyOnce;
         let origin = if session.is_stored() && !needs_confirmation {
             Origin::Will(session.id)
@@ -63,7 +64,11 @@ impl Dispatch {
                 _ => self.take_pending_acks(),
             };
             let unconfirmed = &router.unconfirmed_wills;
-            unconfirmed.delete_after(session.id, will.qos, acks.unwrap_or_default());
+            unconfirmed.delete_will_once_acknowledged(
+                session.id,
+                will.qos,
+                acks.unwrap_or_default(),
+            );
         }
     }
 
@@ -88,7 +93,7 @@ impl Dispatch {
             return true;
         };
         let now = self.router().now().wall;
-        let (plugin_time, counters) = self.plugin_time();
+        let (plugin_time, counters) = self.plugin_budget_and_counters();
         access.permits(will, owner, now, plugin_time, counters)
     }
 
@@ -124,7 +129,7 @@ impl Dispatch {
         parts.expires = router
             .settings()
             .message_expiry
-            .of(&parts, router.now().wall);
+            .expiry_time_for(&parts, router.now().wall);
         let message = self.accept(parts, client_id, user_name);
         self.counters().add(Counter::WillsPublished, 1);
         self.publish_message(&message, origin)
@@ -152,7 +157,7 @@ impl Dispatch {
         let mut shard = router.sessions.directory.lock(&session.client_id);
         shard.remove();
         // Connections that wait for the session are refused.
-        while session.next_takeover().is_some() {}
+        while session.pop_takeover_request().is_some() {}
         drop(shard);
         self.end_session(session, SessionState::default(), true);
     }
@@ -170,9 +175,9 @@ impl Dispatch {
         // Messages for the session that are still in mailboxes between threads are moved to its queue, so that they are
         // redistributed, too.
         session.refuse_deliveries();
-        router.queues.deliver_to(session.worker());
+        router.queues.flush_mailboxes_to_worker(session.worker());
         let unacknowledged = state.outbound.take_shared();
-        let (mut queue, deferred) = session.end();
+        let (mut queue, deferred) = session.close_queue_and_take_messages();
         let has_other_members =
             deferred > 0 && groups.iter().any(|group| has_members(&router, group));
         if is_copy {
@@ -198,7 +203,7 @@ impl Dispatch {
         };
         self.redistribute(unacknowledged.into_iter().chain(queue), &groups, removal);
         if has_other_members {
-            let guard = router.orphaned_backlogs.guard(&session.client_id);
+            let guard = router.orphaned_backlogs.register_client(&session.client_id);
             let session = session.id;
             let ended_at = router.now().monotonic;
             router.orphaned_backlogs.add(OrphanedBacklog {
@@ -227,8 +232,10 @@ impl Dispatch {
     }
 }
 
-/// Returns the changes that mark an ended session as expired, so that the store keeps it as an [`OrphanedBacklog`].
-/// They also dequeue the messages of shared subscriptions in `in_memory`, which go to other members at once.
+/// Returns the changes to record for an ended session whose backlog on disk must still go to other members of its
+/// shared subscriptions (an [`OrphanedBacklog`]). Deleting the session would delete that backlog, so the session is
+/// only marked as expired. The changes also dequeue the shared subscription messages in `in_memory`, which go to other
+/// members at once.
 fn orphaned_backlog_changes<'d>(
     session: SessionId,
     in_memory: impl Iterator<Item = &'d Delivery>,
@@ -248,8 +255,8 @@ fn orphaned_backlog_changes<'d>(
     dequeued.chain([expired]).collect()
 }
 
-/// Removes some subscriptions and messages that ended sessions have left, and frees a part of an unused index. Returns
-/// whether more may be left.
+/// Removes some subscriptions and messages that ended sessions have left. Also frees a part of the sorted subscription
+/// list for operators, if that list is idle or memory is short. Returns whether more work may be left.
 pub(super) fn clean_up_step(router: &Router, now: Now) -> bool {
     let has_filters = router.subscriptions.remove_ended_subscriptions();
     let freed = router
@@ -260,7 +267,7 @@ pub(super) fn clean_up_step(router: &Router, now: Now) -> bool {
     let has_messages = freed == MESSAGES_FREED_PER_STEP;
     let is_memory_short = router.memory_pressure() > MemoryPressure::Normal;
     let sorted = &router.subscriptions.sorted;
-    let is_freeing_index = sorted.free_step(now.monotonic, is_memory_short);
+    let is_freeing_index = sorted.continue_freeing_sorted_list(now.monotonic, is_memory_short);
     is_freeing_index || has_filters || has_messages
 }
 

@@ -1,9 +1,15 @@
 //! Publication of the events and the retained state of a connection. Decision 075 explains the design.
 //!
-//! ```text
-//!  report_orphan_offline ─▶ prepare ─▶ report_online ─▶ report_connect ─▶ save ─▶ ... ─▶ report_disconnect ─▶ publish_disconnect ─▶ publish_state
-//!                backup     state            event             backup         due like a will      event                 state
-//! ```
+//! A connection goes through these steps:
+//!
+//! 1. `report_orphan_offline` reports the end of an earlier connection that no running node knows.
+//! 2. `prepare` saves a backup of the connection's record on another node.
+//! 3. `report_online` publishes the state "online".
+//! 4. `report_connect` publishes the connect event.
+//! 5. `save` updates the backup.
+//! 6. `report_disconnect` makes the disconnect event due, like a will.
+//! 7. `publish_disconnect` publishes the disconnect event.
+//! 8. `publish_state` publishes the state "offline".
 //!
 //! The state "online" is on all disks before the connect event is published, and stays until the disconnect event is
 //! durable. A crash between two steps can therefore repeat a disconnect, but not lose it. The messages that rules
@@ -61,7 +67,7 @@ impl Presence<'_> {
         let now_ms = self.0.system_ms();
         record.connected_at = previous
             .as_ref()
-            .map_or(now_ms, |previous| previous.next_time(now_ms));
+            .map_or(now_ms, |previous| previous.timestamp_for_next_event(now_ms));
         record.ts = record.connected_at;
         record.connected = true;
         // The current time is a lower bound for the sequence number, so that the numbers keep growing after the
@@ -90,8 +96,9 @@ impl Presence<'_> {
         }
     }
 
-    /// Resumes tracking a connection after [`Presence::withdraw`] on any node. Returns `false` if the client isn't
-    /// reported as online.
+    /// Registers an open connection again, so that its end is reported with a disconnect event. Call it after
+    /// [`Presence::withdraw`] was called for a move, here or on the connection's previous node. Returns `false`, and
+    /// does nothing, if the client's retained presence state isn't "online".
     pub fn resume(&self, session: &Session) -> bool {
         let Some(state) = self.state_of(&session.client_id).filter(is_online) else {
             return false;
@@ -99,7 +106,7 @@ impl Presence<'_> {
         if let Some(cluster) = self.0.cluster() {
             cluster.save_presence(&session.client_id, state.payload());
         }
-        self.set_online(session, state);
+        self.remember_online_state_message(session, state);
         true
     }
 
@@ -108,7 +115,7 @@ impl Presence<'_> {
             .retained_message(TopicName::new(&topics::state_topic(client_id)).ok()?)
     }
 
-    fn set_online(&self, session: &Session, state: Message) {
+    fn remember_online_state_message(&self, session: &Session, state: Message) {
         self.0.presence.is_used.store(true, Ordering::Relaxed);
         self.0
             .presence
@@ -120,9 +127,11 @@ impl Presence<'_> {
 
 /// Disconnect event of a client, ready to be published.
 enum PreparedDisconnect {
-    /// Messages of a broker without a cluster. They share one log, so they become durable in this order.
+    /// Without a cluster: the messages to publish, ending with the retained "offline" state. They all go into one log,
+    /// so they become durable in the order of the list.
     Local(Vec<Message>),
-    /// Encoded record, from which the cluster makes the messages.
+    /// In a cluster: the encoded [`PresenceRecord`] of the ended connection, from which the cluster later creates the
+    /// disconnect event and the retained "offline" state.
     ByCluster(Vec<u8>),
 }
 
@@ -136,8 +145,8 @@ impl Dispatch {
             "the online state is published before the connect event"
         );
         let [_, pending] = self.presence_messages(record, session.id);
-        Presence(self.router()).set_online(session, pending);
-        let [_, state] = self.presence_messages(&record.started(), session.id);
+        Presence(self.router()).remember_online_state_message(session, pending);
+        let [_, state] = self.presence_messages(&record.to_connect_record(), session.id);
         self.publish_state(&state)
     }
 
@@ -150,7 +159,7 @@ impl Dispatch {
         // The retained state message is reused instead of a second copy, which saves memory for each connection.
         let retained = presence.state_of(&session.client_id);
         let retained = retained.filter(|retained| retained.payload() == state.payload());
-        presence.set_online(session, retained.unwrap_or(state));
+        presence.remember_online_state_message(session, retained.unwrap_or(state));
         commit
     }
 
@@ -162,12 +171,13 @@ impl Dispatch {
         let router = self.router().clone();
         let client_id = &session.client_id;
         let state = router.presence.online.lock().get(client_id).cloned();
-        // Rules call plugins, so they run without the lock on `online`, which every worker needs for every connect.
+        // `prepare_disconnect` applies the `EventRules`, which call plugins and can be slow. It therefore runs without
+        // the lock on `online`, which every worker needs for every connect.
         let ending = state.and_then(|state| self.prepare_disconnect(session.id, &state, reason));
         let mut online = router.presence.online.lock();
         let was_online = online.remove(client_id).is_some();
         if was_online && let Some(ending) = ending {
-            self.publish_prepared_disconnect(client_id, session.id, ending);
+            self.publish_disconnect_event_messages(client_id, session.id, ending);
         }
     }
 
@@ -187,13 +197,16 @@ impl Dispatch {
             && let Some(state) = Presence(&router).state_of(client_id).filter(is_online)
             && let Some(ending) = self.prepare_disconnect(SessionId::SERVER, &state, NODE_DOWN)
         {
-            self.publish_prepared_disconnect(client_id, SessionId::SERVER, ending);
+            self.publish_disconnect_event_messages(client_id, SessionId::SERVER, ending);
         }
     }
 
-    /// Publishes a disconnect event that was passed to the cluster. If the connection's node has failed, `record` still
-    /// describes the open connection, and the disconnect event is derived from it. Returns the position in the store's
-    /// log that must be committed before the event is safe, and the state to publish after that commit.
+    /// Publishes the disconnect event for a presence record that was given to
+    /// [`Cluster::publish_disconnect`](crate::ports::Cluster::publish_disconnect), or saved as a backup by a node that
+    /// has since failed. A backup still describes the open connection, so the disconnect event is derived from it.
+    ///
+    /// Returns the position in the store's log that must be committed before the event is safe, and the client's
+    /// retained "offline" message, which the caller must publish after that commit.
     pub fn publish_disconnect(
         &mut self,
         record: &[u8],
@@ -210,7 +223,7 @@ impl Dispatch {
         }
         let mut connect_commit = Commit::default();
         if std::mem::take(&mut record.is_connect_pending) {
-            (connect_commit, _) = self.publish_event_once(&record.started(), publisher);
+            (connect_commit, _) = self.publish_event_once(&record.to_connect_record(), publisher);
         }
         let (commit, state) = self.publish_event_once(&record, publisher);
         Some((commit.max(connect_commit), state))
@@ -254,7 +267,7 @@ impl Dispatch {
         }
         let mut messages = Vec::new();
         if std::mem::take(&mut record.is_connect_pending) {
-            (messages, _) = self.event_messages(&record.started(), publisher);
+            (messages, _) = self.event_messages(&record.to_connect_record(), publisher);
         }
         let (disconnect, state) = self.event_messages(&record, publisher);
         messages.extend(disconnect);
@@ -262,7 +275,7 @@ impl Dispatch {
         Some(PreparedDisconnect::Local(messages))
     }
 
-    fn publish_prepared_disconnect(
+    fn publish_disconnect_event_messages(
         &mut self,
         client_id: &Arc<str>,
         publisher: SessionId,
@@ -283,8 +296,8 @@ impl Dispatch {
         }
     }
 
-    /// Returns the messages for a presence record: a list with the connect or disconnect event and the messages that
-    /// rules derive, and separately the retained state message.
+    /// Returns two values for a presence record. The first is the connect or disconnect event, followed by the messages
+    /// that the [`EventRules`] create. The second is the retained message with the client's online or offline state.
     fn event_messages(
         &mut self,
         record: &PresenceRecord,
@@ -317,7 +330,8 @@ impl Dispatch {
             topic: &topics::state_topic(&client_id),
             ..event
         };
-        // With the client as publisher, queues and shared subscriptions can keep its events in order.
+        // Both messages name the connecting or disconnecting client as their publisher, because declared queues and
+        // shared subscriptions can keep the messages of one publisher in order.
         [event, state].map(|parts| {
             self.accept(
                 parts,
@@ -327,12 +341,13 @@ impl Dispatch {
         })
     }
 
-    /// Returns the messages that rules derive from the event and the state for a record.
+    /// Applies the [`EventRules`] to `sources`, which are a client's connect or disconnect event and its retained
+    /// online or offline state. Returns the additional messages that the rules create.
     fn derive_messages(&mut self, record: &PresenceRecord, sources: [&Message; 2]) -> Vec<Message> {
         let Some(rules) = self.router().presence.rules.lock().clone() else {
             return Vec::new();
         };
-        let (_, counters) = self.plugin_time();
+        let (_, counters) = self.plugin_budget_and_counters();
         let derived = sources.map(|source| rules.derive(record, source, counters));
         let user_name = record.username.as_deref().unwrap_or_default();
         let accept =
@@ -341,9 +356,13 @@ impl Dispatch {
     }
 
     fn publish_in_order(&mut self, messages: &[Message], first_origin: Origin) -> Commit {
-        // The client's previous event, from another node, may still be in a mailbox.
+        // The client's previous connect or disconnect event may have come from another node, and may still wait in a
+        // mailbox between threads. It is moved to the subscribers' queues first, so that the new messages don't
+        // overtake it.
         let router = self.router();
-        router.queues.deliver_from(router.settings().workers);
+        router
+            .queues
+            .flush_mailboxes_from_thread(router.settings().workers);
         let mut commit = Commit::default();
         let origins = once(first_origin).chain(repeat(Origin::Untracked));
         for (message, origin) in messages.iter().zip(origins) {

@@ -43,7 +43,7 @@ pub async fn purge(session: &Arc<Session>, dispatch: &RefCell<Dispatch>) -> Opti
             dispatch.flush();
         }
     }
-    while session.excess(&QueueLimits::NONE).messages > 0 {
+    while session.excess(&QueueLimits::UNLIMITED).messages > 0 {
         router.read_ahead(session);
         sleep(POLL_INTERVAL).await;
     }
@@ -67,7 +67,7 @@ async fn take_session_state(
     };
     let deadline = Instant::now() + DISCONNECT_TIMEOUT;
     loop {
-        let held = router.sessions.hold_session(session);
+        let held = router.sessions.take_ownership_if_offline(session);
         if held.is_some() || !is_closing || session.has_ended() || Instant::now() >= deadline {
             return held;
         }

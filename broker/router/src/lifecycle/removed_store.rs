@@ -25,7 +25,8 @@ const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(300);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// Time from which messages are dropped, for each shared subscription whose members have accepted none lately.
+/// Deadline for each shared subscription whose members currently accept no messages. After the deadline, the messages
+/// that no member accepts are dropped.
 type Deadlines = BTreeMap<NonZeroU32, Instant>;
 
 /// Empties the queue for a removed session store, one part of its backlog at a time. Messages for shared subscriptions
@@ -38,7 +39,8 @@ pub async fn drain_node_queue(queue: &Arc<Session>, dispatch: &RefCell<Dispatch>
     let mut unplaced = 0;
     let mut deadlines = Deadlines::new();
     loop {
-        // The size of the backlog is checked before the step, because its messages can move into memory at any time.
+        // The backlog on disk is checked before `DrainStep::run` empties the queue in memory. A check afterwards could
+        // find the backlog empty because the store has just loaded its last messages, which would then be missed.
         let has_backlog = queue.deferred().messages > 0;
         let step = DrainStep::run(
             queue,
@@ -61,7 +63,8 @@ pub async fn drain_node_queue(queue: &Arc<Session>, dispatch: &RefCell<Dispatch>
     if unplaced > 0 {
         tracing::warn!(
             messages = unplaced,
-            "dropped shared subscription messages queued for a removed node, because no other member accepted them"
+            "dropped messages that were queued for a node that was removed from the cluster, because no other \
+             subscriber of their shared subscription accepted them within 5 minutes"
         );
     }
     let mut dispatch = dispatch.borrow_mut();
@@ -69,15 +72,16 @@ pub async fn drain_node_queue(queue: &Arc<Session>, dispatch: &RefCell<Dispatch>
     dispatch.flush();
 }
 
-/// Closes the connection that reads a queue for another node, and returns the queue's session state. Returns `None` if
-/// the session has ended.
+/// Takes ownership of `queue`, the internal session that holds the messages for a removed node, and returns its
+/// inflight state. If the removed node is still connected to receive these messages, closes that connection first.
+/// Returns `None` if `queue` has ended.
 async fn take_queue_state(
     queue: &Session,
     dispatch: &RefCell<Dispatch>,
 ) -> Option<Box<DetachedSession>> {
     let router = dispatch.borrow().router().clone();
     while !queue.has_ended() {
-        if let Some(detached) = router.sessions.hold_session(queue) {
+        if let Some(detached) = router.sessions.take_ownership_if_offline(queue) {
             return Some(detached);
         }
         queue.disconnect(
@@ -93,13 +97,15 @@ async fn take_queue_state(
 #[derive(Default)]
 struct DrainStep {
     has_kept: bool,
-    /// Number of messages for shared subscriptions that were dropped.
+    /// Number of shared subscription messages that were dropped because no member accepted them within
+    /// `PLACEMENT_TIMEOUT`.
     unplaced: u64,
 }
 
 impl DrainStep {
-    /// Tries to remove all messages that the queue has in memory. A message that no member accepts stays until the
-    /// deadline of its shared subscription.
+    /// Passes the shared subscription messages that the queue has in memory to other members, and drops its other
+    /// messages. A message that no member accepts stays in the queue, until the members of its shared subscription have
+    /// accepted nothing for `PLACEMENT_TIMEOUT`.
     fn run(
         queue: &Session,
         detached: &mut DetachedSession,
@@ -118,7 +124,8 @@ impl DrainStep {
                 return true;
             };
             let local = groups.find(group, delivery.message.topic());
-            if fan_out.place_stored(&router, group, local, &delivery.message) {
+            if fan_out.queue_stored_message_for_any_member(&router, group, local, &delivery.message)
+            {
                 deadlines.remove(&group);
                 return true;
             }
@@ -152,7 +159,7 @@ impl DrainStep {
         queue.put_back(kept.into_iter());
 
         fan_out.record_reassigned(&router, removal);
-        fan_out.reassign_returned(&router);
+        fan_out.reassign_unqueued_shared_messages(&router);
         dispatch
             .counters()
             .add(Counter::DroppedSessionEnded, dropped);

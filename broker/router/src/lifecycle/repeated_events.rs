@@ -13,8 +13,11 @@ use crate::presence::seen::SeenEvents;
 use crate::presence::topics;
 use crate::router::Router;
 
-/// Filter that finds repeated or outdated connect and disconnect events in one batch of messages. At the first presence
-/// message, it takes a lock that blocks the filters of other threads, so drop the filter once the batch is published.
+/// Detects repeated or outdated connect and disconnect events in one batch of messages.
+///
+/// When the filter first sees such an event or a client's online state, it locks the node-wide set of seen events, so
+/// that other threads can't publish a client's events out of order. It holds the lock until it is dropped, so drop it
+/// as soon as the batch is published.
 pub struct RepeatFilter<'r> {
     router: &'r Router,
     seen: Option<MutexGuard<'r, SeenEvents>>,
@@ -50,18 +53,23 @@ impl<'r> RepeatFilter<'r> {
             return true;
         }
         event.reason.as_deref() == Some(NODE_DOWN)
-            && !self.lock().has_connect_of(event)
-            && self.is_known_as_offline(&event.client_id())
+            && !self.lock().has_seen_matching_connect_event(event)
+            && self.subscribers_saw_client_offline(&event.client_id())
     }
 
-    fn is_known_as_offline(&self, client_id: &str) -> bool {
+    fn subscribers_saw_client_offline(&self, client_id: &str) -> bool {
         // Until this node is ready, it may lack the retained states of some clients, so a missing state doesn't prove
         // that the client is offline.
         self.router
             .cluster()
             .is_some_and(|cluster| cluster.is_ready())
-            && TopicName::new(&topics::state_topic(client_id))
-                .is_ok_and(|topic| !self.router.retained.lock().is_announced_online(topic))
+            && TopicName::new(&topics::state_topic(client_id)).is_ok_and(|topic| {
+                !self
+                    .router
+                    .retained
+                    .lock()
+                    .subscribers_saw_client_online(topic)
+            })
     }
 
     fn lock(&mut self) -> &mut SeenEvents {

@@ -50,6 +50,9 @@ fn expire_now(router: &Router, session: &Arc<Session>) {
         && let SessionOwner::Detached(detached) = &mut entry.owner
     {
         detached.expires_at = Some(router.now().monotonic);
-        router.sessions.directory.schedule(session, detached);
+        router
+            .sessions
+            .directory
+            .schedule_will_or_expiry_timer(session, detached);
     }
 }

@@ -58,12 +58,15 @@ pub struct PluginTime {
     limit: Duration,
 }
 
-/// Maximum time in plugins before the budget is reset. A plugin call that has started isn't interrupted at this limit.
+/// Maximum total time that a thread spends in plugins to check read permissions between two flushes of its deliveries.
+/// After that, checks that need a plugin are postponed until the message is delivered. A plugin call that has started
+/// isn't interrupted.
 const MAX_PER_TURN: Duration = Duration::from_millis(10);
 /// Time for plugins after which a connection yields, so that its next message has most of `MAX_PER_TURN` available.
 const YIELD_AFTER: Duration = Duration::from_millis(1);
-/// Maximum time for plugins while a lock is held that other workers need.
-const MAX_WHILE_LOCKED: Duration = Duration::from_millis(2);
+/// Maximum total time of the plugin calls that check read permissions while the thread holds a lock that other workers
+/// need.
+const MAX_PLUGIN_TIME_UNDER_SHARED_LOCK: Duration = Duration::from_millis(2);
 
 impl PluginTime {
     /// Creates an unused time budget for plugin calls.
@@ -77,7 +80,7 @@ impl PluginTime {
     }
 
     /// Creates a budget that permits no calls of plugins.
-    pub(crate) fn none(clock: Clock) -> Self {
+    pub(crate) fn with_zero_budget(clock: Clock) -> Self {
         PluginTime {
             limit: Duration::ZERO,
             ..PluginTime::new(clock)
@@ -89,7 +92,8 @@ impl PluginTime {
         *self.now.get_or_insert_with(|| self.clock.now().monotonic)
     }
 
-    /// Runs a function that calls plugins. Returns `None` instead if the time is used up.
+    /// Runs a function that calls plugins, and charges its duration to this time budget. Returns `None`, without
+    /// running the function, if the budget is used up.
     pub fn run<T>(&mut self, call: impl FnOnce() -> T) -> Option<T> {
         if self.used >= self.limit {
             return None;
@@ -102,9 +106,9 @@ impl PluginTime {
 
     /// Lowers the time limit for plugins while the thread holds a lock that other workers need, or restores the normal
     /// limit.
-    pub(crate) fn set_locked(&mut self, is_locked: bool) {
+    pub(crate) fn set_thread_holds_shared_lock(&mut self, is_locked: bool) {
         self.limit = if is_locked {
-            MAX_PER_TURN.min(self.used + MAX_WHILE_LOCKED)
+            MAX_PER_TURN.min(self.used + MAX_PLUGIN_TIME_UNDER_SHARED_LOCK)
         } else {
             MAX_PER_TURN
         };
@@ -116,7 +120,8 @@ impl PluginTime {
         self.used >= YIELD_AFTER
     }
 
-    /// Resets the time spent in plugins and the cached clock reading.
+    /// Makes the whole time budget for plugin calls available again, and makes [`PluginTime::now`] read the clock anew.
+    /// Called when the thread flushes its deliveries.
     #[inline]
     pub(crate) fn reset(&mut self) {
         self.now = None;

@@ -40,7 +40,8 @@ pub trait Cluster: Send + Sync + 'static {
     /// by one that isn't.
     fn session_ended(&self, client_id: &Arc<str>, is_persistent: bool);
 
-    /// Reports that a session publishes no more messages, also if the client has a new session on this node.
+    /// Reports that the session `publisher` has ended and will publish no more messages. Unlike
+    /// [`Cluster::session_ended`], this is called even if the client already has a new session on this node.
     fn publisher_ended(&self, client_id: &Arc<str>, publisher: SessionId, is_persistent: bool);
 
     /// Reports that a message was added to this node's queue for another node's session store.

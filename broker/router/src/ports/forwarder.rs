@@ -23,9 +23,9 @@ pub trait Forwarder: Send {
         plan: &RemotePlan,
     ) -> Forwarded;
 
-    /// Returns the confirmations that a QoS 2 message must wait for, or `None` if it can't overtake earlier messages.
-    /// It must wait if the plan queues it for a node while earlier QoS 2 messages of its publisher are still on their
-    /// way to that node.
+    /// Keeps the QoS 2 messages of a publisher in order. If `plan` puts a new message into this node's queue for
+    /// another node while earlier ones that were sent to that node directly are unconfirmed, returns the confirmations
+    /// that the new message must wait for. Returns `None` if it needn't wait.
     fn wait_for_sent_qos_2(
         &mut self,
         publisher: SessionId,
@@ -41,8 +41,8 @@ pub trait Forwarder: Send {
     /// Requests acknowledgements from all reachable nodes for everything forwarded so far, at any QoS.
     fn request_all_acks(&mut self);
 
-    /// Reports that the connection of a client that published on this thread has ended, and requests acknowledgements
-    /// for its messages.
+    /// Reports that the connection of a client that published on this thread has ended, and asks the other nodes to
+    /// acknowledge the messages that were forwarded to them for this client.
     fn connection_ended(&mut self, client_id: &Arc<str>, publisher: SessionId);
 
     /// Returns the acknowledgements that other nodes still owe for messages above QoS 0 forwarded since the last call,

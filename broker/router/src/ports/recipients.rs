@@ -14,7 +14,8 @@ pub enum Recipients {
     /// All sessions with a matching non-shared subscription. For shared subscriptions, the publisher's node has already
     /// chosen the members that get the message.
     Unshared,
-    /// Members of shared subscriptions. Never sent to another node.
+    /// Only members of shared subscriptions get the message. This value is only used within a node, and has no encoding
+    /// for messages to other nodes.
     Shared,
     /// No session: only the retained message of the topic changes.
     RetainedOnly,
@@ -37,7 +38,9 @@ impl Recipients {
         }
     }
 
-    /// Returns the recipients that the Subscription Identifier of a PUBLISH from another node encodes.
+    /// Returns the recipients of a message that another node had queued for this one. Nodes use the Subscription
+    /// Identifier of the PUBLISH to name them: none means persistent sessions, 1 means all non-shared subscriptions,
+    /// and any other value identifies a shared subscription.
     pub fn from_identifier(identifier: Option<u32>) -> Self {
         match identifier.and_then(NonZeroU32::new) {
             None => Recipients::Persistent,

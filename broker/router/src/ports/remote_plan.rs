@@ -16,8 +16,9 @@ pub struct PlanRequest<'a> {
     /// Topic of the message.
     pub topic: TopicName<'a>,
     pub message: &'a MessageParts<'a>,
-    /// Whether the packet ID of the message is stored, so that a retransmission after a restart counts as a duplicate
-    /// and isn't forwarded. The message must then be stored as well until the other nodes have it.
+    /// Whether this node stores the packet ID of the QoS 2 message, so that after a restart it ignores the publisher's
+    /// retransmission as a duplicate. The retransmission then can't replace a lost message, so the message itself must
+    /// be stored until the other nodes have it.
     pub is_recorded: bool,
     /// Whether a message of a shared subscription may only go to a node that keeps it on disk until a member has
     /// received it.
@@ -46,7 +47,8 @@ pub enum LocalMembers {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MemberCounts {
     pub connected: u32,
-    /// Members that may read all topics of the filter, and have no messages waiting for send quota.
+    /// Number of connected members that can take a message at once: they need no permission check, because they may
+    /// read all topics of the shared subscription, and no messages wait for their send quota (Receive Maximum).
     pub ready: u32,
 }
 
@@ -127,7 +129,8 @@ pub enum GroupDestination {
         /// Maximum QoS of the delivery.
         qos: Qos,
     },
-    /// The message is queued on this node until the member's node has received it.
+    /// The message waits in this node's queue for the node of the chosen shared subscription member, until that node
+    /// has received it. The value names that node's session store and the QoS.
     Queue(OfflineDestination),
     /// No member can get the message.
     Unavailable,
@@ -138,6 +141,6 @@ pub enum GroupDestination {
 pub struct OfflineDestination {
     pub store_id: u16,
     pub qos: Qos,
-    /// Sessions in this session store that get the message.
+    /// Sessions that get the message in the other node's session store `store_id`.
     pub recipients: Recipients,
 }

@@ -40,10 +40,12 @@ pub trait Store: Send + Sync + 'static {
     /// Appends changes to the log. After a crash, either all or none of them exist. Assigns an ID to each new message.
     fn record(&self, changes: &[Change<'_>], urgency: Urgency) -> Commit;
 
-    /// Like [`Store::record`], for a first change that queues a message for very many sessions. The entries for these
-    /// sessions are in `queued` instead of the change. The caller must then pass the same entries to
-    /// [`Store::apply_queued`], before it records other changes to these entries or another large record. The default
-    /// is for stores that don't keep queues.
+    /// Like [`Store::record`], if `changes[0]` queues a message for very many sessions. The queue entries for these
+    /// sessions are passed in `queued` instead of inside that change.
+    ///
+    /// The caller must then pass the same entries to [`Store::apply_queued`], before it records other changes to these
+    /// entries or calls this method again. The default implementation ignores `queued`, which suits stores that don't
+    /// keep queues.
     fn record_large(
         &self,
         changes: &[Change<'_>],
@@ -53,8 +55,8 @@ pub trait Store: Send + Sync + 'static {
         self.record(changes, urgency)
     }
 
-    /// Applies some of the queue entries that [`Store::record_large`] has last written to the store's in-memory view of
-    /// the queues.
+    /// Updates the store's in-memory index of the sessions' queues with the next batch of the entries from the last
+    /// call of [`Store::record_large`]. `is_last` is set for the final batch.
     fn apply_queued(&self, _queued: &[QueuedDelivery], _is_last: bool) {}
 
     /// Returns the stored state of a session, without its queue. The default is for stores that don't keep sessions.
@@ -62,17 +64,19 @@ pub trait Store: Send + Sync + 'static {
         None
     }
 
-    /// Returns the offsets, positions and failed deliveries that are recorded for a session.
+    /// Returns the stored read state of a session: the range of message offsets if it holds a stream, the read position
+    /// of each of its subscriptions to streams, and the number of failed deliveries of each queued message.
     fn progress(&self, _session: SessionId) -> Progress {
         Progress::default()
     }
 
-    /// Returns whether a stream with this name may have given out offsets.
+    /// Returns whether this store has recorded a stream with this name, even one that is now deleted. Consumers may
+    /// remember offsets of that stream, so a new stream with the name must not reuse them.
     fn knows_stream(&self, _name: StreamName) -> bool {
         false
     }
 
-    /// Returns when the messages of a declared queue or stream have arrived.
+    /// Returns the arrival times of the messages in a declared queue or stream.
     fn arrivals(&self, _session: SessionId) -> Option<Arrivals> {
         None
     }

@@ -61,7 +61,7 @@ impl PresenceRecord {
     }
 
     /// Returns the record for the start of the connection.
-    pub(crate) fn started(&self) -> Self {
+    pub(crate) fn to_connect_record(&self) -> Self {
         PresenceRecord {
             disconnected_at: None,
             reason: None,
@@ -75,7 +75,7 @@ impl PresenceRecord {
 
     /// Returns the record for the end of the connection.
     pub(crate) fn ended(self, reason: &str, now_ms: u64) -> Self {
-        let ts = self.next_time(now_ms);
+        let ts = self.timestamp_for_next_event(now_ms);
         PresenceRecord {
             disconnected_at: Some(ts),
             reason: Some(reason.into()),
@@ -86,10 +86,11 @@ impl PresenceRecord {
         }
     }
 
-    /// Returns the time of the client's next event. The result is earlier than this record's time only if one of the
-    /// clocks is clearly wrong.
-    pub(crate) fn next_time(&self, now_ms: u64) -> u64 {
-        /// Maximum difference between the clocks of two nodes for which the times of events never go backwards.
+    /// Returns the timestamp to give to the client's next connect or disconnect event: `now_ms`, but no earlier than
+    /// this record's timestamp, unless that is more than a minute in the future.
+    pub(crate) fn timestamp_for_next_event(&self, now_ms: u64) -> u64 {
+        /// Largest clock difference between nodes that is compensated, so that the timestamps of a client's connect and
+        /// disconnect events don't go backwards. A larger difference means that a clock is wrong.
         const MAX_SKEW_MS: u64 = 60_000;
         if self.ts.saturating_sub(now_ms) > MAX_SKEW_MS {
             now_ms

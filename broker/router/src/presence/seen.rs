@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use crate::presence::record::PresenceRecord;
 
 /// Minimum number of recent events that are remembered. The maximum is twice as many, which need about 9 MB.
-const GENERATION_LEN: usize = 200_000;
+const MIN_REMEMBERED_EVENTS: usize = 200_000;
 
 /// Recent events, each identified by the checksum of its client ID and by its sequence number.
 #[derive(Default)]
@@ -22,7 +22,7 @@ impl SeenEvents {
         if self.contains((client, event.seq)) || self.contains((client, disconnect)) {
             return false;
         }
-        if self.current.len() == GENERATION_LEN {
+        if self.current.len() == MIN_REMEMBERED_EVENTS {
             self.previous = std::mem::take(&mut self.current);
         }
         self.current.insert((client, event.seq));
@@ -30,7 +30,7 @@ impl SeenEvents {
     }
 
     /// Returns whether the connect event of the same connection as `disconnect` was recorded.
-    pub fn has_connect_of(&self, disconnect: &PresenceRecord) -> bool {
+    pub fn has_seen_matching_connect_event(&self, disconnect: &PresenceRecord) -> bool {
         let client = crc32fast::hash(disconnect.client_id().as_bytes());
         self.contains((client, disconnect.seq.saturating_sub(1)))
     }
@@ -71,7 +71,7 @@ mod tests {
     #[test]
     fn only_the_latest_connections_are_remembered() {
         let mut seen = SeenEvents::default();
-        let generation = GENERATION_LEN as u64;
+        let generation = MIN_REMEMBERED_EVENTS as u64;
         for seq in 0..=2 * generation {
             seen.add(&connect("pump", seq).ended(NODE_DOWN, 0));
         }

@@ -27,11 +27,12 @@ const MAX_BURST: BurstLimits = BurstLimits {
     packet_bytes: 2048,
 };
 /// Maximum number of matching subscriptions for a burst with QoS 1, which is queued without yielding to other clients.
-const MAX_QOS_1_SUBSCRIPTIONS: usize = 32;
+const MAX_SUBSCRIPTIONS_FOR_QOS_1_BURST: usize = 32;
 /// Upper bound of the memory that a queued message needs in addition to its packet.
 const MESSAGE_OVERHEAD_BYTES: usize = 64;
 
-/// Result of publishing a burst.
+/// Result of publishing a burst: consecutive PUBLISH packets of one client that have the same topic and are routed
+/// together.
 #[derive(Default)]
 pub struct PublishedBurst {
     /// Positions of the QoS 1 messages that no subscriber has accepted, in ascending order.
@@ -44,8 +45,9 @@ pub struct PublishedBurst {
 /// Returns the limits for bursts. A burst takes at most a quarter of a queue, so that it still fits when the queue is
 /// half full and its publisher is told to wait.
 pub(super) fn limits(queue: &QueueLimits) -> BurstLimits {
-    // There are no bursts, at any QoS, in two cases: with `keep_qos_0`, because offline sessions store each message
-    // separately, and if full queues refuse messages, because only single messages can be refused.
+    // Routing consecutive PUBLISH packets together as a burst is disabled in two cases: with `keep_qos_0`, because
+    // offline sessions store each message separately, and if full queues refuse messages, because only single messages
+    // can be refused.
     let has_bursts = !queue.keep_qos_0 && queue.when_full != WhenFull::Refuse;
     let messages = if has_bursts { queue.messages } else { 0 };
     let bytes = queue.bytes / 8;
@@ -59,8 +61,8 @@ pub(super) fn limits(queue: &QueueLimits) -> BurstLimits {
     }
 }
 
-/// Returns whether a burst can be queued as a whole for all recipients in `plan`, which is the plan for the burst's
-/// first message.
+/// Returns whether a burst (consecutive PUBLISH packets with the same topic) can be queued in one step for all
+/// recipients in `plan`, which is the routing plan for its first message.
 pub(super) fn is_possible(router: &Router, plan: &Plan<'_>) -> bool {
     let qos = plan.message.qos;
     let is_ordinary = |target: &Target| match target {
@@ -68,7 +70,10 @@ pub(super) fn is_possible(router: &Router, plan: &Plan<'_>) -> bool {
             target.session.owner() == QueueOwner::Client
                 && target.flags.delivery_qos(qos) <= qos
                 && (qos == Qos::AtMostOnce || !target.session.is_stored())
-                && !access::needs_check(&target.session, target.flags.needs_access_check())
+                && !access::needs_read_permission_check(
+                    &target.session,
+                    target.flags.needs_access_check(),
+                )
         }
         Target::Group(_) | Target::Observer(_) => false,
     };
@@ -77,7 +82,7 @@ pub(super) fn is_possible(router: &Router, plan: &Plan<'_>) -> bool {
         && !plan.matches.is_empty()
         && !router.queues.capacity.pressure.is_over()
         && !router.settings().message_expiry.is_set()
-        && (qos == Qos::AtMostOnce || plan.matches.len() <= MAX_QOS_1_SUBSCRIPTIONS)
+        && (qos == Qos::AtMostOnce || plan.matches.len() <= MAX_SUBSCRIPTIONS_FOR_QOS_1_BURST)
         && plan.matches.iter().all(is_ordinary)
 }
 
@@ -106,13 +111,14 @@ pub(super) fn queue(
         fan_out.record_arrival(&message);
         message
     }));
-    let published = queue_separately(fan_out, router, plan, &mut messages);
+    let published = queue_as_separate_entries(fan_out, router, plan, &mut messages);
     messages.clear();
     fan_out.burst_messages = messages;
     published
 }
 
-/// Queues a burst with QoS 0 as a single entry. `message` contains all messages of the burst.
+/// Queues a burst (consecutive PUBLISH packets with the same topic) with QoS 0 as a single entry in each subscriber's
+/// queue. `message` is a container that holds the payloads of all these packets.
 fn queue_as_one(
     fan_out: &mut FanOut,
     router: &Router,
@@ -146,9 +152,9 @@ fn queue_as_one(
     published
 }
 
-/// Queues the messages of a burst: all at once for a session of this thread that has enough space, otherwise one by
-/// one.
-fn queue_separately(
+/// Queues each message of a QoS 1 burst (consecutive PUBLISH packets with the same topic) as a separate queue entry. If
+/// a session belongs to this thread and has enough space, its queue is locked only once for all entries.
+fn queue_as_separate_entries(
     fan_out: &mut FanOut,
     router: &Router,
     plan: &Plan<'_>,
@@ -173,7 +179,7 @@ fn queue_separately(
         if session.worker() == outbox.thread
             && options.qos != Qos::AtMostOnce
             && let Some(space) =
-                session.lock_space_for(messages, &options.identifiers, &capacity.limits)
+                session.lock_queue_if_messages_fit(messages, &options.identifiers, &capacity.limits)
         {
             // If there is only one recipient, the messages are moved instead of cloned, which saves two atomic
             // operations per message.

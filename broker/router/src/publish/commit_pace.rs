@@ -9,10 +9,11 @@ use crate::ports::Commit;
 
 /// Pause in microseconds after which a publisher's next message starts a new series. It is several times as long as the
 /// wait for a shared commit, so that this wait can't make a busy publisher look idle.
-const MIN_SERIES_GAP_US: u32 = 16_000;
+const PUBLISHER_IDLE_THRESHOLD_US: u32 = 16_000;
 
-/// Time in microseconds after a publisher's first message of a series, during which its messages may wait to share a
-/// commit with others. This covers, for example, the values of one measurement. Later messages are committed at once.
+/// Time in microseconds, from the first message that a publisher sends after a pause, during which its messages may
+/// wait to share a disk sync with others. This covers, for example, the values of one sensor reading. A publisher that
+/// keeps sending for longer may be waiting for each PUBACK, so its further messages are committed at once.
 const SHARED_COMMIT_WINDOW_US: u32 = 1_000;
 
 /// Binary logarithm of the number of publishers that a thread remembers.
@@ -24,14 +25,16 @@ pub(crate) struct PublisherActivity {
     /// Node whose messages are being published. It is combined with the publisher's ID, because publishers on different
     /// nodes can have equal IDs.
     pub source: u64,
-    /// Latest series of messages of each publisher, indexed by a hash of the publisher's ID. Empty until the first
-    /// message.
+    /// Start and end time of each publisher's latest run of messages without a pause, indexed by a hash of the
+    /// publisher's ID. Empty until the first message.
     slots: Vec<MessageSeries>,
-    /// Latest commit that a busy publisher waits for. Cleared when the store is asked to expedite it.
+    /// Position in the store's log that should be committed at once, because a client that publishes continuously waits
+    /// for its PUBACK. Reset to `None` when the store is asked to start that commit.
     pub urgent: Option<Commit>,
 }
 
-/// Messages of one publisher without a pause. The times are microseconds, and wrap around.
+/// Run of messages that one publisher has sent with pauses shorter than [`PUBLISHER_IDLE_THRESHOLD_US`]. `first_us` and
+/// `last_us` are the times of its first and last message, in microseconds that wrap around.
 #[derive(Clone, Copy, Default)]
 struct MessageSeries {
     publisher: u64,
@@ -50,7 +53,8 @@ impl PublisherActivity {
         // Fibonacci hashing gives consecutive IDs different slots.
         let slot = publisher.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (u64::BITS - SLOT_COUNT_LOG2);
         let series = &mut self.slots[slot as usize];
-        if series.publisher != publisher || now_us.wrapping_sub(series.last_us) >= MIN_SERIES_GAP_US
+        if series.publisher != publisher
+            || now_us.wrapping_sub(series.last_us) >= PUBLISHER_IDLE_THRESHOLD_US
         {
             series.publisher = publisher;
             series.first_us = now_us;

@@ -51,8 +51,9 @@ pub(super) enum NotAdmitted {
 }
 
 impl FanOut {
-    /// Returns why a planned message must wait or is refused, or `None` if it can be published now. Without a `level`,
-    /// the message may wait for the store, but not for queues.
+    /// Returns why a planned message must wait or is refused, or `None` if it can be published now. `level` is how full
+    /// a subscriber's queue must be to make the message wait. If it is `None`, the message may wait for the store, but
+    /// not for queues.
     #[inline(always)]
     pub(super) fn check_admission(
         &mut self,
@@ -61,7 +62,7 @@ impl FanOut {
         origin: Origin,
         level: Option<WaitLevel>,
     ) -> Option<NotAdmitted> {
-        if plan.must_wait_for(&router.store, origin) {
+        if plan.must_wait_for_busy_store(&router.store, origin) {
             return Some(NotAdmitted::Wait(Obstacle::Store));
         }
         if plan.message.qos == Qos::ExactlyOnce
@@ -93,11 +94,11 @@ impl FanOut {
         if !is_needed {
             return None;
         }
-        self.search_full_queue(router, plan, messages, level)
+        self.find_full_queue_slow_path(router, plan, messages, level)
     }
 
     #[inline(never)]
-    fn search_full_queue(
+    fn find_full_queue_slow_path(
         &mut self,
         router: &Router,
         plan: &Plan<'_>,
@@ -111,8 +112,12 @@ impl FanOut {
             if may_refuse(plan) && queues.refused.matches_topic(plan.topic) {
                 return Some(NotAdmitted::Refuse);
             }
-            if level.is_some_and(|level| queues.paused.wait_until(publisher, level, None).is_some())
-            {
+            if level.is_some_and(|level| {
+                queues
+                    .paused
+                    .publisher_paused_until(publisher, level, None)
+                    .is_some()
+            }) {
                 let queue = FullQueue::Remote(publisher);
                 return Some(NotAdmitted::Wait(Obstacle::Queue(queue)));
             }
@@ -137,7 +142,8 @@ impl FanOut {
         found
     }
 
-    /// Returns whether the queue of a session delays or refuses a number of messages that it gets with this QoS.
+    /// Checks whether a session's queue has room for `messages` more messages with this QoS. Returns `Wait` or `Refuse`
+    /// if the full queue delays or refuses them, and `None` if they can be published now.
     fn check_queue(
         &self,
         router: &Router,
@@ -152,19 +158,20 @@ impl FanOut {
             return None;
         }
         let mut limits = capacity.limits_of(session);
-        capacity.exempt_tenant(session, plan.message.topic, &mut limits);
-        if capacity.may_defer(session, qos) {
+        capacity.lift_disk_limit_for_tenant_within_quota(session, plan.message.topic, &mut limits);
+        if capacity.may_store_in_disk_backlog(session, qos) {
             limits = limits.with_backlog();
         }
-        match verdict(router, plan, session, &limits, level) {
+        match decide_for_full_queue(router, plan, session, &limits, level) {
             Verdict::Wait => {
                 self.wait_until(router, plan, session, &limits, messages, level?)?;
                 let queue = FullQueue::Local(session.clone());
                 Some(NotAdmitted::Wait(Obstacle::Queue(queue)))
             }
             Verdict::Refuse => {
-                let stays_full = self.stays_full(router, plan, session, &limits, messages);
-                stays_full.then_some(NotAdmitted::Refuse)
+                let is_queue_full_after_making_room =
+                    self.is_queue_full_after_making_room(router, plan, session, &limits, messages);
+                is_queue_full_after_making_room.then_some(NotAdmitted::Refuse)
             }
             Verdict::Accept | Verdict::DropNew | Verdict::DropOldest => None,
         }
@@ -195,7 +202,10 @@ impl FanOut {
                 continue;
             };
             let limits = router.queues.capacity.limits_of(session);
-            let may_defer = router.queues.capacity.may_defer(session, options.qos);
+            let may_defer = router
+                .queues
+                .capacity
+                .may_store_in_disk_backlog(session, options.qos);
             let all_limits = if may_defer {
                 limits.with_backlog()
             } else {
@@ -213,8 +223,10 @@ impl FanOut {
                 Some(level) => self.wait_until(router, plan, session, &limits, 1, level),
                 None => None,
             };
-            let refuses = match verdict(router, plan, session, &all_limits, level) {
-                Verdict::Refuse => self.stays_full(router, plan, session, &all_limits, 1),
+            let refuses = match decide_for_full_queue(router, plan, session, &all_limits, level) {
+                Verdict::Refuse => {
+                    self.is_queue_full_after_making_room(router, plan, session, &all_limits, 1)
+                }
                 _ => false,
             };
             all_refuse = Some(refuses && all_refuse != Some(false));
@@ -239,7 +251,7 @@ impl FanOut {
             qos: options.qos,
             retain: options.retain,
         };
-        !access::needs_check(session, options.unchecked)
+        !access::needs_read_permission_check(session, options.unchecked)
             || access::decide(session, request, &mut self.plugin_time) != ReadDecision::Denied
     }
 
@@ -255,7 +267,8 @@ impl FanOut {
         level: WaitLevel,
     ) -> Option<Monotonic> {
         let overflow = &router.queues.capacity.overflow;
-        let wait_until = || overflow.wait_until(session, messages, limits, level, None);
+        let wait_until =
+            || overflow.deadline_if_queue_is_full(session, messages, limits, level, None);
         if !session.is_congested() {
             return None;
         }
@@ -268,7 +281,7 @@ impl FanOut {
     }
 
     /// Returns whether a queue has no space for some messages, after it has dropped less important ones.
-    fn stays_full(
+    fn is_queue_full_after_making_room(
         &self,
         router: &Router,
         plan: &Plan<'_>,
@@ -299,7 +312,7 @@ impl FanOut {
 }
 
 /// Returns whether a planned message is accepted, delayed, refused or dropped if the queue of `session` is full.
-fn verdict(
+fn decide_for_full_queue(
     router: &Router,
     plan: &Plan<'_>,
     session: &Session,
@@ -310,7 +323,7 @@ fn verdict(
     decide(ShortageCase {
         can_wait: level.is_some(),
         can_be_refused: may_refuse(plan),
-        ..capacity.full_queue_case(session, limits, plan.message.qos)
+        ..capacity.decision_inputs_for_full_queue(session, limits, plan.message.qos)
     })
 }
 

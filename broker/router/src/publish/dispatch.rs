@@ -17,7 +17,7 @@ use super::fan_out::FanOut;
 use super::plan::Plan;
 use super::routing_plan::RoutingPlan;
 use super::slices::SliceOutcome;
-use crate::acceptance::Acceptor;
+use crate::acceptance::ProvenanceGenerator;
 use crate::ports::{Commit, OfflineDestination, PendingAcks};
 use crate::publication::{Origin, Publication, Published, Sender};
 use crate::queues::overflow::WaitLevel;
@@ -34,7 +34,7 @@ pub struct Dispatch {
     cache: MatchCache<Target>,
     scratch: Vec<u8>,
     fan_out: FanOut,
-    acceptor: Acceptor,
+    acceptor: ProvenanceGenerator,
 }
 
 /// Capacity above which the buffer for encoding messages is freed after use.
@@ -74,7 +74,7 @@ impl Dispatch {
         };
         Dispatch {
             fan_out,
-            acceptor: Acceptor::new(&router.serials, router.queues.capacity.clock),
+            acceptor: ProvenanceGenerator::new(&router.serials, router.queues.capacity.clock),
             router: router.clone(),
             cache: MatchCache::with_list_limit(CacheLimits::default(), list_limit),
             scratch: Vec::new(),
@@ -148,15 +148,18 @@ impl Dispatch {
             acceptor,
         } = self;
         let mut parts = publication.parts();
-        if !publication.origin.is_node() {
+        if !publication.origin.is_from_other_node() {
             let expiry = &router.settings().message_expiry;
             if expiry.is_set() && !is_local_sys_message(&parts) {
-                parts.expires = expiry.of(&parts, acceptor.wall());
+                parts.expires = expiry.expiry_time_for(&parts, acceptor.cached_wall_time());
             }
-            parts.provenance = acceptor.accept(sender.client_id, sender.user_name);
+            parts.provenance = acceptor.encode_next_provenance(sender.client_id, sender.user_name);
         } else if let Origin::Node { .. } = publication.origin {
-            // Earlier messages, which the other node has sent directly, may still be in mailboxes.
-            router.queues.deliver_from(router.settings().workers);
+            // Messages that the other node has sent earlier, without queueing them, may still wait in mailboxes between
+            // threads. They are moved into their sessions' queues now, so that this message doesn't overtake them.
+            router
+                .queues
+                .flush_mailboxes_from_thread(router.settings().workers);
         }
         let mut plan = Plan::new(
             router,
@@ -174,8 +177,8 @@ impl Dispatch {
             Some(NotAdmitted::Refuse) => return Ok(Published::refused()),
         };
         if !plan.needs_owned_message() && !matches!(obstacle, Some(Obstacle::Queue(_))) {
-            fan_out.refuse_retained(router, &plan);
-            return Ok(fan_out.execute_remotely(router, &plan, publication.origin));
+            fan_out.clear_retained_if_limit_reached(router, &plan);
+            return Ok(fan_out.forward_without_local_delivery(router, &plan, publication.origin));
         }
         let message = match sender.large_packet {
             None => Message::new(*plan.message, scratch),
@@ -188,7 +191,7 @@ impl Dispatch {
         if let Some(obstacle) = obstacle {
             return Err(Delayed { message, obstacle });
         }
-        fan_out.refuse_retained(router, &plan);
+        fan_out.clear_retained_if_limit_reached(router, &plan);
         Ok(fan_out.execute(router, &message, plan, publication.origin))
     }
 
@@ -211,7 +214,9 @@ impl Dispatch {
             fan_out,
             ..
         } = self;
-        // The recipients of bursts are ordinary clients, for which nothing is stored, so a burst needs no provenance.
+        // No provenance (acceptance time, serial number and publisher) is created for these packets. They are only
+        // routed together if all recipients are plain MQTT clients on this node and no delivery is stored, and such
+        // deliveries don't use it.
         let parts = first.parts();
         let mut plan = Plan::new(router, cache, first.topic, &parts, first.origin, false);
         fan_out.plan_remote(&mut plan, first.origin, true);
@@ -237,7 +242,8 @@ impl Dispatch {
     /// `published`. For callers that can't wait asynchronously.
     pub fn complete_now(&mut self, published: &mut Published) {
         let is_incomplete = || !published.try_complete();
-        self.fan_out.run_slices_while(&self.router, is_incomplete);
+        self.fan_out
+            .run_large_fan_outs_while(&self.router, is_incomplete);
     }
 
     /// Finishes the oldest large fan-out if too many are waiting. Must be called after a message with very many
@@ -259,7 +265,7 @@ impl Dispatch {
             plugin_time: &mut fan_out.plugin_time,
             counters: &fan_out.outbox.counters,
         };
-        retained.queue_for(session, limits, &mut turn)
+        retained.queue_for_new_subscriptions(session, limits, &mut turn)
     }
 
     /// Returns the state with which this thread queues messages.
@@ -268,7 +274,9 @@ impl Dispatch {
     }
 
     /// Returns this thread's time budget for plugin calls, and the counters for the plugins' access decisions.
-    pub(crate) fn plugin_time(&mut self) -> (&mut crate::ports::PluginTime, &WorkerCounters) {
+    pub(crate) fn plugin_budget_and_counters(
+        &mut self,
+    ) -> (&mut crate::ports::PluginTime, &WorkerCounters) {
         (&mut self.fan_out.plugin_time, &self.fan_out.outbox.counters)
     }
 
@@ -293,7 +301,9 @@ impl Dispatch {
             .queue_for_failed_nodes(&self.router, message, &[offline], &mut published);
         // The message is moved from the mailbox into the queue now, because newer messages from other threads could
         // otherwise overtake it.
-        self.router.queues.deliver_from(self.fan_out.outbox.thread);
+        self.router
+            .queues
+            .flush_mailboxes_from_thread(self.fan_out.outbox.thread);
         published.commit
     }
 
@@ -308,7 +318,7 @@ impl Dispatch {
         origin: Origin,
         waits_at: Option<WaitLevel>,
     ) -> Result<Published, Obstacle> {
-        self.publish_existing(message, origin, |fan_out, router, plan| {
+        self.publish_owned_message(message, origin, |fan_out, router, plan| {
             fan_out.check_admission(router, plan, origin, waits_at)
         })
     }
@@ -321,7 +331,7 @@ impl Dispatch {
         user_name: &str,
     ) -> Message {
         self.acceptor.clear_cached_time();
-        let provenance = self.acceptor.accept(client_id, user_name);
+        let provenance = self.acceptor.encode_next_provenance(client_id, user_name);
         Message::new(
             MessageParts {
                 provenance,
@@ -333,12 +343,13 @@ impl Dispatch {
 
     /// Publishes an existing message, such as a will or a message of the server, even if the store is busy.
     pub fn publish_message(&mut self, message: &Message, origin: Origin) -> Published {
-        let published = self.publish_existing(message, origin, |_, _, _| None);
+        let published = self.publish_owned_message(message, origin, |_, _, _| None);
         published.unwrap_or_default()
     }
 
-    /// Publishes a message, unless `check_admission` returns a reason not to.
-    fn publish_existing(
+    /// Publishes a message that is already copied out of its packet, unless `check_admission` returns a reason to delay
+    /// or refuse it.
+    fn publish_owned_message(
         &mut self,
         message: &Message,
         origin: Origin,
@@ -361,7 +372,7 @@ impl Dispatch {
             Some(NotAdmitted::Wait(obstacle)) => return Err(obstacle),
             Some(NotAdmitted::Refuse) => return Ok(Published::refused()),
         }
-        fan_out.refuse_retained(router, &plan);
+        fan_out.clear_retained_if_limit_reached(router, &plan);
         Ok(fan_out.execute(router, message, plan, origin))
     }
 
@@ -440,15 +451,20 @@ impl Dispatch {
     /// Moves messages that this thread has put into mailboxes of other threads into the sessions' queues immediately,
     /// and sends messages to other nodes.
     pub(crate) fn flush_mailboxes(&mut self) {
-        self.router.queues.deliver_from(self.fan_out.outbox.thread);
+        self.router
+            .queues
+            .flush_mailboxes_from_thread(self.fan_out.outbox.thread);
         if let Some(forwarder) = &mut self.fan_out.forwarder {
             forwarder.flush();
         }
     }
 
-    /// Wakes the workers for which this thread has new deliveries. Call it at the end of each poll of a connection. A
-    /// worker forwards and commits messages later, when it polls its own mailboxes after all ready connections, so that
-    /// the messages of these connections share one batch. Other threads forward and commit immediately.
+    /// Wakes the workers for whose sessions this thread has new deliveries. Call it at the end of each poll of a
+    /// connection.
+    ///
+    /// On a worker thread, sending the published messages to other nodes and starting their commit is left to
+    /// [`Dispatch::poll_mailboxes`], which runs after all ready connections, so that their messages share one batch.
+    /// Other threads send and commit immediately.
     pub fn flush(&mut self) {
         let queues = &self.router.queues;
         self.acceptor.clear_cached_time();
@@ -484,9 +500,9 @@ impl Dispatch {
     pub fn poll_mailboxes(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let queues = &self.router.queues;
         let outbox = &self.fan_out.outbox;
-        let woken = queues.poll_woken(outbox.thread, context.waker());
+        let woken = queues.poll_worker_wakeup(outbox.thread, context.waker());
         if woken.is_ready() {
-            queues.deliver_to(outbox.thread);
+            queues.flush_mailboxes_to_worker(outbox.thread);
             self.flush_forwarder_and_commit();
         }
         woken

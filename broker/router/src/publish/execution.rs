@@ -39,19 +39,22 @@ impl FanOut {
         );
         let mut published = Published::default();
         self.scanned += plan.matches.len();
-        if origin.is_tracked() && message.qos() == Qos::ExactlyOnce && router.store.is_durable() {
+        if origin.may_record_packet_id_or_will_deletion()
+            && message.qos() == Qos::ExactlyOnce
+            && router.store.is_durable()
+        {
             message.hold_until_durable();
         }
-        published.is_retained = plan.retained.is_change();
+        published.is_retained = plan.retained.changes_retained_message();
         let change = if published.is_retained {
-            self.plugin_time.set_locked(true);
+            self.plugin_time.set_thread_holds_shared_lock(true);
             router.retained.lock().set(plan.topic, message)
         } else {
             RetainedChange::Untouched
         };
         self.queue_locally(router, message, &mut plan, origin, &mut published);
         if plan.is_sliced {
-            self.start_slices(router, message, &plan, change, origin, &mut published);
+            self.start_large_fan_out(router, message, &plan, change, origin, &mut published);
         } else {
             if let Some(remote) = &plan.remote {
                 let destinations = remote.queued();
@@ -59,16 +62,19 @@ impl FanOut {
                 self.queue_for_nodes(router, message, destinations, is_from_node, &mut published);
             }
             published.ignore_full_queues_for(origin);
-            if published.is_retained || !self.outbox.stored.is_empty() || origin.is_tracked() {
-                self.record(router, message, change, origin, &mut published);
+            if published.is_retained
+                || !self.outbox.stored.is_empty()
+                || origin.may_record_packet_id_or_will_deletion()
+            {
+                self.store_and_enqueue_deliveries(router, message, change, origin, &mut published);
             }
         }
         if plan.topic_lock.is_some() {
             // The message is recorded and queued, so the next publisher of the topic may continue.
             plan.topic_lock = None;
-            self.plugin_time.set_locked(false);
+            self.plugin_time.set_thread_holds_shared_lock(false);
         }
-        self.reassign_returned(router);
+        self.reassign_unqueued_shared_messages(router);
         self.send(router, &plan, Some(message), origin, &mut published);
         if plan.is_sliced && self.outbox.thread == router.settings().workers {
             self.limit_pending_fan_outs(router);
@@ -76,18 +82,18 @@ impl FanOut {
         published
     }
 
-    /// Carries out the plan for a message that this node neither delivers nor stores, so that it needn't be copied out
-    /// of its packet. Records the packet ID of a QoS 2 message, so that a retransmission after a restart is recognized,
-    /// and sends the message to other nodes.
+    /// Carries out the plan for a message that this node neither delivers nor stores: sends it to other nodes straight
+    /// from the received packet, without a copy. Records the packet ID of a QoS 2 message, so that a retransmission
+    /// after a restart is recognized.
     #[inline]
-    pub fn execute_remotely(
+    pub fn forward_without_local_delivery(
         &mut self,
         router: &Router,
         plan: &Plan<'_>,
         origin: Origin,
     ) -> Published {
         let mut published = Published::default();
-        if origin.is_tracked() && router.store.is_durable() {
+        if origin.may_record_packet_id_or_will_deletion() && router.store.is_durable() {
             let change = origin.store_change(plan.message.publisher, published.reason());
             if let Some(change) = change {
                 published.commit = router.store.record(&[change], Urgency::Now);
@@ -125,8 +131,9 @@ impl FanOut {
                 match self.queue_to_group(router, group, message, is_from_node, location, published)
                 {
                     GroupOutcome::Done => {}
-                    // Queues between nodes don't count hops, so a message that no member may read would circulate in
-                    // them forever.
+                    // No local member may read this message, which came through another node's queue for this node. It
+                    // is handed to `for_remote_members` instead of being queued for another node: those queues have no
+                    // hop limit, so a message that nobody may read would circulate forever.
                     GroupOutcome::Denied if matches!(origin, Origin::Node { .. }) => {
                         published.matched += 1;
                         self.for_remote_members
@@ -144,8 +151,9 @@ impl FanOut {
         }
     }
 
-    /// Sends a message to the other nodes that get it now, after it was queued on this node. `message` is `None` if it
-    /// was not copied out of its packet, because nothing had to be queued.
+    /// Sends a message to the other nodes that `plan` sends it to directly, as opposed to those for which it was put
+    /// into a queue on this node. The content comes from `plan`. `message` is its owned copy, or `None` if nothing on
+    /// this node needed one.
     #[inline(always)]
     fn send(
         &mut self,
@@ -156,9 +164,12 @@ impl FanOut {
         published: &mut Published,
     ) {
         if let Origin::Node { .. } = origin {
-            // A message that another node had queued is only queued again, never sent directly. It must leave the
-            // mailboxes before it is acknowledged, because that node's next messages may arrive on another thread.
-            router.queues.deliver_from(self.outbox.thread);
+            // This message came through another node's queue, so there is nothing to send directly. Its deliveries are
+            // moved from the mailboxes between threads into the sessions' queues before it is acknowledged. Otherwise,
+            // that node's next messages could arrive on another thread and overtake it.
+            router
+                .queues
+                .flush_mailboxes_from_thread(self.outbox.thread);
         } else if let Some(remote) = &plan.remote {
             self.send_to_nodes(router, plan, remote, message, published);
         }
@@ -179,7 +190,7 @@ impl FanOut {
         let Some(forwarder) = &mut self.forwarder else {
             return;
         };
-        let retained = message.filter(|_| plan.retained.is_change());
+        let retained = message.filter(|_| plan.retained.changes_retained_message());
         let forwarded = forwarder.send(plan.message, retained.map(Message::stamp), remote);
         published.matched += forwarded.matched;
         published.full += forwarded.full;
@@ -193,7 +204,7 @@ impl FanOut {
     /// If a limit prevents a message from being retained, reports this and clears the retained message of its topic on
     /// all nodes. Subscribers aren't notified.
     #[inline]
-    pub fn refuse_retained(&mut self, router: &Router, plan: &Plan<'_>) {
+    pub fn clear_retained_if_limit_reached(&mut self, router: &Router, plan: &Plan<'_>) {
         if let RetainedPlan::Refused(limit) = plan.retained {
             report_not_retained(plan.message.topic, limit, &self.outbox.counters);
             if router.retained_message(plan.topic).is_some() {

@@ -25,7 +25,8 @@ pub(crate) struct FanOut {
     /// Interface through which this thread sends messages to other nodes. `None` outside a cluster, and if
     /// `is_for_peers` is set.
     pub forwarder: Option<Box<dyn Forwarder>>,
-    /// Whether the messages come from other nodes, which have already chosen the members of shared subscriptions.
+    /// Whether this `FanOut` publishes the messages that other nodes (peers) have sent. The sending node has already
+    /// chosen the members of shared subscriptions.
     pub is_for_peers: bool,
     /// Number of matched subscriptions and scanned retained topics since the last flush.
     pub scanned: usize,
@@ -35,14 +36,15 @@ pub(crate) struct FanOut {
     /// Deliveries from shared subscriptions whose chosen member's session ended before they were queued. They go to
     /// other members.
     pub(super) to_reassign: Vec<Delivery>,
-    /// Messages that belong to the entries in [`Outbox::stored`], while deliveries move to other members of a shared
-    /// subscription.
+    /// Messages that are being moved to other members of shared subscriptions and aren't recorded in the store yet.
+    /// `reassigned[i]` is the message of the new queue entry `outbox.stored[i]`.
     pub(super) reassigned: Vec<Message>,
     /// Messages of shared subscriptions that no local member accepts. They go to members on other nodes.
     pub(super) for_remote_members: Vec<(Arc<Group>, Message)>,
     /// Buffer for the messages of a burst with QoS 1. Empty between bursts.
     pub(super) burst_messages: Vec<Message>,
-    /// Number of QoS 0 messages in the current sampling interval. The latency of the first one is measured.
+    /// Count of QoS 0 messages, modulo [`LATENCY_SAMPLE_INTERVAL`]. A message's latency is measured when the count is
+    /// 1.
     unsampled: u8,
 }
 
@@ -71,7 +73,8 @@ impl FanOut {
         }
     }
 
-    /// Sets the arrival time of a message, for latency metrics. Skips most QoS 0 messages.
+    /// Sets the arrival time of a message, for latency metrics. QoS 0 messages are sampled: only one in
+    /// [`LATENCY_SAMPLE_INTERVAL`] gets a time.
     #[inline]
     pub fn record_arrival(&mut self, message: &Message) {
         if message.qos() == Qos::AtMostOnce {
@@ -102,7 +105,7 @@ impl FanOut {
         let Some(mut delivery) = delivery else {
             return;
         };
-        if access::needs_check(session, delivery.unchecked) {
+        if access::needs_read_permission_check(session, delivery.unchecked) {
             let is_admitted = self.admit(router, session, &mut delivery);
             if !is_admitted {
                 return;
@@ -180,11 +183,11 @@ impl FanOut {
         self.queue_for_nodes(router, message, destinations, self.is_for_peers, published);
         let retained = RetainedChange::Untouched;
         let origin = Origin::Untracked;
-        self.record(router, message, retained, origin, published);
+        self.store_and_enqueue_deliveries(router, message, retained, origin, published);
     }
 
     /// Records a message and its deliveries in the store, then adds the deliveries to the sessions' queues.
-    pub fn record(
+    pub fn store_and_enqueue_deliveries(
         &mut self,
         router: &Router,
         message: &Message,
@@ -217,7 +220,8 @@ impl FanOut {
         let urgency = match message.qos() {
             Qos::AtMostOnce => Urgency::Later,
             Qos::AtLeastOnce
-                if !origin.is_tracked() && message.publisher() != SessionId::SERVER =>
+                if !origin.may_record_packet_id_or_will_deletion()
+                    && message.publisher() != SessionId::SERVER =>
             {
                 Urgency::Soon
             }
@@ -244,12 +248,13 @@ impl FanOut {
         if urgency != Urgency::Later {
             published.commit = commit;
         }
-        self.push_recorded(router);
+        self.enqueue_stored_deliveries(router);
     }
 
     /// Adds deliveries that the store has recorded to their sessions' queues.
-    pub(super) fn push_recorded(&mut self, router: &Router) {
+    pub(super) fn enqueue_stored_deliveries(&mut self, router: &Router) {
         let returned = &mut self.to_reassign;
-        self.outbox.push_recorded(&router.queues, returned);
+        self.outbox
+            .enqueue_stored_deliveries(&router.queues, returned);
     }
 }

@@ -21,27 +21,29 @@ pub(super) struct MemberChoice<'a> {
     pub is_from_node: bool,
     pub location: MessageLocation,
     pub router: &'a Router,
-    /// Messages that belong to the entries in [`Outbox::stored`], while deliveries move to other members of a shared
-    /// subscription.
+    /// Messages that are being moved to other members of shared subscriptions and aren't recorded in the store yet.
+    /// `reassigned[i]` is the message of the new queue entry with index `i` in [`Outbox::stored`].
     pub reassigned: &'a mut Vec<Message>,
     pub outbox: &'a mut Outbox,
     pub plugin_time: &'a mut PluginTime,
     pub slow_consumer: &'a mut Option<Arc<Session>>,
-    /// Counter of the thread's work, which increases with each member whose permissions are checked.
+    /// Number of subscriptions that the thread has examined since its last flush, which decides when it yields to other
+    /// connections. Each member whose permissions are checked adds one.
     pub scanned: &'a mut usize,
     /// Whether a member whose queue is full may get the message beyond its limits.
     pub may_overflow: bool,
 }
 
-/// Place where a message is kept before a member gets it. If the message is on a disk, it stays there, and a clean
-/// session only gets a [copy](crate::stored_originals).
+/// Place where a message is kept before it is offered to a member of a shared subscription. A clean session isn't
+/// stored, so if the message is on a disk, such a member only gets a [copy](crate::stored_originals), and the message
+/// stays on disk to survive a crash.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum MessageLocation {
-    /// The message is new, or only in memory.
+    /// The message isn't on any disk: it was just published, or it comes from a queue that is only in memory.
     Memory,
-    /// Another node had queued the message, and this node is about to record it.
+    /// The message is in another node's queue for this node, and is about to be written to this node's store.
     OtherNode,
-    /// The message moves from another queue in this node's store.
+    /// The message is on this node's disk, in the queue from which it now moves to a member of the shared subscription.
     Store,
 }
 
@@ -65,14 +67,14 @@ pub(super) enum Choice {
 }
 
 impl MemberChoice<'_> {
-    /// Queues the message for the member whose turn it is, or else for another one. `may_wait` returns whether offline
-    /// members may get the message.
+    /// Queues the message for the member of the shared subscription whose turn it is, or else for another member.
+    /// `may_wait` returns whether the message may wait in the queue of an offline member.
     #[inline]
-    pub fn offer(&mut self, may_wait: impl Fn() -> bool) -> Choice {
+    pub fn offer_message_to_members(&mut self, may_wait: impl Fn() -> bool) -> Choice {
         let group = self.group;
         let first = group.next_member(self.message).or_else(|| {
             let key = group.strategy().key(&self.message.parts())?;
-            group.member_of_key(key, may_wait())
+            group.sticky_member_for_hash(key, may_wait())
         });
         if let Some(member) = first
             && let Some(choice) = self.offer_to(&member, &may_wait)
@@ -89,8 +91,9 @@ impl MemberChoice<'_> {
         Choice::Full
     }
 
-    /// Queues the message for a member, or searches for another one if this member may not read it. Returns `None` if
-    /// the next member should be tried.
+    /// Offers the message to `member`. If `member` isn't known to have read permission, searches all members and
+    /// returns the result of that search. Returns `None` if `member`'s queue is full or its No Local option excludes
+    /// the message; the caller then tries its next candidate.
     #[inline(always)]
     fn offer_to(&mut self, member: &SessionTarget, may_wait: impl Fn() -> bool) -> Option<Choice> {
         let (decision, delivery) = self.check(member)?;
@@ -115,7 +118,7 @@ impl MemberChoice<'_> {
     /// message `may_wait`. `denied_by` is the member that had the message in its queue, but may not read it.
     #[cold]
     pub fn search(&mut self, may_wait: bool, denied_by: Option<SessionId>) -> Choice {
-        let [mut connected, mut offline] = self.group.members_in_turn();
+        let [mut connected, mut offline] = self.group.connected_and_offline_members();
         connected.retain(|member| Some(member.session.id) != denied_by);
         offline.retain(|member| Some(member.session.id) != denied_by);
         match self.search_in(&connected, denied_by) {
@@ -127,9 +130,11 @@ impl MemberChoice<'_> {
         }
     }
 
-    /// Queues the message for the first of `members` that may read it. Otherwise, uses members whose permissions are
-    /// unknown at the moment. These get the message in the order of their session IDs, starting after `denied_by`. Each
-    /// passes the message on if it may not read it, so that the message visits all of them, but doesn't circulate.
+    /// Queues the message for the first of `members` that has read permission and space.
+    ///
+    /// If there is none, queues it for a member whose permission can't be checked now. If that member turns out to lack
+    /// permission on delivery, this search runs again with the member as `denied_by`. Only unchecked members with a
+    /// higher session ID are then tried, so the message visits each at most once.
     fn search_in(&mut self, members: &[SessionTarget], denied_by: Option<SessionId>) -> Choice {
         let mut undecided = Vec::new();
         let mut denied = None;
@@ -167,12 +172,13 @@ impl MemberChoice<'_> {
         }
     }
 
-    /// Returns the delivery to a member and whether the member may read it, or `None` if its options exclude it.
+    /// Builds the delivery of the message for `member`, and checks the member's read permission. Returns `None` if the
+    /// member's subscription options, such as No Local, exclude the message.
     #[inline(always)]
     fn check(&mut self, member: &SessionTarget) -> Option<(ReadDecision, Delivery)> {
         let options = DeliveryOptions::new(member, self.message.into())?;
         let mut delivery = options.into_delivery(self.message.clone(), Some(self.group.number()));
-        let decision = if access::needs_check(&member.session, delivery.unchecked) {
+        let decision = if access::needs_read_permission_check(&member.session, delivery.unchecked) {
             access::check(&member.session, &mut delivery, self.plugin_time)
         } else {
             ReadDecision::Allowed
@@ -195,7 +201,7 @@ impl MemberChoice<'_> {
             self.group.set_may_be_full(true);
         }
         if session.is_stalled() || !access::is_connected(session) {
-            self.group.mark_uneven();
+            self.group.request_rebalancing();
         }
         is_queued
     }
@@ -230,8 +236,9 @@ impl MemberChoice<'_> {
         if self.outbox.reserved.len() > reserved && may_keep_original(message, qos) {
             let mut original = message.clone();
             if self.location == MessageLocation::Store {
-                // The original needs an ID of its own: several shared subscriptions can copy one message, and only the
-                // message ID distinguishes their entries.
+                // The message that stays on disk (the original) is recorded as a new message, so that it gets its own
+                // ID. Several shared subscriptions can keep the same message on disk, and only the message ID
+                // distinguishes their queue entries.
                 original = new_copy();
                 self.reassigned.push(original.clone());
             }
@@ -240,8 +247,9 @@ impl MemberChoice<'_> {
                 .originals
                 .add(queue, self.group.identifier(), original, copy);
             self.outbox.stored.push(entry);
-            // This wakes the balancer, which removes the original once the copy is delivered.
-            self.group.mark_uneven();
+            // Requesting a check wakes the balancer task, which also deletes the message from disk once the clean
+            // session has delivered its copy.
+            self.group.request_rebalancing();
         }
         is_accepted
     }
@@ -255,7 +263,7 @@ impl MemberChoice<'_> {
         if session.is_connected() && session.deferred().messages > 0 {
             return false;
         }
-        if !session.is_connected() && capacity.may_defer(session, delivery.qos) {
+        if !session.is_connected() && capacity.may_store_in_disk_backlog(session, delivery.qos) {
             limits = limits.with_backlog();
         }
         if !session.lacks_space(1, &limits, None) {

@@ -34,7 +34,8 @@ pub(crate) struct Plan<'m> {
     pub message: &'m MessageParts<'m>,
     pub matches: &'m Matches<Target>,
     pub retained: RetainedPlan,
-    /// Set if the retained message changes.
+    /// Lock that keeps other publishers and new subscriptions of the topic waiting until this message is retained and
+    /// queued. `None` unless this message replaces or clears the topic's retained message.
     pub topic_lock: Option<TopicLock<'m>>,
     /// Other nodes that get the message; `None` if it stays on this node.
     pub remote: Option<RemotePlan>,
@@ -44,8 +45,9 @@ pub(crate) struct Plan<'m> {
     recipients: Recipients,
     /// Whether another node has sent the message. That node has also chosen the members of shared subscriptions.
     pub is_from_node: bool,
-    /// Whether sessions and observers get the message later, in slices: there are very many, or an earlier message with
-    /// the same topic is still being queued. `matches` may then list only the shared subscriptions.
+    /// Whether the message is queued in the background, for one batch (slice) of subscribers at a time. That happens if
+    /// it has very many subscribers, or an earlier message with the same topic is still being queued in this way.
+    /// `matches` may then list only the shared subscriptions.
     pub is_sliced: bool,
 }
 
@@ -67,15 +69,15 @@ pub enum RetainedPlan {
 impl RetainedPlan {
     /// Returns whether the message replaces or clears the retained message of its topic.
     #[inline]
-    pub(crate) fn is_change(self) -> bool {
+    pub(crate) fn changes_retained_message(self) -> bool {
         matches!(self, RetainedPlan::Replaced | RetainedPlan::Cleared)
     }
 }
 
 /// Recipient of a message on this node.
 pub(crate) enum LocalDelivery<'m> {
-    /// Session with matching subscriptions, at most one for each session. `None` if the session doesn't get the message
-    /// although it counts as a recipient.
+    /// Session with one or more matching subscriptions, which are merged into one delivery. The options are `None` if
+    /// the session matches but doesn't get the message, for example because of No Local.
     Session(&'m Arc<Session>, Option<DeliveryOptions>),
     /// Shared subscription: one of its members on this node gets the message.
     Shared(&'m Arc<Group>),
@@ -93,14 +95,14 @@ impl<'m> Plan<'m> {
         origin: Origin,
         is_from_peer: bool,
     ) -> Self {
-        let is_from_node = is_from_peer || origin.is_node();
+        let is_from_node = is_from_peer || origin.is_from_other_node();
         let retained = if message.retain {
             plan_retained(router, message, origin, is_from_node)
         } else {
             RetainedPlan::Unchanged
         };
         // The lock precedes the lookup, so that a new subscription either matches the message or finds it retained.
-        let topic_lock = if retained.is_change() {
+        let topic_lock = if retained.changes_retained_message() {
             Some(router.retained.lock_topic(topic))
         } else {
             None
@@ -110,13 +112,14 @@ impl<'m> Plan<'m> {
             retained,
             topic_lock,
             is_sliced: matches.unlisted > 0 || router.large_fan_outs.has_topic(topic.as_str()),
-            ..Plan::for_page(router, topic, message, matches, origin, is_from_node)
+            ..Plan::for_subscription_batch(router, topic, message, matches, origin, is_from_node)
         }
     }
 
-    /// Returns the plan for only some of the subscriptions that match a message.
+    /// Returns the plan for delivering a message to the subscriptions in `matches`, which can be one batch (page) of a
+    /// very long list of matching subscriptions. The plan retains nothing and includes no other nodes.
     #[inline]
-    pub fn for_page(
+    pub fn for_subscription_batch(
         router: &'m Router,
         topic: TopicName<'m>,
         message: &'m MessageParts<'m>,
@@ -155,7 +158,7 @@ impl<'m> Plan<'m> {
         let mut remote = forwarder.plan(PlanRequest {
             topic: self.topic,
             message: self.message,
-            is_recorded: is_recorded(origin),
+            is_recorded: must_store_until_forwarded(origin),
             must_stay_stored: false,
             group,
             local_members: &|subscription| {
@@ -170,11 +173,12 @@ impl<'m> Plan<'m> {
             remote.groups.retain(|delivery| {
                 !self
                     .replaced
-                    .is_replaced(&delivery.subscription, self.topic)
+                    .is_served_by_declared_queue(&delivery.subscription, self.topic)
             });
         }
         // Every other node gets a retained message, with or without subscribers.
-        self.remote = Some(remote).filter(|remote| !remote.is_empty() || self.retained.is_change());
+        self.remote = Some(remote)
+            .filter(|remote| !remote.is_empty() || self.retained.changes_retained_message());
     }
 
     /// Decides which other node gets the message for a shared subscription, because no member on this node has accepted
@@ -192,7 +196,7 @@ impl<'m> Plan<'m> {
         let remote = forwarder.plan(PlanRequest {
             topic: self.topic,
             message: self.message,
-            is_recorded: is_recorded(origin),
+            is_recorded: must_store_until_forwarded(origin),
             must_stay_stored: false,
             group: Some(group.identifier()),
             local_members: &|_| LocalMembers::None,
@@ -206,19 +210,19 @@ impl<'m> Plan<'m> {
     /// Returns whether the message may go to other nodes. The server's own `$SYS` messages and messages from other
     /// nodes stay on this node.
     fn may_leave_node(&self, origin: Origin) -> bool {
-        !is_local_sys_message(self.message) && !origin.is_node()
+        !is_local_sys_message(self.message) && !origin.is_from_other_node()
     }
 
     /// Returns whether the message must wait, because it has to be stored and the store has a backlog of uncommitted
     /// changes.
     #[inline(always)]
-    pub fn must_wait_for(&self, store: &StoreLog, origin: Origin) -> bool {
+    pub fn must_wait_for_busy_store(&self, store: &StoreLog, origin: Origin) -> bool {
         let message = self.message;
-        let is_retained = self.retained.is_change();
+        let is_retained = self.retained.changes_retained_message();
         (message.qos != Qos::AtMostOnce || is_retained)
             && store.is_busy()
             && (is_retained && !is_local_sys_message(message)
-                || origin.is_tracked()
+                || origin.may_record_packet_id_or_will_deletion()
                 || self.has_stored_recipient())
     }
 
@@ -247,7 +251,7 @@ impl<'m> Plan<'m> {
     pub fn needs_owned_message(&self) -> bool {
         let mut remote = self.remote.iter();
         !self.matches.is_empty()
-            || self.retained.is_change()
+            || self.retained.changes_retained_message()
             || remote.any(|remote| remote.queued().next().is_some())
     }
 
@@ -273,7 +277,7 @@ impl<'m> Plan<'m> {
         let wildcard = self.matches.wildcard.as_deref().unwrap_or_default();
         let message = MessageFlags::from(self.message);
         if self.matches.has_duplicates {
-            return self.for_each_merged(exact, wildcard, message, visit);
+            return self.for_each_recipient_deduplicated(exact, wildcard, message, visit);
         }
         for target in exact.iter().chain(wildcard) {
             let local = match target {
@@ -290,7 +294,7 @@ impl<'m> Plan<'m> {
     }
 
     #[cold]
-    fn for_each_merged(
+    fn for_each_recipient_deduplicated(
         &self,
         exact: &'m [Target],
         wildcard: &'m [Target],
@@ -353,7 +357,9 @@ impl<'m> Plan<'m> {
                 let mut remote = self.remote.iter().flat_map(|remote| &remote.groups);
                 !self.is_from_node
                     && !remote.any(|delivery| *delivery.subscription == *group.subscription())
-                    && !self.replaced.is_replaced(group.subscription(), self.topic)
+                    && !self
+                        .replaced
+                        .is_served_by_declared_queue(group.subscription(), self.topic)
             }
             Recipients::GroupMember(identifier) => group.identifier() == identifier,
             _ => false,
@@ -361,8 +367,9 @@ impl<'m> Plan<'m> {
         is_local.then_some(LocalDelivery::Shared(group))
     }
 
-    /// Returns the delivery to an observer, or `None` if this is a second copy of the message, which another node has
-    /// sent only for some of the sessions.
+    /// Returns the delivery to an observer, which lets an operator watch published messages. Returns `None` if the
+    /// message is only for some kinds of recipients, such as one shared subscription: another node can send the same
+    /// message once for each kind, and the observer must not see it twice.
     fn observer_delivery(&self, observer: &'m Arc<Observer>) -> Option<LocalDelivery<'m>> {
         let is_first = matches!(self.recipients, Recipients::All | Recipients::Unshared);
         is_first.then_some(LocalDelivery::Observer(observer))
@@ -397,6 +404,6 @@ fn plan_retained(
 
 /// Returns whether a message must be stored until the other nodes have it. This is the case if its packet ID is stored,
 /// or if this node has taken the message from another node's queue.
-fn is_recorded(origin: Origin) -> bool {
+fn must_store_until_forwarded(origin: Origin) -> bool {
     matches!(origin, Origin::Received { .. } | Origin::Node { .. })
 }

@@ -19,7 +19,7 @@ use crate::publication::Published;
 use crate::router::Router;
 use crate::sessions::access::SessionAccess;
 use crate::sessions::session::Session;
-use crate::stored_originals::StoredOriginal;
+use crate::stored_originals::SharedMessageOnDisk;
 use crate::subscriptions::groups::Group;
 use crate::subscriptions::subscriber::SessionTarget;
 
@@ -38,29 +38,32 @@ impl FanOut {
             let message = &delivery.message;
             let published = &mut Published::default();
             let may_wait = !has_available_remote_member(router, &group);
-            let mut members = self.member_choice(router, &group, message, false, published);
+            let mut members =
+                self.prepare_offer_to_members(router, &group, message, false, published);
             members.location = location;
             let choice = match members.search(may_wait, Some(session.id)) {
-                // The caller reports the message as denied.
+                // The denying member is removed from the result, so that `count_and_report_member_choice` doesn't
+                // report the denial. The caller of this function already does.
                 Choice::Denied(_) => Choice::Denied(None),
                 choice => choice,
             };
-            let outcome = self.finish_choice(router, &group, message, choice, published);
+            let outcome =
+                self.count_and_report_member_choice(router, &group, message, choice, published);
             if outcome != GroupOutcome::Done {
                 self.send_to_remote_member(router, group, message, location);
             }
-            self.note_reassigned(message);
+            self.remember_message_of_new_entries(message);
         }
         let dequeued = delivery.stored.then(|| Change::Dequeued {
             session: session.id,
             entry: EntryKey::from_delivery(delivery),
         });
-        let original = router.originals.take(delivery);
+        let original = router.originals.take_original_of(delivery);
         self.record_reassigned(
             router,
-            dequeued.or(original.map(StoredOriginal::into_removal)),
+            dequeued.or(original.map(SharedMessageOnDisk::into_removal)),
         );
-        self.reassign_returned(router);
+        self.reassign_unqueued_shared_messages(router);
     }
 
     /// Redistributes the queue of a session that has ended. Messages from shared subscriptions go to other members
@@ -75,7 +78,7 @@ impl FanOut {
     ) {
         let removals = self.reassign(router, deliveries, left_groups);
         self.record_reassigned(router, removal.into_iter().chain(removals));
-        self.reassign_returned(router);
+        self.reassign_unqueued_shared_messages(router);
     }
 
     /// Like [`FanOut::redistribute`], for a session that continues on another node. Messages of `left_groups` go to other
@@ -97,7 +100,7 @@ impl FanOut {
             if has_remote_member(router, group) {
                 let location = MessageLocation::of(router, &delivery);
                 self.send_to_remote_member(router, group.clone(), &delivery.message, location);
-                self.note_reassigned(&delivery.message);
+                self.remember_message_of_new_entries(&delivery.message);
             } else {
                 for_local_members.push(delivery);
             }
@@ -106,9 +109,9 @@ impl FanOut {
     }
 
     /// Moves a delivery from its current member to `member`, or to a member on another node if that is `None`. Returns
-    /// `false` if the delivery must stay. Call [`FanOut::record_reassigned`] and [`FanOut::reassign_returned`]
-    /// afterwards.
-    pub fn hand_over(
+    /// `false` if the delivery must stay. Call [`FanOut::record_reassigned`] and
+    /// [`FanOut::reassign_unqueued_shared_messages`] afterwards.
+    pub fn move_delivery_to_member(
         &mut self,
         router: &Router,
         group: &Arc<Group>,
@@ -120,7 +123,8 @@ impl FanOut {
         let location = MessageLocation::of(router, delivery);
         let is_moved = match member {
             Some(member) => {
-                let mut members = self.member_choice(router, group, message, false, published);
+                let mut members =
+                    self.prepare_offer_to_members(router, group, message, false, published);
                 members.location = location;
                 members.hand_to(member)
             }
@@ -133,14 +137,14 @@ impl FanOut {
                 true
             }
         };
-        self.note_reassigned(message);
+        self.remember_message_of_new_entries(message);
         is_moved
     }
 
     /// Queues a stored message for a member of the shared subscription with this identifier, on any node. `local`
     /// contains the members on this node. Returns `false` if none accepts it. [`FanOut::record_reassigned`] must
     /// follow.
-    pub fn place_stored(
+    pub fn queue_stored_message_for_any_member(
         &mut self,
         router: &Router,
         identifier: NonZeroU32,
@@ -150,22 +154,25 @@ impl FanOut {
         let mut is_placed = false;
         if let Some(group) = local {
             let published = &mut Published::default();
-            let mut members = self.member_choice(router, group, message, false, published);
+            let mut members =
+                self.prepare_offer_to_members(router, group, message, false, published);
             members.location = MessageLocation::Store;
-            let choice = members.offer(|| !has_available_remote_member(router, group));
+            let choice =
+                members.offer_message_to_members(|| !has_available_remote_member(router, group));
             is_placed = matches!(choice, Choice::Accepted);
         }
         if !is_placed {
             is_placed = self.queue_for_remote_member(router, identifier, message, false);
         }
-        self.note_reassigned(message);
+        self.remember_message_of_new_entries(message);
         is_placed
     }
 
-    /// Offers messages from shared subscriptions to other members if the chosen member's session ended while they were
-    /// being recorded, or if no member on this node accepted them.
+    /// Finds new members for the shared subscription messages that couldn't be queued: those whose chosen member's
+    /// session ended while the store recorded the delivery (`to_reassign`), and those that no member on this node
+    /// accepted (`for_remote_members`).
     #[inline]
-    pub fn reassign_returned(&mut self, router: &Router) {
+    pub fn reassign_unqueued_shared_messages(&mut self, router: &Router) {
         if !(self.to_reassign.is_empty() && self.for_remote_members.is_empty()) {
             self.reassign_all(router);
         }
@@ -199,8 +206,11 @@ impl FanOut {
     }
 
     /// Offers deliveries from shared subscriptions to other members. `left_groups` contains shared subscriptions that
-    /// the router may no longer know, because their last local member may have left. Returns the changes that remove
-    /// the stored originals, which are the messages kept on disk while a clean session had a copy.
+    /// the router may no longer know, because their last local member may have left.
+    ///
+    /// For a delivery to a clean session, the message may have been kept on disk as a [stored
+    /// original](crate::stored_originals). Returns the changes that delete such messages from the store once they have
+    /// a new member or are dropped.
     fn reassign(
         &mut self,
         router: &Router,
@@ -219,15 +229,18 @@ impl FanOut {
         for delivery in deliveries {
             let message = &delivery.message;
             let group = delivery.group.and_then(find);
-            if let Some(original) = router.originals.take(&delivery) {
+            if let Some(original) = router.originals.take_original_of(&delivery) {
                 let is_finished = match &group {
                     Some(group) if !has_members(router, group) => {
                         dropped += 1;
                         true
                     }
-                    Some(group) => {
-                        self.place_stored(router, group.identifier(), Some(group), message)
-                    }
+                    Some(group) => self.queue_stored_message_for_any_member(
+                        router,
+                        group.identifier(),
+                        Some(group),
+                        message,
+                    ),
                     None => false,
                 };
                 if is_finished {
@@ -250,7 +263,7 @@ impl FanOut {
             } else {
                 dropped += 1;
             }
-            self.note_reassigned(message);
+            self.remember_message_of_new_entries(message);
         }
         if !unplaced.is_empty() {
             // Each message goes to the front of the queue, so the reversal keeps their order.
@@ -283,8 +296,9 @@ impl FanOut {
         self.for_remote_members.push((group, message.clone()));
     }
 
-    /// Puts a message into the queue for another node with members of a shared subscription, so that one record can
-    /// move it there from its previous session. Returns `false` if there is no such queue.
+    /// Puts a message into this node's queue for another node that has members of a shared subscription. Unlike a
+    /// direct send, this lets the store record the new queue entry atomically with the removal from the previous
+    /// member's queue. Returns `false` if there is no such queue or it is full.
     fn queue_for_remote_member(
         &mut self,
         router: &Router,
@@ -318,9 +332,10 @@ impl FanOut {
         published.full == 0
     }
 
-    /// Associates the newest entries in the outbox with `message`, so that [`FanOut::record_reassigned`] can record
-    /// them.
-    pub fn note_reassigned(&mut self, message: &Message) {
+    /// Remembers `message` as the message of all queue entries that were added to `outbox.stored` since the last call.
+    /// Call it after moving a message to another member of its shared subscription, so that
+    /// [`FanOut::record_reassigned`] can write each entry with its message.
+    pub fn remember_message_of_new_entries(&mut self, message: &Message) {
         self.reassigned
             .resize_with(self.outbox.stored.len(), || message.clone());
     }
@@ -347,6 +362,6 @@ impl FanOut {
         if !changes.is_empty() {
             router.store.record(&changes, Urgency::Now);
         }
-        self.push_recorded(router);
+        self.enqueue_stored_deliveries(router);
     }
 }

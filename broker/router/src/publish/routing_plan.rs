@@ -75,7 +75,7 @@ pub struct PlannedGroup {
 pub enum ShareTarget {
     /// Member on this node. If its queue is full, the message is offered to other members.
     Member(PlannedSession),
-    /// Member on another node. That node chooses the member.
+    /// The message goes to another node, which chooses one of its own members of the shared subscription.
     Node(NodeDelivery),
     /// No member can get the message, because their nodes are down or they may not read it.
     Unavailable,
@@ -119,7 +119,7 @@ impl RoutingPlan {
                 qos: options.qos,
                 retain: options.retain,
             };
-            access::needs_check(session, options.unchecked)
+            access::needs_read_permission_check(session, options.unchecked)
                 && access::decide(session, request, time) == ReadDecision::Denied
         };
         let published = (plan.message.topic, message.qos);
@@ -131,7 +131,7 @@ impl RoutingPlan {
                 sessions.push(PlannedSession::new(session, options, published, router));
             }
             LocalDelivery::Shared(group) => {
-                let mut members = group.members_in_turn().into_iter().flatten();
+                let mut members = group.connected_and_offline_members().into_iter().flatten();
                 let member = members.find_map(|member| {
                     let options = DeliveryOptions::new(&member, message)?;
                     let may_read = !is_denied(&member.session, &options);
@@ -152,7 +152,7 @@ impl RoutingPlan {
         while has_more {
             let index = &router.subscriptions.index;
             let page = index.page(plan.topic, after, FIRST_GROUP_KEY, PAGE_SESSIONS);
-            Plan::for_page(
+            Plan::for_subscription_batch(
                 router,
                 plan.topic,
                 plan.message,

@@ -18,7 +18,8 @@ use crate::subscriptions::subscriber::SessionTarget;
 /// Result of offering a message to the members of a shared subscription on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum GroupOutcome {
-    /// The message was queued for a member, or dropped because other nodes have no members either.
+    /// Nothing is left to do: the message was queued for a member on this node, or it was dropped because no local
+    /// member accepts it and no other node has members.
     Done,
     /// Other nodes should deliver the message, because no member here has accepted it.
     Full,
@@ -40,14 +41,15 @@ impl FanOut {
         // An offline member doesn't get the message if a connected member on another node can take it. This rule
         // doesn't apply if another node has already chosen this node for the message.
         let may_wait = || is_from_node || !has_available_remote_member(router, group);
-        let mut members = self.member_choice(router, group, message, is_from_node, published);
+        let mut members =
+            self.prepare_offer_to_members(router, group, message, is_from_node, published);
         members.location = location;
-        let mut choice = members.offer(may_wait);
+        let mut choice = members.offer_message_to_members(may_wait);
         if matches!(choice, Choice::Full) && !has_remote_member(router, group) {
             members.may_overflow = true;
-            choice = members.offer(may_wait);
+            choice = members.offer_message_to_members(may_wait);
         }
-        self.finish_choice(router, group, message, choice, published)
+        self.count_and_report_member_choice(router, group, message, choice, published)
     }
 
     /// Handles a message for which no member on any node had space: queues it for a local member beyond that member's
@@ -61,16 +63,17 @@ impl FanOut {
         let mut published = Published::default();
         let mut is_accepted = false;
         if let Some(group) = group {
-            let mut members = self.member_choice(router, group, message, true, &mut published);
+            let mut members =
+                self.prepare_offer_to_members(router, group, message, true, &mut published);
             members.may_overflow = true;
-            let choice = members.offer(|| false);
+            let choice = members.offer_message_to_members(|| false);
             is_accepted = matches!(choice, Choice::Accepted);
         }
         if is_accepted {
             let retained = RetainedChange::Untouched;
             let origin = Origin::Untracked;
-            self.record(router, message, retained, origin, &mut published);
-            self.reassign_returned(router);
+            self.store_and_enqueue_deliveries(router, message, retained, origin, &mut published);
+            self.reassign_unqueued_shared_messages(router);
         } else {
             self.report_unaccepted(group, message);
         }
@@ -81,7 +84,7 @@ impl FanOut {
         let time = &mut self.plugin_time;
         let counters = &self.outbox.counters;
         let members = group
-            .map(Group::members_in_turn)
+            .map(Group::connected_and_offline_members)
             .unwrap_or_default()
             .concat();
         let is_denied = |member: &SessionTarget| {
@@ -101,7 +104,7 @@ impl FanOut {
     }
 
     #[inline]
-    pub(super) fn member_choice<'a>(
+    pub(super) fn prepare_offer_to_members<'a>(
         &'a mut self,
         router: &'a Router,
         group: &'a Group,
@@ -127,7 +130,7 @@ impl FanOut {
     /// Handles the result of choosing a member of a shared subscription: counts the message, and reports it if it was
     /// dropped or denied. Does neither if another node should deliver the message instead.
     #[inline]
-    pub(super) fn finish_choice(
+    pub(super) fn count_and_report_member_choice(
         &mut self,
         router: &Router,
         group: &Group,
@@ -147,15 +150,21 @@ impl FanOut {
             Choice::Full => {
                 published.full += 1;
                 let is_short = router.is_short_of_memory();
-                dropped::report_group(group.number(), message.topic(), is_short, counters);
+                dropped::report_shared_subscription_drop(
+                    group.number(),
+                    message.topic(),
+                    is_short,
+                    counters,
+                );
             }
         }
         published.matched += 1;
         GroupOutcome::Done
     }
 
-    /// Delivers a message from another node to one member of a shared subscription. Returns `None` if no member on this
-    /// node accepts it and other nodes have members.
+    /// Delivers a message from another node to one member of a shared subscription, and returns the result, in which
+    /// the message may count as dropped. Returns `None` if no member on this node accepts the message but other nodes
+    /// have members, so that the caller can try those nodes.
     pub fn route_to_group(
         &mut self,
         router: &Router,
@@ -178,8 +187,8 @@ impl FanOut {
         }
         let retained = RetainedChange::Untouched;
         let origin = Origin::Untracked;
-        self.record(router, message, retained, origin, &mut published);
-        self.reassign_returned(router);
+        self.store_and_enqueue_deliveries(router, message, retained, origin, &mut published);
+        self.reassign_unqueued_shared_messages(router);
         Some(published)
     }
 }

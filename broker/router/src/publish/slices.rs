@@ -38,11 +38,14 @@ pub enum SliceOutcome {
 }
 
 impl FanOut {
-    /// Starts a large fan-out, in which [`FanOut::run_slice`] queues the message for the matching sessions. If the
-    /// origin is tracked, the deliveries that are not recorded yet join the fan-out too, because they must be in one
-    /// record with the packet ID or the deletion of the will.
+    /// Registers a message with very many recipients, which [`FanOut::run_slice`] then queues for one batch of sessions
+    /// at a time.
+    ///
+    /// A QoS 2 packet ID or the deletion of a stored will must be written to the store atomically with all deliveries
+    /// of the message. If `origin` has such a change, the deliveries that are already prepared are therefore held back
+    /// and written with the rest.
     #[cold]
-    pub(super) fn start_slices(
+    pub(super) fn start_large_fan_out(
         &mut self,
         router: &Router,
         message: &Message,
@@ -55,16 +58,18 @@ impl FanOut {
         let mut stored = Vec::new();
         let mut reserved = Vec::new();
         let mut node_queues = Vec::new();
-        if origin.is_tracked() {
+        if origin.may_record_packet_id_or_will_deletion() {
             stored = std::mem::take(&mut self.outbox.stored);
             reserved = std::mem::take(&mut self.outbox.reserved);
             node_queues = queued.collect();
         } else {
             self.queue_for_nodes(router, message, queued, plan.is_from_node, published);
         }
-        self.record(router, message, retained, Origin::Untracked, published);
+        self.store_and_enqueue_deliveries(router, message, retained, Origin::Untracked, published);
         // The publisher's earlier messages must reach their queues first, whichever thread runs the slices.
-        router.queues.deliver_from(self.outbox.thread);
+        router
+            .queues
+            .flush_mailboxes_from_thread(self.outbox.thread);
         let mut encoded = EncodedDeliveries::default();
         encoded.extend(&stored);
         let (result, remaining) = oneshot::channel();
@@ -80,7 +85,10 @@ impl FanOut {
             reserved: reserved.into(),
             node_queues,
             pacing: FanOutPacing::default(),
-            published: std::mem::replace(published, Published::incomplete(remaining)),
+            published: std::mem::replace(
+                published,
+                Published::awaiting_background_fan_out(remaining),
+            ),
             result,
         });
     }
@@ -96,17 +104,17 @@ impl FanOut {
         if router.is_shutting_down() {
             // This thread empties the mailboxes itself, because workers that have stopped never will.
             self.advance_and_flush_mailboxes(router, &mut oldest);
-        } else if fan_out.pacing.must_wait(&router.queues) {
+        } else if fan_out.pacing.must_wait_for_worker(&router.queues) {
             return SliceOutcome::Wait;
         } else {
-            self.advance(router, &mut oldest);
+            self.run_next_fan_out_step(router, &mut oldest);
         }
         SliceOutcome::More
     }
 
     /// Runs slices of large fan-outs as long as `is_needed` returns `true`. Blocks the calling thread, but holds
     /// locks only briefly.
-    pub(super) fn run_slices_while(
+    pub(super) fn run_large_fan_outs_while(
         &mut self,
         router: &Router,
         mut is_needed: impl FnMut() -> bool,
@@ -129,41 +137,49 @@ impl FanOut {
         }
     }
 
-    /// Runs a slice without relying on other workers to empty their mailboxes.
+    /// Runs the next step of the oldest large fan-out. Then moves this thread's deliveries from the mailboxes of other
+    /// workers into the sessions' queues itself, instead of waiting for those workers.
     fn advance_and_flush_mailboxes(&mut self, router: &Router, oldest: &mut Option<LargeFanOut>) {
-        self.advance(router, oldest);
-        router.queues.deliver_from(self.outbox.thread);
+        self.run_next_fan_out_step(router, oldest);
+        router
+            .queues
+            .flush_mailboxes_from_thread(self.outbox.thread);
     }
 
-    fn advance(&mut self, router: &Router, oldest: &mut Option<LargeFanOut>) {
+    fn run_next_fan_out_step(&mut self, router: &Router, oldest: &mut Option<LargeFanOut>) {
         let Some(fan_out) = oldest else {
             return;
         };
         let next = match fan_out.phase {
-            Phase::Offer { after } => Some(self.offer_slice(router, fan_out, after)),
+            Phase::Offer { after } => {
+                Some(self.offer_to_next_session_batch(router, fan_out, after))
+            }
             Phase::Record => Some(self.record_fan_out(router, fan_out)),
             Phase::Apply { from } => Some(apply_slice(router, fan_out, from)),
-            Phase::Release => self.release_slice(router, fan_out),
+            Phase::Release => self.enqueue_next_delivery_batch(router, fan_out),
         };
         for &worker in self.outbox.workers_to_wake() {
-            fan_out.pacing.add_slice(&router.queues, worker);
+            fan_out
+                .pacing
+                .count_batch_sent_to_worker(&router.queues, worker);
         }
         self.outbox.wake_workers(&router.queues);
         if let Some(next) = next {
             fan_out.phase = next;
         } else if let Some(finished) = oldest.take() {
-            // Later messages may come from any thread, so the message must leave all mailboxes first.
+            // The topic's next message may be published by any thread. So that it can't overtake this message, all
+            // mailboxes between threads are emptied into the sessions' queues before the fan-out ends.
             for worker in 0..router.settings().workers {
-                router.queues.deliver_to(worker);
+                router.queues.flush_mailboxes_to_worker(worker);
             }
             for session in &finished.deferred_feeds {
-                session.note_deferred();
+                session.notify_message_added_to_backlog();
             }
             router.large_fan_outs.finish(finished);
         }
     }
 
-    fn offer_slice(
+    fn offer_to_next_session_batch(
         &mut self,
         router: &Router,
         fan_out: &mut LargeFanOut,
@@ -178,7 +194,7 @@ impl FanOut {
         };
         let index = &router.subscriptions.index;
         let page = index.page(topic, after, FIRST_GROUP_KEY, SLICE_SESSIONS);
-        let mut plan = Plan::for_page(
+        let mut plan = Plan::for_subscription_batch(
             router,
             topic,
             &parts,
@@ -188,19 +204,21 @@ impl FanOut {
         );
         self.queue_locally(router, message, &mut plan, origin, &mut fan_out.published);
         drop(plan);
-        self.move_reserved(fan_out);
+        self.move_outbox_deliveries_into(fan_out);
         match page.next {
             Some(last) => Phase::Offer { after: Some(last) },
             None => Phase::Record,
         }
     }
 
-    /// Moves the deliveries that wait for a record from this thread's outbox into `fan_out`, because other messages use
-    /// the outbox between slices.
-    fn move_reserved(&mut self, fan_out: &mut LargeFanOut) {
+    /// Moves the deliveries that have reserved queue space, but aren't written to the store yet, from this thread's
+    /// outbox into `fan_out`. The thread uses its outbox for other messages before it continues with the next batch of
+    /// recipients.
+    fn move_outbox_deliveries_into(&mut self, fan_out: &mut LargeFanOut) {
         let outbox = &mut self.outbox;
         if !outbox.reserved.is_empty() {
-            // Growing the lists step by step would copy them while other clients wait.
+            // `stored` and `reserved` get their final capacity at once. Repeated reallocation would copy these long
+            // lists, and block the worker's other connections meanwhile.
             let missing = fan_out.expected.saturating_sub(fan_out.reserved.len());
             fan_out.stored.reserve(missing);
             fan_out.reserved.reserve(missing);
@@ -217,7 +235,7 @@ impl FanOut {
         let nodes = fan_out.node_queues.drain(..);
         self.queue_for_nodes(router, message, nodes, is_from_node, &mut fan_out.published);
         fan_out.published.ignore_full_queues_for(fan_out.origin);
-        self.move_reserved(fan_out);
+        self.move_outbox_deliveries_into(fan_out);
         if !router.store.is_durable() {
             return Phase::Release;
         }
@@ -253,17 +271,23 @@ impl FanOut {
         next
     }
 
-    /// Adds one slice of the reserved deliveries to their queues. Returns `None` after the last slice.
-    fn release_slice(&mut self, router: &Router, fan_out: &mut LargeFanOut) -> Option<Phase> {
+    /// Adds the next batch of a large fan-out's deliveries to the sessions' queues, in which they have reserved space.
+    /// Returns [`Phase::Release`] if deliveries remain, and `None` when the fan-out is finished.
+    fn enqueue_next_delivery_batch(
+        &mut self,
+        router: &Router,
+        fan_out: &mut LargeFanOut,
+    ) -> Option<Phase> {
         let count = fan_out.reserved.len().min(SLICE_SESSIONS);
         for (session, delivery) in fan_out.reserved.drain(..count) {
-            // The worker handles this wake-up after those of its connections. Its next poll of the mailboxes therefore
-            // shows that it has served the connections of this slice.
+            // The session's worker is woken in addition to the session's connection, and handles this wake-up last.
+            // When the worker's poll count next increases, `FanOutPacing` thus knows that the worker has served the
+            // connections of this batch.
             self.outbox.wake_later(session.worker());
             self.outbox.reserved.push((session, delivery));
         }
-        self.push_recorded(router);
-        self.reassign_returned(router);
+        self.enqueue_stored_deliveries(router);
+        self.reassign_unqueued_shared_messages(router);
         (!fan_out.reserved.is_empty()).then_some(Phase::Release)
     }
 }

@@ -17,14 +17,16 @@ use crate::sessions::session::Session;
 pub struct QueueMemory {
     /// Bytes in memory from which new messages for a connected client go into the backlog on disk. Must not be 0.
     pub connected_bytes: usize,
-    /// Bytes in memory from which new messages for an offline client go into the backlog on disk.
+    /// Threshold for the queue of an offline client: once it has this many bytes in memory, new messages go into its
+    /// backlog on disk.
     pub offline_bytes: usize,
     /// Size below which the queue of a connected client gets more messages from its backlog. Must not be 0.
     pub read_ahead_bytes: usize,
 }
 
 impl QueueMemory {
-    /// Sizes with which queues stay in memory completely and never start a backlog.
+    /// Thresholds that are never reached, so that a queue keeps all messages in memory and never starts a backlog on
+    /// disk.
     pub const UNLIMITED: QueueMemory = QueueMemory {
         connected_bytes: usize::MAX,
         offline_bytes: usize::MAX,
@@ -43,8 +45,8 @@ pub struct Erasure {
 pub(crate) struct Backlogs {
     /// The fields of [`QueueMemory`], in their order.
     memory: [AtomicUsize; 3],
-    /// Size from which a backlog is full, because the disk budget is used up. Doesn't apply to declared queues, streams
-    /// and protected sessions.
+    /// Maximum bytes of one session's backlog on disk. `usize::MAX`, except while the disk budget is used up. Doesn't
+    /// apply to declared queues, streams, and the sessions of tenants within their quotas.
     max_bytes: AtomicUsize,
     /// Whether the disk budget is used up.
     pub is_budget_full: AtomicBool,
@@ -53,7 +55,8 @@ pub(crate) struct Backlogs {
     // Contains one request for each running command that erases a tenant's messages. No other lock is taken while it is
     // held.
     pub erasures: Mutex<VecDeque<Erasure>>,
-    // Sessions that wait for the store, each at most once per backlog. No other lock is taken while it is held.
+    // Sessions that wait for the store to load or drop messages of their backlogs on disk. A session isn't added again
+    // while a request for its current backlog is pending. No other lock is taken while this one is held.
     requests: Mutex<VecDeque<Arc<Session>>>,
 }
 
@@ -118,19 +121,22 @@ impl Backlogs {
         self.max_bytes.store(bytes, Ordering::Relaxed);
     }
 
-    /// Asks the store to work on a session's backlog if the session needs more messages from it or `has_excess` is set.
-    /// Returns `true` if a request was added, which doesn't happen while one is pending.
-    pub fn request(&self, session: &Arc<Session>, has_excess: bool) -> bool {
-        let is_new = session.begin_load_request(self.memory().read_ahead_bytes, has_excess);
+    /// Asks the store to load messages from a session's backlog on disk if the session needs them, or to drop the
+    /// oldest ones if `exceeds_queue_limits` says that the queue exceeds its limits. Returns `true` if a request was
+    /// added, which doesn't happen while one is pending.
+    pub fn request_load_or_trim(&self, session: &Arc<Session>, exceeds_queue_limits: bool) -> bool {
+        let is_new = session
+            .try_mark_backlog_work_requested(self.memory().read_ahead_bytes, exceeds_queue_limits);
         if is_new {
             self.requests.lock().push_back(session.clone());
         }
         is_new
     }
 
-    /// Adds a request for a session whose [`Selector`] has work, unless one is pending. Returns `true` if it is new.
+    /// Asks the store to run the [`Selector`] of a declared queue, which chooses the messages to load from its backlog
+    /// on disk. Returns `false` if such a request is already pending.
     pub fn request_selection(&self, session: &Arc<Session>) -> bool {
-        let is_new = session.begin_selection_request();
+        let is_new = session.try_mark_selector_run_requested();
         if is_new {
             self.requests.lock().push_back(session.clone());
         }

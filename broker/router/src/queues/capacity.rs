@@ -98,9 +98,9 @@ impl Capacity {
                 .get(&session.client_id)
                 .unwrap_or(QueueLimits::FEED),
         };
-        let mut limits = self.resolve(limits, session.is_stored());
+        let mut limits = self.effective_queue_limits(limits, session.is_stored());
         if !session.is_stored() {
-            limits.bytes = limits.bytes.min(session.restricted_bytes());
+            limits.bytes = limits.bytes.min(session.byte_limit_from_tenant_quota());
             if self.pressure.get() >= MemoryPressure::High && !session.is_persistent() {
                 limits.bytes = limits.bytes.min(MAX_BYTES_UNDER_MEMORY_PRESSURE);
             }
@@ -114,8 +114,9 @@ impl Capacity {
         limits
     }
 
-    /// Returns the limits for a message that isn't stored. The disk budget doesn't prevent such a message from entering
-    /// the queue for another node.
+    /// Returns the limits of a session's queue that apply to a message that stays in memory only. They equal
+    /// [`Capacity::limits_of`], except that a queue for another node accepts such a message even if the disk budget is
+    /// used up.
     #[inline(always)]
     fn limits_in_memory(&self, session: &Session) -> QueueLimits {
         let mut limits = self.limits_of(session);
@@ -127,7 +128,12 @@ impl Capacity {
 
     /// Removes the disk budget from `limits` if the message belongs to a tenant within its quota. Applies to declared
     /// queues and to queues for other nodes.
-    pub fn exempt_tenant(&self, session: &Session, topic: &str, limits: &mut QueueLimits) {
+    pub fn lift_disk_limit_for_tenant_within_quota(
+        &self,
+        session: &Session,
+        topic: &str,
+        limits: &mut QueueLimits,
+    ) {
         let account = || self.tenants.owner_of(topic);
         let is_exempt = if session.owner() == QueueOwner::Node {
             account().is_some_and(|account| account.is_protected_in_transit())
@@ -142,7 +148,7 @@ impl Capacity {
 
     /// Returns the limits that apply now to a queue with these configured limits.
     #[inline(always)]
-    pub fn resolve(&self, mut limits: QueueLimits, is_stored: bool) -> QueueLimits {
+    pub fn effective_queue_limits(&self, mut limits: QueueLimits, is_stored: bool) -> QueueLimits {
         if !is_stored || !self.store.has_backlogs() {
             limits.lifted = LiftedLimits::default();
             return limits;
@@ -160,7 +166,7 @@ impl Capacity {
     /// Returns whether a delivery to a session can go into its backlog. QoS 0 messages can't, because they must stay in
     /// memory to be dropped when other messages need room.
     #[inline]
-    pub fn may_defer(&self, session: &Session, qos: Qos) -> bool {
+    pub fn may_store_in_disk_backlog(&self, session: &Session, qos: Qos) -> bool {
         session.is_stored() && qos != Qos::AtMostOnce && self.store.has_backlogs()
     }
 

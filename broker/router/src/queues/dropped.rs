@@ -81,13 +81,13 @@ pub fn report(
         format!("{messages} messages with {bytes} bytes are queued ({keys}): {reason}")
     };
     let cause = (shortage != Shortage::Memory).then_some(cause);
-    record(client_id, Some(client_id), topic, counters, cause);
+    record_dropped_message(client_id, Some(client_id), topic, counters, cause);
 }
 
 /// Reports a message that was dropped because no member of a shared subscription accepts it, usually because their
 /// queues are full. `group` is the number of the shared subscription.
 #[cold]
-pub fn report_group(
+pub fn report_shared_subscription_drop(
     group: NonZeroU32,
     topic: &str,
     is_short_of_memory: bool,
@@ -99,7 +99,7 @@ pub fn report_group(
             .into()
     };
     let cause = (!is_short_of_memory).then_some(cause);
-    record(group, None, Some(topic), counters, cause);
+    record_dropped_message(group, None, Some(topic), counters, cause);
 }
 
 /// Reports a message that was dropped after all nodes with members of a shared subscription have declined it.
@@ -110,7 +110,7 @@ pub fn report_unaccepted(topic: &str, counters: &WorkerCounters) {
          (limits.queued_messages, limits.queued_bytes)"
             .into()
     };
-    record("", None, Some(topic), counters, Some(cause));
+    record_dropped_message("", None, Some(topic), counters, Some(cause));
 }
 
 /// Reports a message that was not queued for a session because memory is short. Only the first such session is logged,
@@ -135,7 +135,7 @@ pub fn find(client_id: &str, incidents: &IncidentLog) -> Option<IncidentRecord> 
 }
 
 /// Records a dropped message. `cause` is `None` if memory is short.
-fn record(
+fn record_dropped_message(
     source: impl Hash,
     client_id: Option<&str>,
     topic: Option<&str>,

@@ -9,7 +9,8 @@ use parking_lot::Mutex;
 
 /// Minimum pause between two searches for expired messages.
 const MIN_PAUSE: Duration = Duration::from_secs(1);
-/// Pause between two searches for expired messages, per session, so that the searches use little CPU time.
+/// Factor for the pause between two searches for expired messages: the pause is this duration times the number of
+/// sessions, so that the searches use little CPU time.
 const PAUSE_PER_SESSION: Duration = Duration::from_micros(20);
 
 /// Message Expiry Intervals that the broker sets.
@@ -25,7 +26,7 @@ pub struct MessageExpiry {
 pub(crate) struct ExpirySearch {
     /// Whether a stored queue may have a message in memory that expires.
     is_needed: AtomicBool,
-    /// Next shard of the current search, and the time before which no search starts.
+    /// Next shard of the session directory to search for expired messages, and the earliest start of the next search.
     progress: Mutex<(usize, Monotonic)>,
 }
 
@@ -36,7 +37,11 @@ impl MessageExpiry {
     }
 
     /// Returns the expiry of a message that is accepted now.
-    pub(crate) fn of(&self, message: &MessageParts<'_>, now: WallTime) -> Option<WallTime> {
+    pub(crate) fn expiry_time_for(
+        &self,
+        message: &MessageParts<'_>,
+        now: WallTime,
+    ) -> Option<WallTime> {
         // A message that clears a retained message gets no default or maximum expiry, because it must reach all nodes.
         if message.retain && message.payload.is_empty() {
             return message.expires;
@@ -59,7 +64,7 @@ impl ExpirySearch {
 
     /// Requests a search for expired messages, because a queue has got a message with an expiry.
     #[inline]
-    pub fn request(&self) {
+    pub fn request_expiry_search(&self) {
         if !self.is_needed.load(Ordering::Relaxed) {
             self.is_needed.store(true, Ordering::Relaxed);
         }
@@ -82,7 +87,7 @@ impl ExpirySearch {
     }
 
     /// Ends the search after the last shard.
-    pub fn finish(&self, now: Monotonic, sessions: usize) {
+    pub fn finish_search_and_schedule_next(&self, now: Monotonic, sessions: usize) {
         let pause = PAUSE_PER_SESSION * u32::try_from(sessions).unwrap_or(u32::MAX);
         *self.progress.lock() = (0, now + pause.max(MIN_PAUSE));
     }

@@ -16,10 +16,11 @@ pub struct QueueLimits {
     /// in its queue like messages above QoS 0.
     pub upgrades_qos_0: bool,
     pub when_full: WhenFull,
-    /// Limits that the disk budget replaces if the queue can have a backlog.
+    /// Flags that say which of `messages` and `bytes` don't limit the whole queue if it can keep a backlog on disk. The
+    /// disk budget limits such a queue instead.
     pub lifted: LiftedLimits,
-    /// Size from which the backlog is full, because the disk budget is used up. With 0, even an empty queue is full.
-    /// Set by the router.
+    /// Maximum bytes of the queue's backlog on disk. The router lowers it from `usize::MAX` while the disk budget is
+    /// used up. With 0, even an empty queue is full.
     pub backlog_bytes: usize,
 }
 
@@ -31,8 +32,8 @@ pub enum WhenFull {
     DropNew,
     /// The oldest messages make room for the new one.
     DropOldest,
-    /// The publisher gets an error, and no subscriber gets the message. The queue exceeds its limits for messages that
-    /// can no longer be refused.
+    /// The publisher gets an error, and no subscriber gets the message. If the publisher can't be told, for example
+    /// because the message comes from another node, the queue accepts the message beyond its size limits instead.
     Refuse,
 }
 
@@ -66,7 +67,7 @@ pub struct QueueUsage {
 
 impl QueueLimits {
     /// Limits that accept every message.
-    pub const NONE: QueueLimits = QueueLimits {
+    pub const UNLIMITED: QueueLimits = QueueLimits {
         messages: usize::MAX,
         bytes: usize::MAX,
         keep_qos_0: true,
@@ -79,11 +80,12 @@ impl QueueLimits {
         backlog_bytes: usize::MAX,
     };
 
-    /// Limits of a declared queue or stream that only the disk budget bounds.
+    /// Default limits for declared queues and streams: no maximum number of messages or bytes, so only the disk budget
+    /// applies.
     pub const FEED: QueueLimits = QueueLimits {
         upgrades_qos_0: true,
         when_full: WhenFull::Refuse,
-        ..QueueLimits::NONE
+        ..QueueLimits::UNLIMITED
     };
 
     /// Returns the maximum size of a whole queue, which is `usize::MAX` if only the disk budget limits it.
@@ -133,7 +135,7 @@ impl Default for QueueLimits {
             messages: 10_000,
             bytes: 8 << 20,
             keep_qos_0: false,
-            ..QueueLimits::NONE
+            ..QueueLimits::UNLIMITED
         }
     }
 }

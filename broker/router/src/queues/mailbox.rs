@@ -38,7 +38,8 @@ struct Receiver {
     waker: Mutex<Option<Waker>>,
 }
 
-/// Maximum number of deliveries in one mailbox. If the receiving worker lets it fill up, the sender empties it.
+/// Maximum number of deliveries in one mailbox. If the receiving worker lets the mailbox fill up, the sending thread
+/// moves the deliveries into their sessions' queues itself.
 const MAX_DELIVERIES: usize = 65_536;
 
 type Mailbox = Vec<(Arc<Session>, Delivery)>;
@@ -115,7 +116,7 @@ impl Queues {
     }
 
     /// Returns `Ready` if worker `to` was woken to read its mailboxes since its last poll.
-    pub fn poll_woken(&self, to: u16, waker: &Waker) -> Poll<()> {
+    pub fn poll_worker_wakeup(&self, to: u16, waker: &Waker) -> Poll<()> {
         let receiver = &self.receivers[to as usize];
         if !receiver.is_woken.swap(false, Ordering::AcqRel) {
             *receiver.waker.lock() = Some(waker.clone());
@@ -137,14 +138,14 @@ impl Queues {
     }
 
     /// Moves all deliveries in the mailboxes of worker `to` into the queues of its sessions.
-    pub fn deliver_to(&self, to: u16) {
+    pub fn flush_mailboxes_to_worker(&self, to: u16) {
         for mailbox in &self.receivers[to as usize].mailboxes {
             deliver_all(&mut mailbox.lock());
         }
     }
 
     /// Moves all deliveries that thread `from` has put into mailboxes into the queues of their sessions.
-    pub fn deliver_from(&self, from: u16) {
+    pub fn flush_mailboxes_from_thread(&self, from: u16) {
         for receiver in &self.receivers {
             deliver_all(&mut receiver.mailboxes[from as usize].lock());
         }

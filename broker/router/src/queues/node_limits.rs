@@ -5,13 +5,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use super::limits::{LiftedLimits, QueueLimits, WhenFull};
 use crate::settings::Settings;
 
-/// Configured limits of the queues for other nodes, and the reasons why these queues must not drop messages.
+/// Limits of the queues that hold messages for other nodes. Two flags can override the configured `when_full`, so that
+/// these queues refuse new messages instead of dropping any.
 pub(crate) struct NodeLimits {
     configured: QueueLimits,
-    /// Whether a queued message may be for a declared queue that refuses messages when it is full.
+    /// Whether any declared queue refuses messages when it is full. The queues for other nodes may hold messages for
+    /// such a queue, so they must not drop messages either.
     has_refusing_queues: AtomicBool,
-    /// Whether a queued message may be for a tenant that is guaranteed to lose no messages while it is within its
-    /// quota.
+    /// Whether disk space is reserved for the quotas of tenants, which then lose no messages within their quotas. The
+    /// queues for other nodes may hold messages of these tenants, so they must not drop messages.
     has_promised_quotas: AtomicBool,
 }
 

@@ -118,7 +118,7 @@ impl Outbox {
         if is_stored {
             delivery.stored = true;
             if delivery.message.expires().is_some() {
-                capacity.expiry_search.request();
+                capacity.expiry_search.request_expiry_search();
             }
             self.stored.push(QueuedDelivery::new(session.id, &delivery));
         }
@@ -126,18 +126,19 @@ impl Outbox {
         true
     }
 
-    /// Adds deliveries that the store has recorded to their sessions' queues, behind earlier deliveries that are still
-    /// in mailboxes. If a session has ended, its deliveries from shared subscriptions are added to `returned`.
-    pub fn push_recorded(&mut self, queues: &Queues, returned: &mut Vec<Delivery>) {
+    /// Adds the deliveries that the store has just recorded to their sessions' queues, after any earlier deliveries
+    /// that still wait in mailboxes between threads. Shared subscription deliveries whose session has ended meanwhile
+    /// are added to `returned`, so that the caller can offer them to other members.
+    pub fn enqueue_stored_deliveries(&mut self, queues: &Queues, returned: &mut Vec<Delivery>) {
         self.stored.clear();
         for session in self.deferred_feeds.drain(..) {
-            session.note_deferred();
+            session.notify_message_added_to_backlog();
         }
         let mut workers = self.reserved.iter().map(|(session, _)| session.worker());
         if workers.any(|worker| worker != self.thread) {
-            // Earlier deliveries, which needed no record, may still be in a mailbox. They must reach the sessions'
-            // queues first.
-            queues.deliver_from(self.thread);
+            // Earlier deliveries that didn't have to be stored may still wait in a mailbox to another thread. They are
+            // moved into the sessions' queues first, so that the stored deliveries don't overtake them.
+            queues.flush_mailboxes_from_thread(self.thread);
         }
         for (session, delivery) in self.reserved.drain(..) {
             let refused = session.push_reserved(delivery);
@@ -190,9 +191,10 @@ fn is_stored(capacity: &Capacity, session: &Session, delivery: &Delivery) -> boo
         || capacity.limits.keep_qos_0 && !session.is_connected() && !capacity.is_store_busy()
 }
 
-/// Adds a timestamp to a delivery if its subscription requests one and the store can't keep the provenance of its
-/// message. Connectors and webhooks need this while a cluster has nodes that don't support provenance. Call it before
-/// the delivery is queued or stored.
+/// Attaches the time at which a message was accepted to its delivery, if the subscription of a connector or webhook
+/// requests it. Normally that time is stored in the message's provenance (acceptance time, serial number and
+/// publisher), so this is only needed without a provenance, or while older nodes of the cluster can't read it. Call it
+/// before the delivery is queued or stored.
 #[inline]
 pub fn add_timestamp_if_requested(session: &Session, delivery: &mut Delivery, capacity: &Capacity) {
     if delivery.identifiers.as_slice().first() == Some(&timestamp::REQUEST_IDENTIFIER) {
@@ -202,8 +204,8 @@ pub fn add_timestamp_if_requested(session: &Session, delivery: &mut Delivery, ca
 
 #[cold]
 fn add_timestamp(session: &Session, delivery: &mut Delivery, capacity: &Capacity) {
-    // Only bridges, webhooks and connectors can request timestamps. For other clients, this Subscription Identifier has
-    // no special meaning.
+    // Bridges, webhooks and connectors request timestamps by subscribing with the Subscription Identifier
+    // `timestamp::REQUEST_IDENTIFIER`. For other clients, that value is an ordinary identifier.
     if session.owner() != QueueOwner::Bridge {
         return;
     }

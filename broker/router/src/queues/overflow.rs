@@ -24,8 +24,9 @@ const MAX_OVERFLOW_BYTES: usize = 64 << 20;
 pub enum WaitLevel {
     /// The queue has reached its limits.
     Full,
-    /// The queue has exceeded its limits by far. This level applies to connections whose waiting also delays others:
-    /// connections of other nodes, and connections whose own acknowledgements are behind their waiting packets.
+    /// The publisher waits only once the queue is far beyond its limits. Used for connections that shouldn't be paused
+    /// early: those of other nodes, which carry the messages of many publishers, and those of clients whose PUBACKs for
+    /// received messages would be stuck behind the paused PUBLISH.
     Overflowing,
 }
 
@@ -45,19 +46,26 @@ impl Overflow {
         }
     }
 
-    /// Returns the limits up to which a full queue can take a delivery.
-    pub fn extend_for(&self, delivery: &Delivery, limits: &QueueLimits) -> QueueLimits {
-        extend(limits, self.bytes + delivery.memory_bytes())
+    /// Returns `limits` raised by the overflow allowance and the size of `delivery`. A full queue uses the raised
+    /// limits for a message that can neither wait nor be dropped.
+    pub fn limits_with_overflow_allowance(
+        &self,
+        delivery: &Delivery,
+        limits: &QueueLimits,
+    ) -> QueueLimits {
+        raise_limits_by(limits, self.bytes + delivery.memory_bytes())
     }
 
-    /// Returns whether publishers wait for the full queue of a session, because its client makes progress.
+    /// Returns whether the session's client is connected and has made progress within the backpressure timeout.
+    /// Publishers only wait for the full queue of such a client.
     pub fn makes_progress(&self, session: &Session) -> bool {
         self.stalls_at(session).is_some()
     }
 
-    /// Returns the latest time until which `messages` messages above QoS 0 must wait for a session's queue, or `None`
-    /// if they needn't wait. `waker` is woken when the queue may have space.
-    pub fn wait_until(
+    /// Checks, without blocking, whether `messages` more messages above QoS 0 must wait for space in a session's queue.
+    /// If so, returns the deadline of that wait, which is when the client counts as stalled, and wakes `waker` when the
+    /// queue may have space. Returns `None` if they needn't wait.
+    pub fn deadline_if_queue_is_full(
         &self,
         session: &Session,
         messages: usize,
@@ -73,7 +81,7 @@ impl Overflow {
         };
         let limits = match level {
             WaitLevel::Full => *limits,
-            WaitLevel::Overflowing => extend(limits, self.bytes / 4),
+            WaitLevel::Overflowing => raise_limits_by(limits, self.bytes / 4),
         };
         session
             .lacks_space(messages, &limits, waker)
@@ -90,7 +98,7 @@ impl Overflow {
 
 /// Raises limits by `bytes`. The maximum number of messages grows too, so that even the smallest messages can fill this
 /// space.
-fn extend(limits: &QueueLimits, bytes: usize) -> QueueLimits {
+fn raise_limits_by(limits: &QueueLimits, bytes: usize) -> QueueLimits {
     QueueLimits {
         messages: limits.messages.saturating_add(bytes / MIN_MESSAGE_BYTES),
         bytes: limits.bytes.saturating_add(bytes),

@@ -36,7 +36,12 @@ impl PausedPublishers {
     }
 
     /// Pauses `publishers` until the time `until`, or ends their pause if `level` is `None`.
-    pub fn set(&self, publishers: &[SessionId], level: Option<WaitLevel>, until: Monotonic) {
+    pub fn pause_or_resume_publishers(
+        &self,
+        publishers: &[SessionId],
+        level: Option<WaitLevel>,
+        until: Monotonic,
+    ) {
         let mut pauses = self.pauses.lock();
         let mut wakers = Vec::new();
         for &publisher in publishers {
@@ -63,7 +68,7 @@ impl PausedPublishers {
     /// Returns the latest time until which a publisher must wait, or `None` if it needn't wait. `waker` is woken if the
     /// pause ends earlier.
     #[inline]
-    pub fn wait_until(
+    pub fn publisher_paused_until(
         &self,
         publisher: SessionId,
         level: WaitLevel,

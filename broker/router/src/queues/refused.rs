@@ -11,8 +11,9 @@ use parking_lot::RwLock;
 /// time.
 pub(crate) struct RefusedFilters {
     has_any: AtomicBool,
-    // Both maps are bounded by the filters that other nodes announce within the duration of a refusal. Only `sweep`
-    // holds both locks at once, and it locks `topics` first.
+    // Topic filters without wildcards whose messages are refused, each with the time at which the entry expires. This
+    // map and `with_wildcards` stay small, because an entry expires soon unless the node with the full queue announces
+    // it again. Only `sweep` holds both locks at once, and it locks `topics` first.
     topics: RwLock<BTreeMap<Box<str>, Monotonic>>,
     with_wildcards: RwLock<BTreeMap<Box<str>, Monotonic>>,
     clock: Clock,
@@ -28,7 +29,7 @@ impl RefusedFilters {
         }
     }
 
-    /// Starts or extends the refusal of a filter.
+    /// Makes this node refuse published messages that match `filter`, until the time `until`.
     pub fn add(&self, filter: TopicFilter<'_>, until: Monotonic) {
         let list = if filter.has_wildcards() {
             &self.with_wildcards
@@ -63,7 +64,8 @@ impl RefusedFilters {
                 .any(|(filter, until)| now < *until && matches(filter))
     }
 
-    /// Forgets refusals that were not renewed.
+    /// Removes the topic filters whose entries have expired, because the node with the full queue has stopped
+    /// announcing them.
     pub fn sweep(&self, now: Monotonic) {
         if self.has_any.load(Ordering::Relaxed) {
             let mut lists = [self.topics.write(), self.with_wildcards.write()];

@@ -11,13 +11,14 @@ use tokio::sync::Notify;
 use crate::sessions::access;
 use crate::sessions::session::Session;
 
-/// Maximum number of listed filters. Messages for further filters aren't refused, and the queues accept them beyond
-/// their limits.
+/// Maximum number of topic filters for which this node asks other nodes to refuse messages, because a local queue is
+/// full. Messages for further filters aren't refused, and the full queues accept them beyond their limits.
 const MAX_FILTERS: usize = 4096;
 
 type FilterOfSession = (Box<str>, SessionId);
 
-/// Queues that have taken a message beyond their limits, because it could no longer be refused.
+/// Full queues on this node for which other nodes must refuse new messages. A queue is listed once it had to accept a
+/// message beyond its limits, because the publisher, for example on another node, could no longer be given an error.
 #[derive(Default)]
 pub(crate) struct RefusingQueues {
     // The queue of a session may be locked while this lock is held.
@@ -30,7 +31,7 @@ impl RefusingQueues {
     /// matching messages.
     #[cold]
     pub fn add(&self, session: &Arc<Session>, topic: &str) {
-        let key = (readable_filter(session, topic), session.id);
+        let key = (topic_filter_to_refuse(session, topic), session.id);
         let mut all = self.by_filter.lock();
         if all.len() >= MAX_FILTERS {
             return;
@@ -42,7 +43,10 @@ impl RefusingQueues {
     }
 
     /// Forgets the queues that no longer refuse messages, and returns the filters of the others.
-    pub fn update(&self, is_refusing: impl Fn(&Session) -> bool) -> Vec<Box<str>> {
+    pub fn prune_and_list_refused_filters(
+        &self,
+        is_refusing: impl Fn(&Session) -> bool,
+    ) -> Vec<Box<str>> {
         let mut all = self.by_filter.lock();
         all.retain(|_, session| is_refusing(session));
         let mut filters = Vec::from_iter(all.keys().map(|(filter, _)| filter.clone()));
@@ -51,11 +55,12 @@ impl RefusingQueues {
     }
 }
 
-/// Returns a filter of the session that matches a topic. If access rules restrict the client, returns only the topic,
-/// because a client must not block publishers whose messages it may not read.
-fn readable_filter(session: &Session, topic: &str) -> Box<str> {
+/// Returns the topic filter for which other nodes should refuse messages, because the session's queue is full: the
+/// session's filter that matches `topic`. If access rules restrict the client, returns only `topic`, so that a client
+/// can't cause the refusal of messages that it may not read.
+fn topic_filter_to_refuse(session: &Session, topic: &str) -> Box<str> {
     let name = TopicName::new_bounded(topic, usize::MAX).ok();
-    let name = name.filter(|_| !access::needs_check(session, true));
+    let name = name.filter(|_| !access::needs_read_permission_check(session, true));
     let subscriptions = session.subscriptions.lock();
     let mut filters = subscriptions
         .filters

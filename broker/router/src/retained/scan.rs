@@ -30,9 +30,9 @@ pub const RETAINED_TOPICS_PER_STEP: usize = 32;
 /// is more than half full, so retained messages must stay below that level.
 const QUEUE_LIMIT_DIVISOR: usize = 4;
 
-/// Limits for queueing a retained message. Messages of any size are accepted while the queue is less than a quarter
-/// full, because a large one might never find the queue empty.
-const UNLIMITED: QueueLimits = QueueLimits::NONE;
+/// Limits that accept every message, passed when a retained message is queued. The scan applies its own limit instead:
+/// it stops once the queue is a quarter full. With the normal byte limit, a large retained message might never fit.
+const UNLIMITED: QueueLimits = QueueLimits::UNLIMITED;
 
 /// Progress of queueing retained messages for a session's new subscriptions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,7 +67,7 @@ fn is_published_by(message: &Message, session: &Session) -> bool {
 impl Retained {
     /// Queues retained messages for a session's new subscriptions while its queue is less than a quarter full. Only the
     /// session's own connection may call this.
-    pub fn queue_for(
+    pub fn queue_for_new_subscriptions(
         &self,
         session: &Session,
         limits: &QueueLimits,
@@ -78,7 +78,7 @@ impl Retained {
             let Some(mut scan) = session.subscriptions.lock().next_scan() else {
                 return ScanOutcome::Done;
             };
-            let outcome = match free_retained_slots(session, limits) {
+            let outcome = match queue_room_for_retained_messages(session, limits) {
                 _ if *turn.scanned >= until || turn.plugin_time.should_yield() => {
                     Some(ScanOutcome::More)
                 }
@@ -124,7 +124,9 @@ impl Retained {
             if is_expired || is_own {
                 continue;
             }
-            if free_retained_slots(session, limits) == 0 || turn.plugin_time.should_yield() {
+            if queue_room_for_retained_messages(session, limits) == 0
+                || turn.plugin_time.should_yield()
+            {
                 let topic = TopicName::new_bounded(message.topic(), usize::MAX);
                 scan.from = topic.ok().map(Cursor::at);
                 break;
@@ -138,7 +140,7 @@ impl Retained {
                 stored: false,
                 message,
             };
-            if access::needs_check(session, delivery.unchecked) {
+            if access::needs_read_permission_check(session, delivery.unchecked) {
                 let is_admitted =
                     access::admit(session, &mut delivery, turn.plugin_time, turn.counters);
                 if !is_admitted {
@@ -160,8 +162,8 @@ impl Retained {
     }
 
     fn store_retained(&self, session: &Session, mut delivery: Delivery) {
-        // With unlimited memory, the message never starts a backlog. It joins an existing one, so that it doesn't
-        // overtake older messages.
+        // `QueueMemory::UNLIMITED` is passed so that a retained message never starts a backlog on disk. If the session
+        // already has a backlog, the message still joins it, so that it doesn't overtake older messages.
         let memory = Some(QueueMemory::UNLIMITED);
         let queued = match session.reserve_or_defer(&delivery, &UNLIMITED, memory) {
             (outcome, _) if !outcome.is_queued() => return,
@@ -183,7 +185,7 @@ impl Retained {
 }
 
 /// Returns how many retained messages may still be queued for a session until its queue is a quarter full.
-fn free_retained_slots(session: &Session, limits: &QueueLimits) -> usize {
+fn queue_room_for_retained_messages(session: &Session, limits: &QueueLimits) -> usize {
     let (queued, bytes) = session.queue_usage();
     if bytes > limits.bytes / QUEUE_LIMIT_DIVISOR {
         0

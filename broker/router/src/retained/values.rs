@@ -18,7 +18,7 @@ use dunlin_time::{Clock, WallTime};
 use dunlin_topic::{Cursor, NameTree, ScanPage, TopicFilter, TopicName};
 
 use super::limits::RetainedLimit;
-use super::withholding::{RetainedEntry, WithholdCheck, Withholding};
+use super::withholding::{RetainedEntry, RetainedVisibilityFilter, WithholdCheck};
 use crate::presence::topics;
 use crate::settings::RetainedLimits;
 use crate::tenants::{TenantAccount, Tenants};
@@ -27,7 +27,7 @@ use crate::tenants::{TenantAccount, Tenants};
 pub(crate) const MAX_TOPICS_PER_LOCK: usize = 1000;
 
 /// Number of different stamps that retained messages can get within a millisecond.
-const STAMPS_PER_MILLISECOND: u64 = 1 << 10;
+const RETAINED_VERSION_STAMPS_PER_MILLISECOND: u64 = 1 << 10;
 
 pub(crate) struct RetainedMessages {
     limits: RetainedLimits,
@@ -42,22 +42,24 @@ pub(crate) struct RetainedMessages {
     system_count: usize,
     /// Topics whose retained message was cleared but may still exist on other nodes. Sorted by stamp.
     tombstones: BTreeSet<(u64, Box<str>)>,
-    /// Greatest stamp of a retained message that this node has seen.
+    /// Greatest stamp of a retained message that this node has seen. A stamp is a time-based version number, by which
+    /// nodes decide which of two retained messages is newer.
     newest: u64,
     /// All nodes have the same retained messages up to this stamp. `None` outside a cluster.
     synchronized_until: Option<u64>,
-    withholding: Withholding,
+    withholding: RetainedVisibilityFilter,
     /// Number and bytes of the retained presence states of clients. The limits apply to the states separately, so that
     /// they don't take the space of other retained messages.
     states: (usize, usize),
     /// State topics of clients whose "offline" state was [set without delivery](Self::set_without_delivery), so that
     /// the subscribers on this node have not received it. A subset of `values`.
     unannounced: BTreeSet<Box<str>>,
-    /// Topics of tenants' expired messages that no longer count towards a quota. The messages stay until all nodes have
-    /// them. A subset of `values`.
+    /// Topics of tenants' expired retained messages, which no longer count towards a quota. A subset of `values`. An
+    /// expired message is only removed once it is replicated to all nodes, because a node with an older message for the
+    /// topic would otherwise bring that one back.
     uncharged: BTreeSet<Box<str>>,
-    /// ID of the last message from before a downtime of the broker, and the length of that downtime. Messages up to
-    /// this ID expire earlier by this length.
+    /// ID of the last message from before the broker was down, and the length of that downtime. The broker's clock
+    /// doesn't include the downtime, so it is added when the expiry of messages up to this ID is checked.
     downtime: (u64, Duration),
     tenants: Arc<Tenants>,
 }
@@ -74,7 +76,7 @@ impl RetainedMessages {
             tombstones: BTreeSet::new(),
             newest: 0,
             synchronized_until: None,
-            withholding: Withholding::default(),
+            withholding: RetainedVisibilityFilter::default(),
             states: (0, 0),
             unannounced: BTreeSet::new(),
             uncharged: BTreeSet::new(),
@@ -108,7 +110,8 @@ impl RetainedMessages {
         self.bytes
     }
 
-    /// Returns the greatest stamp of a retained message that this node has seen.
+    /// Returns the greatest stamp of a retained message that this node has seen. A stamp is a time-based version
+    /// number, by which nodes decide which of two retained messages is newer.
     pub fn newest_stamp(&self) -> u64 {
         self.newest
     }
@@ -117,7 +120,7 @@ impl RetainedMessages {
     /// seen, and usually greater than those of other nodes' messages that haven't arrived yet.
     fn next_stamp(&self) -> u64 {
         // Uses the system clock, because [`Clock`] lags behind it if the system time was corrected after the start.
-        let time = self.clock.read().system_ms * STAMPS_PER_MILLISECOND;
+        let time = self.clock.read().system_ms * RETAINED_VERSION_STAMPS_PER_MILLISECOND;
         time.max(self.newest + 1)
     }
 
@@ -133,7 +136,9 @@ impl RetainedMessages {
         }
         let (count, used_bytes) = self.states;
         if topics::is_state(message.topic) {
-            // The states of online clients don't expire, and are bounded by the connections.
+            // Retained presence messages (a client is online or offline) are counted separately. Only "offline"
+            // messages, which have an expiry, can be refused: the number of "online" messages is already bounded by the
+            // number of connections.
             let limits = self.limits_for(message.topic, (count, used_bytes), |account| {
                 (account.states.get(), account.state_bytes.get())
             });
@@ -176,8 +181,9 @@ impl RetainedMessages {
         Ok(())
     }
 
-    /// Returns the limits for a topic, given the number and size of all messages, and the `usage` of a tenant. A tenant
-    /// that has more than an equal share may not use the last tenth of a limit.
+    /// Returns the limits for retained messages that apply to a new message on `topic`. `count` and `bytes` are the
+    /// node's totals, and `usage` returns those of one tenant. If the topic's tenant uses more than a limit divided by
+    /// the number of tenants plus one, that limit is lowered by a tenth, which leaves room for the others.
     fn limits_for(
         &self,
         topic: &str,
@@ -232,7 +238,7 @@ impl RetainedMessages {
         if is_tombstone && (message.stamp() == 0 || self.tombstones.len() >= self.limits.messages) {
             return RetainedChange::Cleared;
         }
-        let entry = self.withholding.entry(message.clone());
+        let entry = self.withholding.new_visible_entry(message.clone());
         if let Some(earlier) = self.values.insert(topic, entry) {
             self.subtract(topic, &earlier.message);
         }
@@ -256,14 +262,15 @@ impl RetainedMessages {
         RetainedChange::Set
     }
 
-    /// Sets the retained message of a topic like [`set`](Self::set), if the message isn't delivered to the subscribers
-    /// on this node.
+    /// Sets the retained message of a topic like [`set`](Self::set). Use this method for a message that the subscribers
+    /// on this node don't receive, so that [`Self::subscribers_saw_client_online`] still reflects what they have seen.
     pub fn set_without_delivery(
         &mut self,
         topic: TopicName<'_>,
         message: &Message,
     ) -> RetainedChange {
-        let was_online = topics::is_state(topic.as_str()) && self.is_announced_online(topic);
+        let was_online =
+            topics::is_state(topic.as_str()) && self.subscribers_saw_client_online(topic);
         let change = self.set(topic, message);
         if was_online
             && change == RetainedChange::Set
@@ -275,9 +282,9 @@ impl RetainedMessages {
         change
     }
 
-    /// Returns whether the last state that the subscribers on this node have received on this state topic says
-    /// "online".
-    pub fn is_announced_online(&self, topic: TopicName<'_>) -> bool {
+    /// Returns whether the subscribers on this node last saw a client as online. `topic` is the topic of the retained
+    /// presence message with that client's online or offline state.
+    pub fn subscribers_saw_client_online(&self, topic: TopicName<'_>) -> bool {
         self.get(topic)
             .is_some_and(|state| state.expires().is_none())
             || self.unannounced.contains(topic.as_str())
@@ -345,7 +352,10 @@ impl RetainedMessages {
     }
 
     /// Replaces the check that hides retained messages from new subscribers. Returns the previous check.
-    pub fn withhold(&mut self, check: Option<WithholdCheck>) -> Option<WithholdCheck> {
+    pub fn replace_visibility_check(
+        &mut self,
+        check: Option<WithholdCheck>,
+    ) -> Option<WithholdCheck> {
         self.withholding.replace(check)
     }
 
@@ -373,12 +383,14 @@ impl RetainedMessages {
         limit: usize,
     ) -> ScanPage<Message> {
         messages_of(self.values.scan(filter, from, limit), |copy| {
-            !self.withholding.hides(copy, |verdict| {
-                let topic = TopicName::new_bounded(copy.message.topic(), usize::MAX);
-                if let Some(entry) = topic.ok().and_then(|topic| self.values.get(topic)) {
-                    entry.verdict.set(verdict);
-                }
-            })
+            !self
+                .withholding
+                .is_hidden_from_new_subscribers(copy, |verdict| {
+                    let topic = TopicName::new_bounded(copy.message.topic(), usize::MAX);
+                    if let Some(entry) = topic.ok().and_then(|topic| self.values.get(topic)) {
+                        entry.verdict.set(verdict);
+                    }
+                })
         })
     }
 
@@ -392,7 +404,8 @@ impl RetainedMessages {
         entries.map(|entry| &entry.message)
     }
 
-    /// Makes the messages with IDs up to `last_message` expire earlier by `downtime` in [`Self::sweep`].
+    /// Makes [`Self::sweep`] count `downtime` towards the age of the messages with IDs up to `last_message`. It is the
+    /// time for which the broker was not running, and which the broker's clock doesn't include.
     pub fn add_downtime(&mut self, last_message: u64, downtime: Duration) {
         self.downtime = (last_message, downtime);
     }

@@ -11,9 +11,10 @@ use dunlin_session::Message;
 /// messages, so it must return within microseconds.
 pub type WithholdCheck = Box<dyn Fn(&Message) -> bool + Send>;
 
-/// Current check that decides which retained messages are hidden from new subscribers.
+/// Holder of the callback that hides retained messages from new subscribers, for example because their publisher has
+/// lost write access.
 #[derive(Default)]
-pub(super) struct Withholding {
+pub(super) struct RetainedVisibilityFilter {
     check: Option<WithholdCheck>,
     /// Number of times that the check was replaced.
     generation: u32,
@@ -33,15 +34,16 @@ pub(super) struct Verdict {
     is_withheld: bool,
 }
 
-impl Withholding {
+impl RetainedVisibilityFilter {
     /// Replaces the check, which invalidates all verdicts. Returns the previous check.
     pub fn replace(&mut self, check: Option<WithholdCheck>) -> Option<WithholdCheck> {
         self.generation = self.generation.wrapping_add(1);
         std::mem::replace(&mut self.check, check)
     }
 
-    /// Creates the entry of a new message, which is visible until the check is replaced.
-    pub fn entry(&self, message: Message) -> RetainedEntry {
+    /// Wraps a newly retained message in an entry. New subscribers get the message without a call of the current
+    /// [`WithholdCheck`]; only a callback that is set later can hide it.
+    pub fn new_visible_entry(&self, message: Message) -> RetainedEntry {
         let verdict = Cell::new(Verdict {
             generation: self.generation,
             is_withheld: false,
@@ -49,9 +51,14 @@ impl Withholding {
         RetainedEntry { message, verdict }
     }
 
-    /// Returns whether a message is hidden. If there is no cached result for the current check, runs the check and
-    /// passes its result to `remember`.
-    pub fn hides(&self, entry: &RetainedEntry, remember: impl FnOnce(Verdict)) -> bool {
+    /// Returns whether a retained message must be hidden from new subscribers, according to the current
+    /// [`WithholdCheck`] callback. If the entry has no cached result of that callback, calls it and passes the result
+    /// to `remember` for caching.
+    pub fn is_hidden_from_new_subscribers(
+        &self,
+        entry: &RetainedEntry,
+        remember: impl FnOnce(Verdict),
+    ) -> bool {
         let Some(check) = &self.check else {
             return false;
         };

@@ -29,7 +29,8 @@ impl Router {
         self.availability.is_moving()
     }
 
-    /// Waits until the sessions of this node are not moving.
+    /// Waits until the move of this node's sessions to another process has ended. Returns at once if no move is in
+    /// progress.
     pub async fn wait_until_moved(&self) {
         self.availability.wait_until_moved().await;
     }

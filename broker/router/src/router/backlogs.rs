@@ -11,7 +11,12 @@ use crate::sessions::session::Session;
 impl Router {
     /// Asks the store for the next messages of a session's backlog, if the session needs them soon.
     pub fn read_ahead(&self, session: &Arc<Session>) {
-        if self.queues.capacity.backlogs.request(session, false) {
+        if self
+            .queues
+            .capacity
+            .backlogs
+            .request_load_or_trim(session, false)
+        {
             self.store.load_requested();
         }
     }

@@ -54,7 +54,8 @@ impl Router {
             .set_keeps_provenance(format.has_provenance());
     }
 
-    /// Returns whether all nodes of the cluster, if there is one, can read the provenance of messages.
+    /// Returns whether messages keep their provenance (acceptance time, serial number and publisher) when they are
+    /// stored or sent to other nodes. That is the case unless the cluster has older nodes that can't read it.
     pub fn keeps_provenance(&self) -> bool {
         self.queues.capacity.keeps_provenance()
     }
@@ -66,8 +67,9 @@ impl Router {
         cluster.is_some_and(|cluster| cluster.wake_on_barrier(barrier, waker))
     }
 
-    /// Makes messages of `publishers` wait if they are above QoS 0 and go to other nodes, because a queue on another
-    /// node has reached `level`. The pause ends after `duration`, or at once if `level` is `None`.
+    /// Pauses or resumes `publishers` at the request of another node. `level` says how full a subscriber's queue on
+    /// that node is. While a publisher is paused, its QoS 1 and 2 messages wait if they go to other nodes. The pause
+    /// ends after `duration`. A `level` of `None` means that the queue has space again, and ends the pause at once.
     pub fn pause_publishers(
         &self,
         publishers: &[SessionId],
@@ -75,7 +77,9 @@ impl Router {
         duration: Duration,
     ) {
         let until = self.now().monotonic + duration;
-        self.queues.paused.set(publishers, level, until);
+        self.queues
+            .paused
+            .pause_or_resume_publishers(publishers, level, until);
     }
 
     /// Refuses messages above QoS 0 that match a filter and go to other nodes, for `duration`. Called because a queue

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use dunlin_metrics::WorkerCounters;
 
 use super::Router;
-use crate::admission::large_packets::{self, LargePackets, Measurement};
+use crate::admission::large_packets::{self, LargePackets, MemoryMeasurement};
 use crate::memory::MemoryPressure;
 
 impl Router {
@@ -20,12 +20,16 @@ impl Router {
         let Some(limit_bytes) = limit_bytes else {
             return self.large_packets.remove_limit();
         };
-        self.large_packets.note(Measurement {
-            limit_bytes,
-            used_bytes,
-            copies: large_packets::copies(self.store.is_durable(), self.cluster().is_some()),
-            is_store_busy: self.store.is_busy(),
-        });
+        self.large_packets
+            .record_memory_measurement(MemoryMeasurement {
+                limit_bytes,
+                used_bytes,
+                copies: large_packets::payload_copies_in_memory(
+                    self.store.is_durable(),
+                    self.cluster().is_some(),
+                ),
+                is_store_busy: self.store.is_busy(),
+            });
     }
 
     /// Returns the reservations of memory for large packets.
@@ -49,7 +53,7 @@ impl Router {
     /// broker may have acknowledged them.
     pub fn shed_largest_queues(&self, counters: &WorkerCounters) {
         let sessions = self.list_sessions(usize::MAX);
-        let has_stored_original = self.originals.snapshot();
+        let has_stored_original = self.originals.has_message_on_disk_predicate();
         crate::queues::shedding::shed_largest(sessions, has_stored_original, counters);
     }
 }

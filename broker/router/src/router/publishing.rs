@@ -16,8 +16,9 @@ impl Router {
             self.queues.wake(worker);
         }
         tokio::task::yield_now().await;
-        // A worker only polls its mailboxes between two messages, so a new poll shows that its earlier message is
-        // finished.
+        // A worker never polls its mailboxes in the middle of publishing a message. Once its poll count has changed,
+        // any message that it was publishing at the start of this call is therefore queued. `is_behind` returns whether
+        // some worker's count is still unchanged.
         let is_behind = || {
             workers
                 .clone()

@@ -37,11 +37,12 @@ impl Router {
             .is_none_or(|session| session.is_stored());
         self.queues
             .capacity
-            .resolve(own.unwrap_or(self.settings.queue), is_stored)
+            .effective_queue_limits(own.unwrap_or(self.settings.queue), is_stored)
     }
 
-    /// Sets whether any declared queue refuses messages when it is full. If so, full queues for other nodes refuse
-    /// messages too.
+    /// Sets whether any declared queue refuses messages when it is full. If so, the queues in which this node holds
+    /// messages for other nodes also refuse instead of dropping when full, because their messages may be for such a
+    /// declared queue.
     pub fn set_has_refusing_queues(&self, has_any: bool) {
         let node_limits = &self.queues.capacity.node_limits;
         node_limits.set_has_refusing_queues(has_any);

@@ -53,7 +53,7 @@ impl Router {
     /// Hides the current retained messages for which `check` returns true from new subscribers, and shows all others.
     /// Applies until the next call, or until the topic gets a new message. Takes constant time.
     pub fn withhold_retained(&self, check: Option<WithholdCheck>) {
-        let previous = self.retained.lock().withhold(check);
+        let previous = self.retained.lock().replace_visibility_check(check);
         // The previous check may own the old access rules, so it is dropped after the lock is released.
         drop(previous);
     }

@@ -36,13 +36,14 @@ impl Router {
         self.store.record(changes, urgency)
     }
 
-    /// Returns the offsets, positions and failed deliveries that are recorded for a session.
+    /// Returns the stored read state of a session: the range of message offsets if it holds a stream, the read position
+    /// of each of its subscriptions to streams, and the number of failed deliveries of each queued message.
     pub fn progress(&self, session: &Session) -> Progress {
         self.store.progress(session.id)
     }
 
-    /// Returns the check that finds the messages of a declared queue or stream that are older than `max_age`. Get the
-    /// messages before this call, because the check doesn't know messages that arrive later.
+    /// Returns an [`AgeLimit`], which tests whether a message of a declared queue or stream is older than `max_age`. It
+    /// is only valid for messages that were recorded before this call, so fetch the messages to test first.
     pub fn age_limit(&self, session: &Session, max_age: Option<Duration>) -> AgeLimit {
         if let Some(max_age) = max_age
             && let Some(arrivals) = self.store.arrivals(session.id)
@@ -79,8 +80,9 @@ impl Router {
         self.store.is_busy()
     }
 
-    /// Returns the first position in the store's log that isn't committed yet. Callers may wait for it only while the
-    /// store has a backlog: otherwise there may be no change at this position.
+    /// Returns the first position in the store's log that isn't committed yet. Wait for this position only while the
+    /// store has uncommitted changes, as when [`Router::is_store_busy`]. Otherwise, the wait lasts until something else
+    /// is recorded.
     pub fn next_commit(&self) -> Commit {
         self.store.next_commit()
     }
@@ -90,8 +92,9 @@ impl Router {
         self.store.wait_for_commit(commit).await;
     }
 
-    /// Waits until the store writes further changes after this call. Unlike waiting for a commit, this causes no sync.
-    pub fn next_write(&self) -> impl Future<Output = ()> {
+    /// Waits until the store has handed its next batch of changes to the operating system. Unlike waiting for a commit,
+    /// this doesn't make the store sync the disk.
+    pub fn wait_for_next_log_write(&self) -> impl Future<Output = ()> {
         let next = Commit(self.store.last_committed(Durability::Os).0 + 1);
         poll_fn(move |context| {
             if self.wake_on_durable(next, Durability::Os, context.waker()) {

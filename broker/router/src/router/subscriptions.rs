@@ -98,7 +98,7 @@ impl Router {
     pub fn note_stall_change(&self, session: &Session) {
         let groups = self.subscriptions.groups_of(session);
         for group in &groups {
-            group.mark_uneven();
+            group.request_rebalancing();
         }
     }
 

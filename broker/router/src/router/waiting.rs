@@ -10,10 +10,11 @@ use super::Router;
 use crate::queues::overflow::WaitLevel;
 use crate::sessions::session::Session;
 
-/// Full queue for which messages above QoS 0 wait, because its subscriber makes progress.
+/// Full queue in which a QoS 1 or 2 message waits for space. Messages only wait while the queue's subscriber is still
+/// receiving, because space will then become free.
 #[derive(Clone, Debug)]
 pub enum FullQueue {
-    /// Queue of this session.
+    /// Queue on this node, which belongs to the contained subscriber session.
     Local(Arc<Session>),
     /// Queue on another node. That node has paused the publisher with this session ID.
     Remote(SessionId),
@@ -35,11 +36,12 @@ impl FullQueue {
                 let limits = capacity.limits_of(session);
                 capacity
                     .overflow
-                    .wait_until(session, 1, &limits, level, waker)
+                    .deadline_if_queue_is_full(session, 1, &limits, level, waker)
             }
-            FullQueue::Remote(publisher) => {
-                router.queues.paused.wait_until(*publisher, level, waker)
-            }
+            FullQueue::Remote(publisher) => router
+                .queues
+                .paused
+                .publisher_paused_until(*publisher, level, waker),
         }
     }
 }

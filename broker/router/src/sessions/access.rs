@@ -16,11 +16,13 @@ use crate::ports::{PluginTime, ReadAccess, ReadDecision, ReadRequest};
 /// Messages of a session that its [`ReadAccess`] must check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CheckScope {
-    /// No messages, because the client may read all topics.
+    /// No message needs a permission check, because the client may read all topics.
     Nothing,
-    /// Messages for subscriptions that are marked as [`unchecked`](crate::SubscribeRequest::unchecked).
+    /// A message needs a permission check only if the client may read just some topics of the matching subscription's
+    /// filter ([`SubscribeRequest::unchecked`](crate::SubscribeRequest::unchecked)).
     Marked,
-    /// All messages, because subscriptions may have been made under other rules or by another user.
+    /// Every message needs a permission check, because the subscriptions may have been made under other access rules or
+    /// by another user.
     All,
 }
 
@@ -46,16 +48,16 @@ impl SessionAccess {
         change: impl FnOnce(&mut SessionAccess, &[SubscriptionBuf]) -> CheckScope,
     ) {
         let mut subscriptions = session.subscriptions.lock();
-        let (permissions, restored) = subscriptions.take_access();
+        let (permissions, restored) = subscriptions.take_permissions_and_identity();
         let mut access = SessionAccess {
             permissions,
             restored,
         };
         let scope = change(&mut access, &subscriptions.filters);
-        subscriptions.set_access(access.permissions, access.restored);
+        subscriptions.set_permissions_and_identity(access.permissions, access.restored);
         let bits = match scope {
             CheckScope::Nothing => 0,
-            CheckScope::Marked => CHECK_MARKED,
+            CheckScope::Marked => CHECK_PARTLY_READABLE_SUBSCRIPTIONS,
             CheckScope::All => CHECK_ALL | MAY_HAVE_DENIED,
         };
         let flags = &session.access_flags;
@@ -66,7 +68,7 @@ impl SessionAccess {
 }
 
 /// Bit of [`Session::access_flags`] for [`CheckScope::Marked`].
-const CHECK_MARKED: u8 = 1;
+const CHECK_PARTLY_READABLE_SUBSCRIPTIONS: u8 = 1;
 /// Bit of [`Session::access_flags`] for [`CheckScope::All`].
 const CHECK_ALL: u8 = 2;
 /// Bit of [`Session::access_flags`]: the queue may contain messages that were allowed under other rules.
@@ -87,8 +89,15 @@ pub(super) fn set_connected(session: &Session, is_connected: bool) {
 
 /// Returns whether a delivery must be passed to [`check`] before it is queued.
 #[inline]
-pub(crate) fn needs_check(session: &Session, is_unchecked: bool) -> bool {
-    let marked = if is_unchecked { CHECK_MARKED } else { 0 };
+pub(crate) fn needs_read_permission_check(
+    session: &Session,
+    is_filter_partly_readable: bool,
+) -> bool {
+    let marked = if is_filter_partly_readable {
+        CHECK_PARTLY_READABLE_SUBSCRIPTIONS
+    } else {
+        0
+    };
     session.access_flags.load(Ordering::Relaxed) & (CHECK_ALL | marked) != 0
 }
 
@@ -103,8 +112,9 @@ pub(crate) fn is_connected(session: &Session) -> bool {
     session.access_flags.load(Ordering::Relaxed) & CONNECTED != 0
 }
 
-/// Returns whether the rules have changed since the last call, so that the queue may contain denied messages.
-pub(crate) fn take_may_have_denied(session: &Session) -> bool {
+/// Returns and clears the flag that says that the session's access rules have changed. If it was set, the queue may
+/// contain messages that the client may no longer read.
+pub(crate) fn take_access_rules_changed_flag(session: &Session) -> bool {
     let flags = &session.access_flags;
     // The flag is rarely set, and reading it first avoids a write to shared memory.
     if flags.load(Ordering::Relaxed) & MAY_HAVE_DENIED == 0 {
@@ -132,13 +142,13 @@ pub(crate) fn check(
     delivery: &mut Delivery,
     time: &mut PluginTime,
 ) -> ReadDecision {
-    let decision = decide(session, request(delivery), time);
+    let decision = decide(session, read_request_for(delivery), time);
     delivery.unchecked = decision != ReadDecision::Allowed;
     decision
 }
 
 /// Returns the topic, QoS and RETAIN flag of a delivery, for a check of the client's read permission.
-pub(crate) fn request(delivery: &Delivery) -> ReadRequest<'_> {
+pub(crate) fn read_request_for(delivery: &Delivery) -> ReadRequest<'_> {
     ReadRequest {
         topic: delivery.message.topic(),
         qos: delivery.qos,

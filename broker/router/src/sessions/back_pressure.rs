@@ -32,7 +32,7 @@ impl Session {
         // Publishers don't pause for a queue with a backlog, because it wouldn't drain during the pause.
         let must_wait = inbox.is_connected
             && inbox.is_above_high_water(limits)
-            && inbox.deferred().messages == 0
+            && inbox.disk_backlog_size().messages == 0
             && self.has_back_pressure();
         if must_wait {
             let congestion = inbox.congestion();
@@ -64,7 +64,7 @@ impl Session {
     /// Records that the client has received or acknowledged something. Only needed while the queue
     /// [is congested](Session::is_congested).
     pub fn note_progress(&self) {
-        if let Some(congestion) = self.inbox.lock().existing_congestion() {
+        if let Some(congestion) = self.inbox.lock().back_pressure_state_if_allocated() {
             congestion.idle_since = None;
         }
     }
@@ -80,8 +80,9 @@ impl Session {
         self.back_pressure.load(Ordering::Relaxed) == ACTIVE
     }
 
-    /// Returns the time since which the client has made no progress, or `None` if it is offline. The time is that of
-    /// the first call after the client's last progress, so that sessions that keep up never read the clock.
+    /// Returns since when the client has received and acknowledged nothing, or `None` if it is offline. Progress only
+    /// clears the stored time, and the next call of this method sets it to `now`. Clients that keep up therefore never
+    /// have to read the clock.
     pub(crate) fn idle_since(&self, now: Monotonic) -> Option<Monotonic> {
         let mut inbox = self.inbox.lock();
         if !inbox.is_connected {
@@ -131,10 +132,10 @@ impl Session {
         if !self.is_congested() {
             return Vec::new();
         }
-        if inbox.len_with_reserved() < removed.max(1) {
+        if inbox.queued_and_incoming_message_count() < removed.max(1) {
             return self.end_back_pressure(inbox);
         }
-        let Some(congestion) = inbox.existing_congestion() else {
+        let Some(congestion) = inbox.back_pressure_state_if_allocated() else {
             return Vec::new();
         };
         let waiting = &mut congestion.waiting_for_space;

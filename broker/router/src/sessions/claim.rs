@@ -52,7 +52,8 @@ pub enum AttachError {
     Busy,
     /// The new connection would delete a will from the store that other nodes may lack (reason code 0x88).
     #[error(
-        "cannot take over the session yet: other nodes have not confirmed the will of the previous connection"
+        "cannot take over the session yet: the will of the client's previous connection has not reached all \
+         other nodes; connect again later"
     )]
     UnconfirmedWill,
     /// The session belongs to a client behind another mount point (reason code 0x85).
@@ -65,11 +66,15 @@ pub enum AttachError {
     TooManySessions,
     /// Client IDs, topic filters and wills of all sessions have reached their memory limit (reason code 0x97).
     #[error(
-        "client IDs, topic filters and wills of all sessions have reached their share of limits.memory"
+        "cannot accept the client: the client IDs, topic filters and wills of all sessions may use only a quarter \
+         of limits.memory (at least 64 MiB), which is used up; raise limits.memory or delete unused sessions"
     )]
     SessionBytesExceeded,
     /// Memory is short and the client has no session yet (reason code 0x97).
-    #[error("memory is short (limits.memory): clients without a session are refused")]
+    #[error(
+        "cannot create a new session, because memory is short (limits.memory); existing sessions can still be \
+         resumed"
+    )]
     ShortOfMemory,
     /// The store accepts no changes at the moment, its backlog stayed too large, or the server shut down while the
     /// connection waited for the store (reason code 0x88).
@@ -132,18 +137,23 @@ impl SessionTable {
 
     /// Takes ownership of an offline session and cancels its timer. New connections wait for the session until it is
     /// released.
-    pub fn hold(&self, client_id: &str) -> Option<(Arc<Session>, Box<DetachedSession>)> {
-        self.hold_if(client_id, |_| true)
+    pub fn take_ownership_of_offline_session(
+        &self,
+        client_id: &str,
+    ) -> Option<(Arc<Session>, Box<DetachedSession>)> {
+        self.take_ownership_of_offline_session_if(client_id, |_| true)
     }
 
-    /// Takes ownership of an offline session like [`SessionTable::hold`]. Returns `None` if the session isn't offline,
-    /// or another session has replaced it.
-    pub fn hold_session(&self, session: &Session) -> Option<Box<DetachedSession>> {
-        let held = self.hold_if(&session.client_id, |found| found.id == session.id);
+    /// Takes ownership of an offline session like [`SessionTable::take_ownership_of_offline_session`]. Returns `None`
+    /// if the session isn't offline, or another session has replaced it.
+    pub fn take_ownership_if_offline(&self, session: &Session) -> Option<Box<DetachedSession>> {
+        let held = self.take_ownership_of_offline_session_if(&session.client_id, |found| {
+            found.id == session.id
+        });
         held.map(|(_, detached)| detached)
     }
 
-    fn hold_if(
+    fn take_ownership_of_offline_session_if(
         &self,
         client_id: &str,
         is_wanted: impl FnOnce(&Session) -> bool,
@@ -206,7 +216,7 @@ impl SessionTable {
         if request.session_expiry > 0 {
             session.charge_to(&self.tenants);
         } else {
-            session.charge_buffer_to(&self.tenants);
+            session.count_clean_queue_towards_tenant_quota(&self.tenants);
         }
         Arc::new(session)
     }

@@ -6,14 +6,14 @@
 
 use dunlin_journal::Amount;
 
-use super::inbox::{Deferred, Inbox};
+use super::inbox::{DiskBacklogState, Inbox};
 use super::moving::BacklogTransfer;
 use crate::queues::limits::clamp_bytes;
 
 impl Inbox {
     /// Returns the size of the backlog.
     #[inline]
-    pub(super) fn deferred(&self) -> Amount {
+    pub(super) fn disk_backlog_size(&self) -> Amount {
         let deferred = self
             .cold_state
             .as_ref()
@@ -24,7 +24,8 @@ impl Inbox {
         })
     }
 
-    /// Returns the exact bytes of the backlog.
+    /// Returns the bytes of the queue's backlog on disk. Unlike [`Inbox::disk_backlog_size`], the result isn't capped
+    /// at 4 GiB on a 32-bit system.
     #[inline]
     pub(super) fn deferred_bytes(&self) -> u64 {
         let deferred = self
@@ -41,7 +42,7 @@ impl Inbox {
     }
 
     #[inline]
-    pub(super) fn deferred_mut(&mut self) -> Option<&mut Deferred> {
+    pub(super) fn deferred_mut(&mut self) -> Option<&mut DiskBacklogState> {
         self.cold_state.as_mut()?.deferred.as_deref_mut()
     }
 
@@ -57,7 +58,7 @@ impl Inbox {
 
     /// Returns whether a connected client or the balancer of a shared subscription takes messages from the queue.
     #[inline]
-    pub(super) fn has_reader(&self) -> bool {
+    pub(super) fn is_queue_being_consumed(&self) -> bool {
         self.is_connected
             || self
                 .cold_state
@@ -72,21 +73,22 @@ impl Inbox {
         // The first message stays in memory unless `max_bytes` is 0, so that a client that keeps up needs no backlog
         // for large messages.
         let is_long = self.bytes + bytes > max_bytes && (self.bytes > 0 || max_bytes == 0);
-        let starts_backlog = match self.transfer() {
+        let starts_backlog = match self.backlog_transfer_mode() {
             None => is_long,
             Some(BacklogTransfer::InMemory) => false,
             Some(BacklogTransfer::ByPages) => true,
         };
-        starts_backlog || self.deferred().messages > 0
+        starts_backlog || self.disk_backlog_size().messages > 0
     }
 
-    /// Reserves space for messages in the backlog.
+    /// Counts messages as deferred, which means that they are kept only in the backlog on disk. They still count
+    /// towards the queue's limits and its tenant's quota.
     pub(super) fn defer(&mut self, amount: Amount) {
         let ahead_bytes = self.bytes;
         let deferred = self.cold_state().deferred.get_or_insert_with(|| {
-            Box::new(Deferred {
+            Box::new(DiskBacklogState {
                 ahead_bytes,
-                ..Deferred::default()
+                ..DiskBacklogState::default()
             })
         });
         deferred.messages += amount.messages;
@@ -99,7 +101,7 @@ impl Inbox {
 
     /// Frees the space of messages that have left the backlog.
     pub(super) fn release_deferred(&mut self, amount: Amount) {
-        let before = self.deferred();
+        let before = self.disk_backlog_size();
         debug_assert!(
             before.messages >= amount.messages && before.bytes >= amount.bytes,
             "{amount:?} have left a backlog with {before:?}"
@@ -125,10 +127,11 @@ impl Inbox {
         self.reserved -= (before.messages - rest.messages) as u32;
     }
 
-    /// Updates the number of bytes ahead of the backlog after deliveries have left the front of the queue or were put
-    /// back. `bytes_before` is the queue's size in memory before that change.
+    /// Updates `ahead_bytes`, the size of the messages in memory that are delivered before the first message of the
+    /// backlog on disk. Call it after deliveries were taken from the front of the queue or put back. `bytes_before` is
+    /// the queue's size in memory before that change.
     #[inline]
-    pub(super) fn note_front_changed(&mut self, bytes_before: usize) {
+    pub(super) fn update_bytes_ahead_of_backlog(&mut self, bytes_before: usize) {
         let bytes = self.bytes;
         if let Some(deferred) = self.deferred_mut() {
             let ahead = deferred.ahead_bytes.saturating_add(bytes);
@@ -136,8 +139,12 @@ impl Inbox {
         }
     }
 
-    /// Returns whether the store must work on the backlog: the queue has a reader and fewer than `read_ahead_bytes`
-    /// precede the backlog, a move needs the backlog in memory, or messages are purged.
+    /// Returns whether the store must read the queue's backlog from disk. That is so in three cases:
+    ///
+    /// - Messages are being delivered, and fewer than `read_ahead_bytes` are left in memory before the backlog is
+    ///   needed.
+    /// - The session moves to another node, and its backlog is sent from memory.
+    /// - An operator has purged messages, which the store must still delete from the backlog.
     #[inline]
     pub(super) fn needs_load(&self, read_ahead_bytes: usize) -> bool {
         let deferred = self
@@ -146,8 +153,8 @@ impl Inbox {
             .and_then(|state| state.deferred.as_ref());
         deferred.is_some_and(|deferred| {
             let ahead = deferred.ahead_bytes.min(self.bytes);
-            let needs_messages = match self.transfer() {
-                None => self.has_reader() && ahead < read_ahead_bytes,
+            let needs_messages = match self.backlog_transfer_mode() {
+                None => self.is_queue_being_consumed() && ahead < read_ahead_bytes,
                 Some(BacklogTransfer::InMemory) => true,
                 Some(BacklogTransfer::ByPages) => false,
             };
@@ -169,7 +176,7 @@ mod tests {
         assert_eq!(inbox.deferred_bytes(), 6 << 30);
         assert_eq!(inbox.bytes, 100);
         (0..5).for_each(|_| inbox.release_deferred(gibibyte));
-        assert_eq!(inbox.deferred(), gibibyte);
+        assert_eq!(inbox.disk_backlog_size(), gibibyte);
         assert_eq!(inbox.total_bytes(), (1 << 30) + 100);
     }
 }

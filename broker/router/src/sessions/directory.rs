@@ -41,7 +41,8 @@ pub(crate) struct Directory {
     unlisted: AtomicUsize,
     /// Number of sessions with a connection, except the queues for other nodes, declared queues and streams.
     connected_clients: AtomicUsize,
-    /// Number of leading shards that have an index of their client IDs.
+    /// Number of shards whose sorted index of client IDs is built. The indexes are built one shard at a time, starting
+    /// at shard 0.
     sorted_shards: AtomicUsize,
     /// Memory used by the client IDs, topic filters and wills of all sessions.
     session_memory: Arc<SessionMemory>,
@@ -66,7 +67,7 @@ impl Entries {
     fn sorted(&mut self) -> &BTreeSet<Arc<str>> {
         self.sorted.get_or_insert_with(|| {
             let sessions = self.table.iter().map(|entry| &entry.session);
-            let clients = sessions.filter(|session| session.owner().is_listed());
+            let clients = sessions.filter(|session| session.owner().appears_in_client_list());
             clients.map(|session| session.client_id.clone()).collect()
         })
     }
@@ -143,7 +144,7 @@ impl Directory {
 
     /// Sets whether a client is connected to a session. Only the session's owner may call this.
     pub fn set_connected(&self, session: &Session, is_connected: bool) {
-        if session.owner().is_listed() && session.is_connected() != is_connected {
+        if session.owner().appears_in_client_list() && session.is_connected() != is_connected {
             if is_connected {
                 self.connected_clients.fetch_add(1, Ordering::Relaxed);
             } else {
@@ -154,7 +155,7 @@ impl Directory {
     }
 
     /// Sorts the client IDs of the next shard that has no index yet. Returns `false` if all shards have one.
-    pub fn sort_step(&self) -> bool {
+    pub fn index_client_ids_of_next_shard(&self) -> bool {
         let next = self.sorted_shards.load(Ordering::Relaxed);
         let Some(shard) = self.shards.get(next) else {
             return false;
@@ -216,7 +217,11 @@ impl Directory {
     }
 
     /// Sets the timer of an offline session to its expiry or the time of its delayed will, whichever is earlier.
-    pub fn schedule(&self, session: &Arc<Session>, detached: &mut DetachedSession) {
+    pub fn schedule_will_or_expiry_timer(
+        &self,
+        session: &Arc<Session>,
+        detached: &mut DetachedSession,
+    ) {
         let will = detached.will.as_ref().map(|(due, _)| *due);
         let due = [detached.expires_at, will].into_iter().flatten().min();
         self.schedule_at(session, detached, due);
@@ -272,7 +277,7 @@ impl Shard<'_> {
         debug_assert!(self.entry().is_none(), "a client has one session");
         self.directory.session_memory.add(self.client_id.len());
         let hash = |entry: &DirectoryEntry| hash(&entry.session.client_id);
-        if !entry.session.owner().is_listed() {
+        if !entry.session.owner().appears_in_client_list() {
             self.directory.unlisted.fetch_add(1, Ordering::Relaxed);
         } else if let Some(sorted) = &mut self.entries.sorted {
             sorted.insert(entry.session.client_id.clone());
@@ -290,7 +295,7 @@ impl Shard<'_> {
             .ok()
             .map(hash_table::OccupiedEntry::remove);
         let (entry, _) = found?;
-        if !entry.session.owner().is_listed() {
+        if !entry.session.owner().appears_in_client_list() {
             self.directory.unlisted.fetch_sub(1, Ordering::Relaxed);
         } else if let Some(sorted) = &mut self.entries.sorted {
             sorted.remove(client_id);

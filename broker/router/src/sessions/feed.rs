@@ -9,11 +9,12 @@ use super::inbox::Phase;
 use super::session::Session;
 
 impl Session {
-    /// Sets how many bytes new messages may take in memory. Returns whether the backlog has grown since the last call.
+    /// Sets how many bytes of new messages a declared queue keeps in memory. Further messages go into its backlog on
+    /// disk. Returns whether any message has gone there since the last call.
     pub(crate) fn set_window(&self, bytes: usize) -> bool {
         let mut inbox = self.inbox.lock();
-        inbox.feed().window_bytes = bytes;
-        std::mem::take(&mut inbox.feed().has_grown)
+        inbox.declared_queue_or_stream_state().window_bytes = bytes;
+        std::mem::take(&mut inbox.declared_queue_or_stream_state().has_grown)
     }
 
     /// Wakes `waker` once, when the next message is recorded.
@@ -24,9 +25,9 @@ impl Session {
     }
 
     /// Records that the store has added a message to the backlog, and wakes the task that waits for the next message.
-    pub(crate) fn note_deferred(&self) {
+    pub(crate) fn notify_message_added_to_backlog(&self) {
         let mut inbox = self.inbox.lock();
-        inbox.feed().has_grown = true;
+        inbox.declared_queue_or_stream_state().has_grown = true;
         let waker = inbox.take_delivery_waker();
         drop(inbox);
         if let Some(waker) = waker {
@@ -34,20 +35,24 @@ impl Session {
         }
     }
 
-    /// Marks that the store is asked to run the selector. Returns `false` if a request is already pending.
-    pub(crate) fn begin_selection_request(&self) -> bool {
+    /// Sets the flag that the store should run this declared queue's [`Selector`](crate::Selector), which chooses the
+    /// messages to load from disk. Returns `false` if the flag was already set.
+    pub(crate) fn try_mark_selector_run_requested(&self) -> bool {
         let mut inbox = self.inbox.lock();
-        let was_requested = std::mem::replace(&mut inbox.feed().is_requested, true);
+        let was_requested = std::mem::replace(
+            &mut inbox.declared_queue_or_stream_state().is_requested,
+            true,
+        );
         !was_requested
     }
 
-    /// Removes all messages from memory, counts them as a part of the backlog, and returns them. The store must write
-    /// them in front of the backlog. Returns `None` while newer messages are on their way into memory, or the backlog
-    /// is being purged.
-    pub(crate) fn defer_all(&self) -> Option<Vec<Delivery>> {
+    /// Removes all queued messages from memory and returns them. From now on they count as messages on disk, so the
+    /// store must write them to the start of the session's backlog, before the messages already there. Returns `None`
+    /// while newer messages are on their way into memory, or the backlog is being purged.
+    pub(crate) fn take_all_for_disk_backlog(&self) -> Option<Vec<Delivery>> {
         let mut inbox = self.inbox.lock();
-        let is_settled =
-            inbox.reserved as usize == inbox.deferred().messages && inbox.purged_count() == 0;
+        let is_settled = inbox.reserved as usize == inbox.disk_backlog_size().messages
+            && inbox.purged_count() == 0;
         if !is_settled || inbox.phase != Phase::Open {
             return None;
         }

@@ -53,18 +53,20 @@ pub(super) struct Congestion {
     pub(super) waiting_for_drain: VecDeque<Waker>,
     /// Publishers whose next message doesn't fit into the queue, in the order of their arrival.
     pub(super) waiting_for_space: VecDeque<Waker>,
-    /// Time at which a publisher first checked the congested queue after the client's last progress.
+    /// Approximate time since which the client has received and acknowledged nothing. Cleared whenever the client does,
+    /// and set again when a publisher next checks the congested queue.
     pub(super) idle_since: Option<Monotonic>,
 }
 
 /// State of a queue that has [deferred](super::deferred) messages.
 #[derive(Default)]
-pub(super) struct Deferred {
+pub(super) struct DiskBacklogState {
     pub(super) messages: usize,
     /// Size of the messages, which can exceed the address space of a 32-bit system.
     pub(super) bytes: u64,
-    /// Bytes that the client must take from the queue before it needs the first deferred message. Later deliveries that
-    /// stay in memory don't count, because they would otherwise delay the deferred messages.
+    /// Bytes of the messages in memory that are delivered before the first message of the backlog on disk. The backlog
+    /// is loaded when this number gets low. Newer messages that stay in memory, such as those with QoS 0, don't count,
+    /// because a steady flow of them would postpone the load forever.
     pub(super) ahead_bytes: usize,
     /// Whether the store has been asked to load messages.
     pub(super) is_requested: bool,
@@ -81,11 +83,11 @@ pub(super) struct ColdState {
     /// Set only while the session's client is a bridge that can't reach its remote broker.
     pub(super) refused_qos_0: Option<u32>,
     /// Number of queued messages that have no entry of their own, because one entry holds a whole burst of messages.
-    in_bursts: usize,
+    extra_messages_in_batched_entries: usize,
     /// Whether the session has moved here while its client is still connected to the old node. The queue then behaves
     /// like that of a connected client.
     pub(super) is_awaiting_client: bool,
-    pub(super) deferred: Option<Box<Deferred>>,
+    pub(super) deferred: Option<Box<DiskBacklogState>>,
     /// How the backlog is transferred. Set only while the session is moving between nodes.
     pub(super) transfer: Option<BacklogTransfer>,
     /// Whether messages leave the queue although no client is connected: they go to other members of a shared
@@ -105,20 +107,22 @@ pub(super) struct ColdState {
 pub(super) struct FeedState {
     /// Bytes that new messages may take in memory. Further ones go into the backlog.
     pub(super) window_bytes: usize,
-    /// Whether messages have entered the backlog since the last call of `Session::set_window`.
+    /// Whether a new message has gone into the backlog on disk instead of memory. `Session::set_window` returns and
+    /// clears this flag.
     pub(super) has_grown: bool,
-    /// Whether the store has been asked to run the session's selector.
+    /// Whether the store has been asked to run the declared queue's [`Selector`](crate::Selector), which chooses the
+    /// messages to load from disk.
     pub(super) is_requested: bool,
 }
 
 /// Bytes in the queue of a clean session that its tenant isn't charged for. A client that keeps up thus causes no
 /// writes to the shared account.
-pub(super) const FREE_BUFFER_BYTES: usize = 64 << 10;
+pub(super) const QUEUE_BYTES_EXEMPT_FROM_TENANT_QUOTA: usize = 64 << 10;
 
 impl Drop for Inbox {
     /// Frees the space of a session that is dropped without having ended, such as an incomplete copy.
     fn drop(&mut self) {
-        self.release_all();
+        self.release_queue_bytes_and_tenant_usage();
     }
 }
 
@@ -126,41 +130,45 @@ impl Inbox {
     /// Returns the number of queued messages in memory.
     #[inline]
     pub(super) fn len(&self) -> usize {
-        self.queue.len() + self.in_bursts()
+        self.queue.len() + self.extra_messages_in_batched_entries()
     }
 
     /// Returns the number of messages that count towards the limit of the queue.
     #[inline]
-    pub(super) fn len_with_reserved(&self) -> usize {
+    pub(super) fn queued_and_incoming_message_count(&self) -> usize {
         self.len() + self.reserved as usize
     }
 
     #[inline]
-    fn in_bursts(&self) -> usize {
-        self.cold_state.as_ref().map_or(0, |state| state.in_bursts)
+    fn extra_messages_in_batched_entries(&self) -> usize {
+        self.cold_state
+            .as_ref()
+            .map_or(0, |state| state.extra_messages_in_batched_entries)
     }
 
-    /// Counts the additional messages in `in_bursts` if `delivery` holds a burst of several messages. Call it when the
-    /// delivery enters the queue.
+    /// Keeps the queue's message count right for a delivery that packs several QoS 0 messages (a burst) into one entry:
+    /// adds all but the first message to the counter `extra_messages_in_batched_entries`. Call it when the delivery
+    /// enters the queue.
     #[inline]
     pub(super) fn count_burst(&mut self, delivery: &Delivery) {
         if let count @ 2.. = delivery.message.count() {
-            self.cold_state().in_bursts += count - 1;
+            self.cold_state().extra_messages_in_batched_entries += count - 1;
         }
     }
 
     /// Replaces bursts by their messages, so that these can be removed and counted one by one.
-    pub(super) fn split_bursts(&mut self) {
-        if self.in_bursts() > 0 {
+    pub(super) fn split_entries_into_single_messages(&mut self) {
+        if self.extra_messages_in_batched_entries() > 0 {
             let queue = std::mem::take(&mut self.queue);
-            self.queue.reserve(queue.len() + self.in_bursts());
+            self.queue
+                .reserve(queue.len() + self.extra_messages_in_batched_entries());
             for delivery in queue {
                 match delivery.message.count() {
                     1 => self.queue.push_back(delivery),
                     _ => self.queue.extend(delivery.split()),
                 }
             }
-            self.cold_state().in_bursts = 0;
+            self.cold_state().extra_messages_in_batched_entries = 0;
         }
     }
 
@@ -201,7 +209,7 @@ impl Inbox {
             );
             self.subtract(self.bytes);
             if let Some(cold_state) = &mut self.cold_state {
-                cold_state.in_bursts = 0;
+                cold_state.extra_messages_in_batched_entries = 0;
             }
             return;
         }
@@ -212,19 +220,19 @@ impl Inbox {
             };
             size += delivery.memory_bytes();
             if let count @ 2.. = delivery.message.count() {
-                self.cold_state().in_bursts -= count - 1;
+                self.cold_state().extra_messages_in_batched_entries -= count - 1;
             }
             batch.push_back(delivery);
         }
         self.subtract(size);
-        self.note_front_changed(self.bytes + size);
+        self.update_bytes_ahead_of_backlog(self.bytes + size);
     }
 
     /// Subtracts the bytes of deliveries that were removed from the queue.
     pub(super) fn subtract(&mut self, bytes: usize) {
         debug_assert!(self.bytes >= bytes, "the bytes of a queue never underflow");
         self.bytes -= bytes;
-        if let Some((figure, charged)) = self.charge(self.bytes, bytes) {
+        if let Some((figure, charged)) = self.tenant_counter_and_counted_bytes(self.bytes, bytes) {
             figure.subtract(charged);
         }
     }
@@ -232,22 +240,29 @@ impl Inbox {
     /// Adds the bytes of deliveries that enter the queue or reserve space in it.
     #[inline]
     pub(super) fn add(&mut self, bytes: usize) {
-        if let Some((figure, charged)) = self.charge(self.bytes, bytes) {
+        if let Some((figure, charged)) = self.tenant_counter_and_counted_bytes(self.bytes, bytes) {
             figure.add(charged);
         }
         self.bytes += bytes;
     }
 
-    /// Returns the tenant's counter and the amount to charge to it for `bytes` more bytes, if the queue already has
-    /// `preceding` bytes in memory. `None` if nothing is charged.
+    /// Returns the tenant's usage counter for this queue, and how many of `bytes` additional bytes count towards it.
+    /// `preceding` is the queue's size in memory without them, which matters because the first
+    /// [`QUEUE_BYTES_EXEMPT_FROM_TENANT_QUOTA`] of a clean session's queue don't count. Returns `None` if nothing
+    /// counts.
     #[inline]
-    fn charge(&self, preceding: usize, bytes: usize) -> Option<(&UsageCounter, u64)> {
+    fn tenant_counter_and_counted_bytes(
+        &self,
+        preceding: usize,
+        bytes: usize,
+    ) -> Option<(&UsageCounter, u64)> {
         let state = self.cold_state.as_ref()?;
         let account = state.account.as_ref()?;
         if !state.is_clean {
             return Some((&account.queued_bytes, bytes as u64));
         }
-        let charged = bytes.saturating_sub(FREE_BUFFER_BYTES.saturating_sub(preceding));
+        let charged =
+            bytes.saturating_sub(QUEUE_BYTES_EXEMPT_FROM_TENANT_QUOTA.saturating_sub(preceding));
         (charged > 0).then_some((&account.buffered_bytes, charged as u64))
     }
 
@@ -261,7 +276,7 @@ impl Inbox {
         })
     }
 
-    pub(super) fn feed(&mut self) -> &mut FeedState {
+    pub(super) fn declared_queue_or_stream_state(&mut self) -> &mut FeedState {
         self.cold_state().feed.get_or_insert_default()
     }
 
@@ -271,7 +286,7 @@ impl Inbox {
     }
 
     /// Frees all space of an ended session, also in the account of its tenant.
-    pub(super) fn release_all(&mut self) {
+    pub(super) fn release_queue_bytes_and_tenant_usage(&mut self) {
         self.subtract(self.bytes);
         if let Some(state) = &mut self.cold_state
             && let Some(account) = state.account.take()
@@ -311,7 +326,7 @@ impl Inbox {
         self.cold_state.take_if(|state| {
             state.control.is_empty()
                 && state.congestion.is_none()
-                && state.in_bursts == 0
+                && state.extra_messages_in_batched_entries == 0
                 && state.deferred.is_none()
                 && state.transfer.is_none()
                 && !state.is_draining
@@ -327,7 +342,7 @@ impl Inbox {
         self.cold_state().congestion.get_or_insert_default()
     }
 
-    pub(super) fn existing_congestion(&mut self) -> Option<&mut Congestion> {
+    pub(super) fn back_pressure_state_if_allocated(&mut self) -> Option<&mut Congestion> {
         self.cold_state.as_mut()?.congestion.as_deref_mut()
     }
 
@@ -340,7 +355,7 @@ impl Inbox {
     }
 
     pub(super) fn remove_waiter(&mut self, waker: &Waker) {
-        if let Some(congestion) = self.existing_congestion() {
+        if let Some(congestion) = self.back_pressure_state_if_allocated() {
             let is_other = |other: &Waker| !other.will_wake(waker);
             congestion.waiting_for_drain.retain(is_other);
             congestion.waiting_for_space.retain(is_other);
@@ -351,15 +366,15 @@ impl Inbox {
     /// of the new messages is ignored, because small messages would otherwise keep taking the space that a large one
     /// waits for.
     pub(super) fn lacks_space(&self, messages: usize, limits: &QueueLimits) -> bool {
-        let queued = self.len_with_reserved();
-        let is_full =
-            queued + messages > limits.messages || self.limited_bytes(limits) >= limits.bytes;
-        queued > 0 && is_full || limits.is_backlog_full(self.deferred())
+        let queued = self.queued_and_incoming_message_count();
+        let is_full = queued + messages > limits.messages
+            || self.bytes_counted_towards_limit(limits) >= limits.bytes;
+        queued > 0 && is_full || limits.is_backlog_full(self.disk_backlog_size())
     }
 
     /// Returns the bytes that count towards [`QueueLimits::bytes`].
     #[inline]
-    pub(super) fn limited_bytes(&self, limits: &QueueLimits) -> usize {
+    pub(super) fn bytes_counted_towards_limit(&self, limits: &QueueLimits) -> usize {
         if limits.lifted.bytes {
             self.bytes
         } else {
@@ -370,8 +385,8 @@ impl Inbox {
     /// Returns by how much the queue would exceed its limits with `added` more messages. A queue with only one message
     /// may exceed the byte limit.
     pub(super) fn excess(&self, limits: &QueueLimits, added: Amount) -> Amount {
-        let messages = self.len_with_reserved();
-        let bytes = self.limited_bytes(limits);
+        let messages = self.queued_and_incoming_message_count();
+        let bytes = self.bytes_counted_towards_limit(limits);
         let total = Amount { messages, bytes } + added;
         let messages = limits.messages;
         let bytes = limits.bytes;
@@ -388,8 +403,8 @@ impl Inbox {
     }
 
     pub(super) fn is_above_high_water(&self, limits: &QueueLimits) -> bool {
-        self.len_with_reserved() > limits.messages / 2
-            || self.limited_bytes(limits) > limits.bytes / 2
+        self.queued_and_incoming_message_count() > limits.messages / 2
+            || self.bytes_counted_towards_limit(limits) > limits.bytes / 2
     }
 }
 

@@ -14,8 +14,8 @@ pub struct MountPoints {
 }
 
 impl MountPoints {
-    /// Creates the value for a listener with the mount point `own`. `all` contains the mount points of all listeners. A
-    /// listener without a mount point counts as having an empty one.
+    /// Creates the [`MountPoints`] of a listener whose mount point is `own`. `all` contains the mount points of all
+    /// listeners. A listener without a mount point counts as having an empty one.
     pub fn new<'a>(own: &str, all: impl IntoIterator<Item = &'a str>) -> Self {
         let own = fingerprint(own);
         let others = all

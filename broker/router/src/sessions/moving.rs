@@ -6,7 +6,8 @@ use super::session::Session;
 /// Way in which the backlog of a session gets to another node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BacklogTransfer {
-    /// The backlog is loaded, and sent as a part of the queue. Meanwhile, both nodes keep new messages in memory.
+    /// The session's old node loads the whole backlog from disk, and sends it to the new node with the rest of the
+    /// queue. Meanwhile, the old and the new node keep new messages in memory.
     InMemory,
     /// The backlog is copied from file to file. Meanwhile, both nodes add new stored messages to their backlogs, and
     /// load none.
@@ -16,12 +17,12 @@ pub enum BacklogTransfer {
 impl Inbox {
     /// Returns how the backlog is transferred, or `None` if the session isn't moving.
     #[inline]
-    pub(super) fn transfer(&self) -> Option<BacklogTransfer> {
+    pub(super) fn backlog_transfer_mode(&self) -> Option<BacklogTransfer> {
         self.cold_state.as_ref()?.transfer
     }
 
     pub(super) fn is_moving(&self) -> bool {
-        self.transfer().is_some()
+        self.backlog_transfer_mode().is_some()
     }
 }
 
@@ -30,8 +31,9 @@ impl Session {
         self.inbox.lock().is_moving()
     }
 
-    /// Begins a move to or from another node, or ends it with `None`. Has no effect on a declared queue or stream, which
-    /// keeps its messages in its backlog anyway while it has no consumers.
+    /// Marks the session as moving to or from another node, or clears the mark with `None`. During a move, `transfer`
+    /// decides whether new messages stay in memory or go into the backlog on disk. Has no effect on a declared queue or
+    /// stream, whose new messages always go into the backlog while it has no consumers.
     pub(crate) fn set_moving(&self, transfer: Option<BacklogTransfer>) {
         if !self.owner().is_feed() {
             self.inbox.lock().cold_state().transfer = transfer;
@@ -41,7 +43,7 @@ impl Session {
     /// Returns whether the store has loaded all messages that it is going to load during the session's move.
     pub(crate) fn is_ready_for_export(&self) -> bool {
         let mut inbox = self.inbox.lock();
-        let transfer = inbox.transfer();
+        let transfer = inbox.backlog_transfer_mode();
         match (transfer, inbox.deferred_mut()) {
             (None, _) | (_, None) => true,
             (Some(BacklogTransfer::InMemory), Some(_)) => false,

@@ -61,7 +61,7 @@ impl Session {
         &self,
         mut detached: Box<DetachedSession>,
     ) -> Option<Box<DetachedSession>> {
-        while let Some(receiver) = self.next_takeover() {
+        while let Some(receiver) = self.pop_takeover_request() {
             match receiver.send(detached) {
                 Ok(()) => return None,
                 // The waiting connection has given up.
@@ -73,7 +73,7 @@ impl Session {
 
     /// Removes and returns the oldest request to take over the session. Discards control messages before it, which were
     /// meant for a connection that is closed.
-    pub(crate) fn next_takeover(&self) -> Option<oneshot::Sender<Box<DetachedSession>>> {
+    pub(crate) fn pop_takeover_request(&self) -> Option<oneshot::Sender<Box<DetachedSession>>> {
         let mut inbox = self.inbox.lock();
         while let Some(control) = inbox.next_control() {
             if let Control::TakeOver(receiver) = control {

@@ -10,12 +10,13 @@ use dunlin_session::{Delivery, Identifiers, Message};
 use parking_lot::MutexGuard;
 
 use super::access;
-use super::inbox::{FREE_BUFFER_BYTES, Inbox, Phase};
+use super::inbox::{Inbox, Phase, QUEUE_BYTES_EXEMPT_FROM_TENANT_QUOTA};
 use super::session::{NO_EXPIRY, Session};
 use crate::queues::backlogs::QueueMemory;
 use crate::queues::limits::QueueLimits;
 
-/// Maximum number of messages in a backlog. It leaves room for other reservations in [`Inbox::reserved`].
+/// Maximum number of messages in a backlog on disk (deferred messages). They are counted in the `u32`
+/// [`Inbox::reserved`], which must also have room for the messages that are on their way into memory.
 const MAX_DEFERRED: u32 = 4_000_000_000;
 
 /// Result of adding a delivery to a session's queue.
@@ -57,7 +58,7 @@ pub struct TakeOutcome {
     pub has_stall_changed: bool,
 }
 
-/// Locked queue of a session that has space for some deliveries; see [`Session::lock_space_for`].
+/// Locked queue of a session that has space for some deliveries; see [`Session::lock_queue_if_messages_fit`].
 pub(crate) struct QueueSpace<'s> {
     session: &'s Session,
     inbox: MutexGuard<'s, Inbox>,
@@ -88,10 +89,11 @@ impl QueueSpace<'_> {
 }
 
 impl Session {
-    /// Locks the queue if it can take deliveries above QoS 0 for all `messages`, which must not expire. Returns `None`
-    /// if they must be [pushed](Session::push) one by one.
+    /// Locks the queue if it has space for all `messages`, so that [`QueueSpace::fill`] can add them at once. Returns
+    /// `None` if they must be [pushed](Session::push) one by one. The caller must ensure that the deliveries are above
+    /// QoS 0 and that no message has an expiry.
     #[inline]
-    pub(crate) fn lock_space_for<'s>(
+    pub(crate) fn lock_queue_if_messages_fit<'s>(
         &'s self,
         messages: &[Message],
         identifiers: &Identifiers,
@@ -104,7 +106,8 @@ impl Session {
         let bytes = messages.iter().map(Message::memory_bytes).sum::<usize>()
             + messages.len() * identifiers.memory_bytes();
         let inbox = self.inbox.lock();
-        let has_space = inbox.len_with_reserved() + messages.len() <= limits.messages
+        let has_space = inbox.queued_and_incoming_message_count() + messages.len()
+            <= limits.messages
             && inbox.total_bytes().saturating_add(bytes) <= limits.bytes;
         (has_space && inbox.phase == Phase::Open).then_some(QueueSpace {
             session: self,
@@ -164,12 +167,12 @@ impl Session {
             return (refused, false);
         }
         let is_deferred = memory.is_some_and(|memory| {
-            let max_bytes = if inbox.has_reader() {
+            let max_bytes = if inbox.is_queue_being_consumed() {
                 memory.connected_bytes
             } else if self.owner().is_feed() {
                 // In a declared queue or stream, even the first message goes into the backlog if it is larger than the
                 // memory allowed for new messages.
-                let window = inbox.feed().window_bytes;
+                let window = inbox.declared_queue_or_stream_state().window_bytes;
                 if delivery.memory_bytes() <= window {
                     window
                 } else {
@@ -181,7 +184,7 @@ impl Session {
             inbox.must_defer(delivery.memory_bytes(), max_bytes)
         });
         if is_deferred {
-            if limits.is_backlog_full(inbox.deferred()) || inbox.reserved >= MAX_DEFERRED {
+            if limits.is_backlog_full(inbox.disk_backlog_size()) || inbox.reserved >= MAX_DEFERRED {
                 self.activate_back_pressure();
                 return (PushOutcome::Full, false);
             }
@@ -260,7 +263,7 @@ impl Session {
             inbox.queue = VecDeque::new();
         }
         let is_empty = inbox.queue.is_empty();
-        if is_empty && self.restricted_bytes() < usize::MAX {
+        if is_empty && self.byte_limit_from_tenant_quota() < usize::MAX {
             self.restriction.store(0, Ordering::Relaxed);
         }
         if is_empty && self.next_expiry().is_some() {
@@ -274,7 +277,7 @@ impl Session {
             }
         }
         let wakers = self.release_publishers(&mut inbox, taken);
-        let has_backlog = inbox.deferred().messages > 0;
+        let has_backlog = inbox.disk_backlog_size().messages > 0;
         let has_stall_changed = if limit == 0 && !is_empty {
             // The session is stalled: messages are queued, but the client has no send quota.
             self.set_stalled(true)
@@ -306,7 +309,7 @@ impl Session {
             inbox.count_burst(&delivery);
             inbox.queue.push_front(delivery);
         }
-        inbox.note_front_changed(bytes_before);
+        inbox.update_bytes_ahead_of_backlog(bytes_before);
     }
 
     /// Sets whether QoS 0 messages are queued for a connected client. A bridge refuses them while it can't reach the
@@ -331,8 +334,8 @@ impl Session {
             inbox.is_within(limits),
             "a session's queue must not grow beyond its limits"
         );
-        if inbox.bytes > FREE_BUFFER_BYTES {
-            self.restrict_if_needed(inbox);
+        if inbox.bytes > QUEUE_BYTES_EXEMPT_FROM_TENANT_QUOTA {
+            self.lower_byte_limit_if_tenant_near_quota(inbox);
         }
         if !inbox.is_above_high_water(limits) {
             return PushOutcome::Queued;
@@ -347,9 +350,10 @@ impl Session {
         }
     }
 
-    /// Limits a queue to about twice its current size if its tenant is short of buffer space, so that publishers can
-    /// pause before the queue is full.
-    fn restrict_if_needed(&self, inbox: &Inbox) {
+    /// Lowers the byte limit of a clean session's queue if its tenant has used half of its quota for such queues. The
+    /// new limit is two to four times the queue's current size. Publishers pause when a queue is half full, so they are
+    /// slowed down before this queue has to drop messages.
+    fn lower_byte_limit_if_tenant_near_quota(&self, inbox: &Inbox) {
         if inbox.is_tenant_short_of_buffer() && self.restriction.load(Ordering::Relaxed) == 0 {
             let bits = (inbox.bytes.ilog2() + 2).min(usize::BITS - 1);
             self.restriction.store(bits as u8, Ordering::Relaxed);
@@ -378,9 +382,9 @@ impl Session {
         if inbox.phase != Phase::Open || limits.backlog_bytes == 0 {
             return Some(PushOutcome::Full);
         }
-        let messages = inbox.len_with_reserved() + delivery.message.count();
+        let messages = inbox.queued_and_incoming_message_count() + delivery.message.count();
         let bytes = inbox
-            .limited_bytes(limits)
+            .bytes_counted_towards_limit(limits)
             .saturating_add(delivery.memory_bytes());
         // An empty queue accepts a message that is larger than the limit.
         if (messages > limits.messages || bytes > limits.bytes) && messages > 1 {
@@ -395,7 +399,7 @@ impl Session {
 impl Session {
     /// Returns the number and size of the queued messages that are not in memory.
     pub fn deferred(&self) -> Amount {
-        self.inbox.lock().deferred()
+        self.inbox.lock().disk_backlog_size()
     }
 
     /// Returns the size of the backlog. Unlike [`Session::deferred`], it is exact beyond 4 GiB on a 32-bit system.
@@ -413,9 +417,10 @@ impl Session {
         self.inbox.lock().defer(amount);
     }
 
-    /// Removes the oldest messages from the backlog, and adds their deliveries to the queue. `amount` includes messages
-    /// that were dropped instead. Deliveries that an operator has purged are returned instead of queued.
-    pub(crate) fn end_deferral(
+    /// Subtracts `amount` from the backlog on disk, and adds `deliveries`, which the store has loaded from there, to
+    /// the queue in memory. `amount` also covers messages that the store has dropped instead of loading them. If an
+    /// operator has purged some of `deliveries`, these aren't queued but returned.
+    pub(crate) fn move_from_backlog_to_memory(
         &self,
         amount: Amount,
         mut deliveries: Vec<Delivery>,
@@ -452,11 +457,16 @@ impl Session {
         self.inbox.lock().needs_load(read_ahead_bytes)
     }
 
-    /// Returns whether the store must be asked to load or drop messages, and hasn't been yet. `has_excess` is set if
-    /// the oldest messages must make room.
-    pub(crate) fn begin_load_request(&self, read_ahead_bytes: usize, has_excess: bool) -> bool {
+    /// Marks the session as waiting for the store if messages must be loaded from its backlog on disk, or if the caller
+    /// passes `exceeds_queue_limits` because the queue exceeds its limits. Returns `true` if the mark is new; the
+    /// caller must then send the request to the store.
+    pub(crate) fn try_mark_backlog_work_requested(
+        &self,
+        read_ahead_bytes: usize,
+        exceeds_queue_limits: bool,
+    ) -> bool {
         let mut inbox = self.inbox.lock();
-        if !has_excess && !inbox.needs_load(read_ahead_bytes) {
+        if !exceeds_queue_limits && !inbox.needs_load(read_ahead_bytes) {
             return false;
         }
         let Some(deferred) = inbox.deferred_mut() else {
@@ -467,13 +477,13 @@ impl Session {
     }
 
     /// Notes that the store has handled a request to load messages.
-    pub(crate) fn end_load_request(&self) {
+    pub(crate) fn clear_backlog_work_request(&self) {
         let mut inbox = self.inbox.lock();
         if let Some(deferred) = inbox.deferred_mut() {
             deferred.is_requested = false;
         }
         if self.owner().is_feed() {
-            inbox.feed().is_requested = false;
+            inbox.declared_queue_or_stream_state().is_requested = false;
         }
     }
 

@@ -26,7 +26,7 @@ pub(super) const UNKNOWN_MOUNT_POINT: u32 = 0;
 
 /// Returns whether a session keeps the messages of a declared queue, its dead letters or a stream.
 pub fn is_feed_client_id(client_id: &str) -> bool {
-    QueueOwner::of(client_id).is_feed()
+    QueueOwner::from_client_id(client_id).is_feed()
 }
 
 /// Kind of client that a queue belongs to, which determines its limits.
@@ -44,7 +44,7 @@ pub(crate) enum QueueOwner {
 }
 
 impl QueueOwner {
-    fn of(client_id: &str) -> Self {
+    fn from_client_id(client_id: &str) -> Self {
         if client_id.starts_with(NODE_CLIENT_ID_PREFIX) {
             QueueOwner::Node
         } else if client_id.starts_with(BRIDGE_CLIENT_ID_PREFIX) {
@@ -61,7 +61,7 @@ impl QueueOwner {
     }
 
     /// Returns whether the session appears in the lists and counts of clients.
-    pub fn is_listed(self) -> bool {
+    pub fn appears_in_client_list(self) -> bool {
         matches!(self, QueueOwner::Client | QueueOwner::Bridge)
     }
 
@@ -85,11 +85,12 @@ const GROUP_MEMBER: u8 = 2;
 /// Bit of [`Session::flags`]: the client is a member of a shared subscription and has run out of send quota.
 const STALLED: u8 = 4;
 /// Bit of [`Session::flags`]: the session belongs to a tenant within its quota, so the disk budget doesn't limit it.
-const PROTECTED: u8 = 8;
+const EXEMPT_FROM_DISK_BUDGET: u8 = 8;
 /// Bit of [`Session::flags`]: the session survives the end of its connection.
 const PERSISTENT: u8 = 64;
 
-/// Reason why a declared queue is full although it may be empty. The discriminant is a bit of [`Session::flags`].
+/// Reason why a declared queue accepts no new messages, other than the size of its own session's queue. The
+/// discriminant is a bit of [`Session::flags`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FullReason {
     /// Together with its dead letters and unacknowledged messages, the queue has reached `max_bytes`.
@@ -112,16 +113,19 @@ pub struct Session {
     /// their publishers only after they are stored.
     stored: bool,
     owner: QueueOwner,
-    /// Bit set of [`ENDED`], [`GROUP_MEMBER`], [`STALLED`], [`PROTECTED`], [`PERSISTENT`] and [`FullReason`].
+    /// Bit set of [`ENDED`], [`GROUP_MEMBER`], [`STALLED`], [`EXEMPT_FROM_DISK_BUDGET`], [`PERSISTENT`] and
+    /// [`FullReason`].
     flags: AtomicU8,
-    /// Binary logarithm of a reduced limit for the bytes in the queue, or 0 for none. Set if the clean sessions of the
-    /// session's tenant need much memory, and cleared when the queue has drained.
+    /// Temporary byte limit of the queue, as an exponent: the limit is `1 << restriction`, and 0 means none. Set for a
+    /// clean session when its tenant has used half of its quota for the queues of clean sessions. Cleared when the
+    /// queue is empty.
     // Changed only while `inbox` is locked.
     pub(super) restriction: AtomicU8,
     /// State of back-pressure on publishers: [`INACTIVE`], [`ACTIVE`] or [`LAGGING`].
     // Changed only while `inbox` is locked.
     pub(super) back_pressure: AtomicU8,
-    /// Messages that need a permission check before they are queued: see [`access`](super::access).
+    /// Bit flags that say which messages need a read permission check before they are queued, and whether a client is
+    /// connected. The bits are defined in [`access`](super::access).
     pub(super) access_flags: AtomicU8,
     /// Memory use of the will, which counts towards [`SessionMemory`](super::memory_limit::SessionMemory).
     pub(super) will_bytes: AtomicU32,
@@ -144,7 +148,7 @@ impl Session {
     pub(crate) fn new(id: SessionId, client_id: Arc<str>, worker: u16, stored: bool) -> Self {
         Session {
             id,
-            owner: QueueOwner::of(&client_id),
+            owner: QueueOwner::from_client_id(&client_id),
             client_id,
             worker: AtomicU16::new(worker),
             stored,
@@ -172,8 +176,9 @@ impl Session {
         }
     }
 
-    /// Counts the queue of a new clean session towards the quota of its tenant, if it has one.
-    pub(crate) fn charge_buffer_to(&self, tenants: &Tenants) {
+    /// Makes the messages queued for this new clean session count towards its tenant's `buffered_bytes`. Does nothing
+    /// if the client belongs to no tenant.
+    pub(crate) fn count_clean_queue_towards_tenant_quota(&self, tenants: &Tenants) {
         if let Some(account) = tenants.owner_of(&self.client_id) {
             let mut inbox = self.inbox.lock();
             inbox.cold_state().account = Some(account);
@@ -182,12 +187,14 @@ impl Session {
     }
 
     /// Returns whether a pending control message closes the connection with this number.
-    pub fn must_close(&self, number: u64) -> bool {
+    pub fn must_close(&self, connection_number: u64) -> bool {
         let inbox = self.inbox.lock();
         let mut controls = inbox.cold_state.iter().flat_map(|state| &state.control);
         controls.any(|control| match control {
             Control::TakeOver(sender) => !sender.is_closed(),
-            Control::Close { connection, .. } => [number, ANY_CONNECTION].contains(connection),
+            Control::Close { connection, .. } => {
+                [connection_number, ANY_CONNECTION].contains(connection)
+            }
             Control::Describe(_) | Control::FeedsChanged => false,
         })
     }
@@ -233,7 +240,7 @@ impl Session {
 
     /// Returns the number of queued messages, including those that wait in a mailbox or for their record in the store.
     pub fn queued_and_reserved(&self) -> usize {
-        self.inbox.lock().len_with_reserved()
+        self.inbox.lock().queued_and_incoming_message_count()
     }
 
     /// Returns the number of queued messages and their bytes.
@@ -245,7 +252,7 @@ impl Session {
     /// Returns the size of the queue and of its backlog.
     pub fn usage(&self) -> QueueUsage {
         let inbox = self.inbox.lock();
-        let backlog = inbox.deferred();
+        let backlog = inbox.disk_backlog_size();
         let messages = inbox.len() + backlog.messages;
         let bytes = inbox.total_bytes();
         let total = Amount { messages, bytes };
@@ -275,7 +282,7 @@ impl Session {
 
     /// Makes the queue accept QoS 0 messages and slow down publishers like that of a connected client, although the
     /// session doesn't count as connected. Ends with [`Session::set_connected`].
-    pub(crate) fn await_client(&self) {
+    pub(crate) fn mark_as_awaiting_client(&self) {
         self.set_connected(true);
         self.inbox.lock().cold_state().is_awaiting_client = true;
     }
@@ -290,7 +297,7 @@ impl Session {
     /// Returns a copy of the queue in memory, with one delivery for each message.
     pub(crate) fn queued(&self) -> Vec<Delivery> {
         let mut inbox = self.inbox.lock();
-        inbox.split_bursts();
+        inbox.split_entries_into_single_messages();
         inbox.queue.iter().cloned().collect()
     }
 
@@ -390,14 +397,15 @@ impl Session {
 
     #[inline]
     pub(crate) fn is_protected(&self) -> bool {
-        self.flags.load(Ordering::Relaxed) & PROTECTED != 0
+        self.flags.load(Ordering::Relaxed) & EXEMPT_FROM_DISK_BUDGET != 0
     }
 
     pub(crate) fn set_protected(&self, is_protected: bool) {
-        self.set_flag(PROTECTED, is_protected);
+        self.set_flag(EXEMPT_FROM_DISK_BUDGET, is_protected);
     }
 
-    /// Returns why a declared queue accepts no messages, regardless of how many messages its session contains.
+    /// Returns why a declared queue was marked as full with [`Session::set_full`]: it has reached `max_bytes` including
+    /// dead letters and unacknowledged messages, or the disk budget is used up. Returns `None` if it isn't marked.
     #[inline]
     pub(crate) fn full_reason(&self) -> Option<FullReason> {
         let flags = self.flags.load(Ordering::Relaxed);
@@ -410,7 +418,8 @@ impl Session {
     pub(crate) fn set_full(&self, reason: FullReason, is_full: bool) {
         let has_changed = self.set_flag(reason as u8, is_full);
         if has_changed && is_full {
-            // Marks the queue as congested, because publishers only check congested queues for space.
+            // Storing `LAGGING` below marks the queue as congested, because publishers only check congested queues for
+            // space. `back_pressure` may only change while `inbox` is locked.
             let _inbox = self.inbox.lock();
             self.back_pressure.store(LAGGING, Ordering::Relaxed);
         }
@@ -419,7 +428,7 @@ impl Session {
     /// Returns the reduced limit for the bytes in the queue that results from its tenant's quota, or `usize::MAX` if
     /// there is none.
     #[inline]
-    pub(crate) fn restricted_bytes(&self) -> usize {
+    pub(crate) fn byte_limit_from_tenant_quota(&self) -> usize {
         match self.restriction.load(Ordering::Relaxed) {
             0 => usize::MAX,
             bits => 1 << bits,

@@ -20,12 +20,12 @@ const DROP_INDEX_AT_FILTERS: usize = 256;
 pub(crate) struct SessionSubscriptions {
     /// Subscribed topic filters. Sorted, except in large sessions, which have a hash index instead.
     pub filters: Vec<SubscriptionBuf>,
-    cold_state: Option<Box<ColdState>>,
+    cold_state: Option<Box<RarelyUsedSubscriptionState>>,
 }
 
 /// State that many sessions don't need, boxed to keep these sessions small.
 #[derive(Default)]
-struct ColdState {
+struct RarelyUsedSubscriptionState {
     /// Subscriptions whose retained messages are not completely queued, oldest first.
     scans: VecDeque<RetainedScan>,
     /// Whether `scans` may contain removed subscriptions. These are discarded on the next access.
@@ -72,7 +72,7 @@ impl SessionSubscriptions {
 
     /// Adds a topic filter that the session doesn't have yet.
     pub fn insert(&mut self, filter: SubscriptionBuf) {
-        if let Some((index, filters)) = self.index_for_change() {
+        if let Some((index, filters)) = self.filter_hash_index_if_large() {
             return index.push(filters, filter);
         }
         let filters = &mut self.filters;
@@ -89,7 +89,7 @@ impl SessionSubscriptions {
     /// Removes a subscription, and returns whether it existed. No more retained messages are queued for it
     /// [MQTT-3.10.4-2].
     pub fn remove(&mut self, filter: &SubscriptionBuf) -> bool {
-        let existed = match self.index_for_change() {
+        let existed = match self.filter_hash_index_if_large() {
             Some((index, filters)) => index.remove(filters, filter),
             None => match self.filters.binary_search(filter) {
                 Ok(position) => {
@@ -114,8 +114,12 @@ impl SessionSubscriptions {
         self.cold_state.as_ref()?.index.as_deref()
     }
 
-    /// Returns the index with the topic filters, and creates it if there are many. Returns `None` if they are sorted.
-    fn index_for_change(&mut self) -> Option<(&mut FilterIndex, &mut Vec<SubscriptionBuf>)> {
+    /// Returns the hash index of the session's topic filters and the list of the filters, so that the caller can add or
+    /// remove one. Builds the index once there are [`MIN_FILTERS_FOR_INDEX`] filters. Returns `None` if the session has
+    /// no index, and keeps its list sorted instead.
+    fn filter_hash_index_if_large(
+        &mut self,
+    ) -> Option<(&mut FilterIndex, &mut Vec<SubscriptionBuf>)> {
         if self.filters.len() >= MIN_FILTERS_FOR_INDEX && self.index().is_none() {
             let index = Box::new(FilterIndex::new(&self.filters));
             self.cold_state.get_or_insert_default().index = Some(index);
@@ -129,26 +133,32 @@ impl SessionSubscriptions {
         self.cold_state.as_ref()?.permissions.clone()
     }
 
-    /// Removes and returns the read permissions of the session's client, and its identity from the store.
-    pub fn take_access(&mut self) -> (Permissions, RestoredIdentity) {
+    /// Takes two values out of this struct: the read permissions of the session's client, and the client identity that
+    /// was restored from disk at startup.
+    pub fn take_permissions_and_identity(&mut self) -> (Permissions, RestoredIdentity) {
         let state = self.cold_state.as_mut();
         state.map_or((None, None), |state| {
             (state.permissions.take(), state.restored.take())
         })
     }
 
-    /// Sets the values that [`SessionSubscriptions::take_access`] has removed.
-    pub fn set_access(&mut self, permissions: Permissions, restored: RestoredIdentity) {
+    /// Sets the values that [`SessionSubscriptions::take_permissions_and_identity`] has removed.
+    pub fn set_permissions_and_identity(
+        &mut self,
+        permissions: Permissions,
+        restored: RestoredIdentity,
+    ) {
         if permissions.is_some() || restored.is_some() {
             let state = self.cold_state.get_or_insert_default();
             state.permissions = permissions;
             state.restored = restored;
         }
-        self.free_unused();
+        self.free_cold_state_if_unused();
     }
 
-    /// Frees the memory that isn't needed, unless a subscription waits for retained messages.
-    fn free_unused(&mut self) {
+    /// Frees the buffer of `scans` if no subscription still has retained messages to be queued. Then also frees the
+    /// boxed `cold_state` if none of its fields is in use.
+    fn free_cold_state_if_unused(&mut self) {
         let Some(state) = self
             .cold_state
             .as_mut()
@@ -162,9 +172,10 @@ impl SessionSubscriptions {
         }
     }
 
-    /// Returns the number of subscriptions that wait for retained messages. Also discards the scans of removed
-    /// subscriptions, so call it before a removed subscription can be added again.
-    pub fn pending_scans(&mut self) -> usize {
+    /// Returns the number of new subscriptions whose retained messages aren't all queued yet. First discards that
+    /// unfinished work for subscriptions that were removed. Call it before adding a subscription, so that a filter that
+    /// is subscribed again doesn't continue its earlier scan of the retained messages.
+    pub fn prune_and_count_retained_scans(&mut self) -> usize {
         self.remove_stale_scans();
         self.cold_state
             .as_ref()
@@ -197,7 +208,7 @@ impl SessionSubscriptions {
         self.remove_stale_scans();
         let scan = self.cold_state.as_mut()?.scans.pop_front();
         if scan.is_none() {
-            self.free_unused();
+            self.free_cold_state_if_unused();
         }
         scan
     }

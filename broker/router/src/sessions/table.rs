@@ -86,7 +86,8 @@ impl SessionTable {
         self.get_or_create_queue(&format!("{NODE_CLIENT_ID_PREFIX}{store_id}"))
     }
 
-    /// Returns a session that never expires, and creates it without a client if necessary.
+    /// Returns the internal session that serves as the message queue for another node, a declared queue or a stream. If
+    /// there is none with this reserved client ID, creates it as an offline session that never expires.
     pub fn get_or_create_queue(&self, client_id: &str) -> Arc<Session> {
         let mut shard = self.directory.lock(client_id);
         if let Some(entry) = shard.entry() {

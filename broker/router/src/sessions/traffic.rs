@@ -38,7 +38,7 @@ impl TrafficMeter {
     pub fn add(&mut self, now: Monotonic, traffic: Traffic) {
         let period = now.0 / PERIOD_MS;
         if period > self.period {
-            (self.previous, self.current) = self.periods_at(period);
+            (self.previous, self.current) = self.previous_and_current_traffic(period);
             self.period = period;
         }
         self.current = self.current.plus(traffic);
@@ -47,7 +47,7 @@ impl TrafficMeter {
     pub fn rates(&self, now: Monotonic) -> TrafficRates {
         // The reader may have read the clock before the connection began a new period.
         let now = now.0.max(self.period * PERIOD_MS);
-        let (previous, current) = self.periods_at(now / PERIOD_MS);
+        let (previous, current) = self.previous_and_current_traffic(now / PERIOD_MS);
         let sum = previous.plus(current);
         let seconds = (PERIOD_MS + now % PERIOD_MS) as f64 / 1000.0;
         TrafficRates {
@@ -63,7 +63,7 @@ impl TrafficMeter {
     }
 
     /// Returns the traffic of the period before `period`, and of `period` itself.
-    fn periods_at(&self, period: u64) -> (Traffic, Traffic) {
+    fn previous_and_current_traffic(&self, period: u64) -> (Traffic, Traffic) {
         match period - self.period {
             0 => (self.previous, self.current),
             1 => (self.current, Traffic::default()),

@@ -67,9 +67,10 @@ impl Session {
         taken
     }
 
-    /// Removes the oldest messages that were published with QoS 0, and therefore not acknowledged: at least `bytes`,
-    /// and at least a sixteenth of the queue, so that a full queue is rarely searched.
-    pub(crate) fn take_qos_0(&self, mut bytes: usize) -> VecDeque<Delivery> {
+    /// Makes room by removing and returning the oldest messages that were published with QoS 0, which may be lost
+    /// because their publishers got no acknowledgement. If there are enough, removes at least `bytes` and at least a
+    /// sixteenth of the queue, so that the next new messages fit without another pass over the whole queue.
+    pub(crate) fn evict_oldest_qos_0_messages(&self, mut bytes: usize) -> VecDeque<Delivery> {
         let inbox = self.inbox.lock();
         if !inbox.may_have_qos_0 {
             return VecDeque::new();
@@ -90,7 +91,7 @@ impl Session {
     pub(crate) fn take_oldest(&self, limits: &QueueLimits, added: Amount) -> VecDeque<Delivery> {
         let mut inbox = self.inbox.lock();
         let mut removed = VecDeque::new();
-        inbox.split_bursts();
+        inbox.split_entries_into_single_messages();
         let bytes_before = inbox.bytes;
         while inbox.phase == Phase::Open
             && inbox.excess(limits, added) != Amount::default()
@@ -99,7 +100,7 @@ impl Session {
             inbox.subtract(oldest.memory_bytes());
             removed.push_back(oldest);
         }
-        inbox.note_front_changed(bytes_before);
+        inbox.update_bytes_ahead_of_backlog(bytes_before);
         removed
     }
 
@@ -133,7 +134,7 @@ impl Session {
         mut inbox: MutexGuard<'_, Inbox>,
         is_removed: impl FnMut(&Delivery) -> bool,
     ) -> VecDeque<Delivery> {
-        inbox.split_bursts();
+        inbox.split_entries_into_single_messages();
         let queue = std::mem::take(&mut inbox.queue);
         let (removed, kept): (VecDeque<_>, VecDeque<_>) = queue.into_iter().partition(is_removed);
         inbox.subtract(removed.iter().map(Delivery::memory_bytes).sum());
@@ -151,13 +152,13 @@ impl Session {
 
     /// Ends the session's queue, so that it accepts no more messages. Returns the messages in memory and the number of
     /// messages in the backlog.
-    pub(crate) fn end(&self) -> (VecDeque<Delivery>, usize) {
+    pub(crate) fn close_queue_and_take_messages(&self) -> (VecDeque<Delivery>, usize) {
         let mut inbox = self.inbox.lock();
         inbox.phase = Phase::Ended;
-        let deferred = inbox.deferred();
+        let deferred = inbox.disk_backlog_size();
         inbox.release_deferred(deferred);
-        inbox.release_all();
-        inbox.split_bursts();
+        inbox.release_queue_bytes_and_tenant_usage();
+        inbox.split_entries_into_single_messages();
         (std::mem::take(&mut inbox.queue), deferred.messages)
     }
 }

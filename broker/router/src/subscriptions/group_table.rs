@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use super::groups::Group;
 use super::strategy::ShareStrategy;
 use super::subscriber::SessionTarget;
-use super::uneven::UnevenGroups;
+use super::uneven::GroupsToRebalance;
 use crate::ports::LocalMembers;
 
 /// All shared subscriptions with members on this node, by text and by number.
@@ -22,7 +22,7 @@ pub(crate) struct Groups {
     // Locked to look up, join or leave a shared subscription.
     groups: Mutex<GroupTables>,
     strategy: ShareStrategy,
-    pub uneven: Arc<UnevenGroups>,
+    pub uneven: Arc<GroupsToRebalance>,
 }
 
 #[derive(Default)]
@@ -113,9 +113,9 @@ impl Groups {
         }
     }
 
-    /// Puts a shared subscription back into the table after its last member has left, unless it was created again. It
-    /// keeps its number, because queued deliveries refer to it. Calls `on_first` like [`Groups::join`], which the
-    /// caller must call next.
+    /// Puts a shared subscription back into the table after its last member has left, and calls `on_first` under the
+    /// lock. Does nothing if the subscription was created again meanwhile. The subscription keeps its number, because
+    /// queued deliveries refer to it. It has no members yet, so call [`Groups::join`] next.
     pub fn reopen(&self, group: &Arc<Group>, on_first: impl FnOnce()) {
         let mut groups = self.groups.lock();
         if !groups.by_subscription.contains_key(group.subscription()) {
@@ -123,13 +123,13 @@ impl Groups {
                 .by_subscription
                 .insert(group.subscription().into(), group.clone());
             groups.by_number.insert(group.number(), group.clone());
-            group.clear_uneven();
+            group.clear_rebalancing_request();
             on_first();
         }
     }
 
-    /// Returns the shared subscription with a number that was stored in a delivery, or `None` if its last member has
-    /// left.
+    /// Returns the shared subscription with this node-local ID ([`Group::number`], as found in `Delivery::group`), or
+    /// `None` if its last member has left.
     pub fn get(&self, number: NonZeroU32) -> Option<Arc<Group>> {
         self.groups.lock().by_number.get(&number).cloned()
     }

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 use super::strategy::{ShareKey, ShareStrategy};
 use super::subscriber::SessionTarget;
-use super::uneven::UnevenGroups;
+use super::uneven::GroupsToRebalance;
 use crate::ports::{LocalMembers, MemberCounts};
 
 /// Smallest key of a shared subscription in the topic index. Sessions and observers have smaller keys.
@@ -29,9 +29,10 @@ pub struct Group {
     strategy: ShareStrategy,
     /// Number of members in [`Members::connected`] that were stalled when they were last counted.
     stalled: AtomicU32,
-    /// Whether `uneven` lists this shared subscription.
+    /// Whether this shared subscription is already in `uneven`, the set of subscriptions that the balancer must check
+    /// for messages to move to idle members.
     is_uneven: AtomicBool,
-    uneven: Arc<UnevenGroups>,
+    uneven: Arc<GroupsToRebalance>,
 }
 
 /// Members of a shared subscription, by availability. Separate sets keep the choice of a member fast.
@@ -75,7 +76,7 @@ impl Group {
         number: NonZeroU32,
         subscription: &str,
         strategy: ShareStrategy,
-        uneven: Arc<UnevenGroups>,
+        uneven: Arc<GroupsToRebalance>,
     ) -> Self {
         Group {
             number,
@@ -94,12 +95,12 @@ impl Group {
         let mut members = self.members.lock();
         members.remove(member.session.id);
         members.insert(member);
-        self.mark_uneven();
+        self.request_rebalancing();
     }
 
     pub(super) fn remove(&self, session: SessionId) {
         self.members.lock().remove(session);
-        self.mark_uneven();
+        self.request_rebalancing();
     }
 
     /// Returns the number that identifies this shared subscription in deliveries.
@@ -134,7 +135,7 @@ impl Group {
         }
     }
 
-    pub(crate) fn set_stalled(&self, members: usize) {
+    pub(crate) fn set_stalled_member_count(&self, members: usize) {
         self.stalled.store(members as u32, Ordering::Relaxed);
     }
 
@@ -144,16 +145,16 @@ impl Group {
 
     /// Asks the balancer to check whether unsent messages should move to other members.
     #[inline]
-    pub(crate) fn mark_uneven(&self) {
+    pub(crate) fn request_rebalancing(&self) {
         // All workers read the flag, so it is only written if it changes.
         if !self.is_uneven.load(Ordering::Relaxed) && !self.is_uneven.swap(true, Ordering::AcqRel) {
             self.uneven.add(self.number);
         }
     }
 
-    /// Clears the flag that [`Group::mark_uneven`] sets, so that its next call requests another check by the balancer.
-    /// Call it before a check.
-    pub(crate) fn clear_uneven(&self) {
+    /// Clears the flag that [`Group::request_rebalancing`] sets, so that its next call requests another check by the
+    /// balancer. Call it before a check.
+    pub(crate) fn clear_rebalancing_request(&self) {
         self.is_uneven.swap(false, Ordering::AcqRel);
     }
 
@@ -171,7 +172,7 @@ impl Group {
     }
 
     /// Returns all connected and all offline members, each in the order of their turns. Doesn't change the order.
-    pub(crate) fn members_in_turn(&self) -> [Vec<SessionTarget>; 2] {
+    pub(crate) fn connected_and_offline_members(&self) -> [Vec<SessionTarget>; 2] {
         let members = self.members.lock();
         let connected = members.connected.iter_from_next();
         let connected = connected.chain(members.limited.iter_from_next());
@@ -195,7 +196,7 @@ impl Group {
 
     pub(crate) fn member(&self, session: SessionId) -> Option<SessionTarget> {
         let members = self.members.lock();
-        let mut sets = members.sets().into_iter();
+        let mut sets = members.member_sets_by_availability().into_iter();
         sets.find_map(|set| set.members.get(&session).cloned())
     }
 
@@ -205,7 +206,7 @@ impl Group {
         if let Some(member) = members.remove(session) {
             members.insert(member);
         }
-        self.mark_uneven();
+        self.request_rebalancing();
     }
 
     pub(crate) fn identifier(&self) -> NonZeroU32 {
@@ -220,7 +221,7 @@ impl Group {
     /// chosen only if no other member is connected.
     pub(crate) fn next_member(&self, message: &Message) -> Option<SessionTarget> {
         if self.strategy.is_sticky() {
-            return self.member_of_key(self.strategy.key(&message.parts())?, false);
+            return self.sticky_member_for_hash(self.strategy.key(&message.parts())?, false);
         }
         let members = &mut *self.members.lock();
         let chosen = members.connected.advance_to_ready();
@@ -229,7 +230,11 @@ impl Group {
 
     /// Returns the member that a sticky strategy chooses for `key`, the hash of a topic or client ID. An offline member
     /// is only chosen if all members are offline and `may_wait` is set.
-    pub(crate) fn member_of_key(&self, key: ShareKey, may_wait: bool) -> Option<SessionTarget> {
+    pub(crate) fn sticky_member_for_hash(
+        &self,
+        key: ShareKey,
+        may_wait: bool,
+    ) -> Option<SessionTarget> {
         let members = self.members.lock();
         let offline = may_wait.then_some(&members.offline);
         let sets = [&members.connected, &members.limited]
@@ -251,7 +256,7 @@ impl Group {
         may_wait: bool,
     ) -> Vec<SessionTarget> {
         match self.strategy.key(message) {
-            Some(key) => Vec::from_iter(self.member_of_key(key, may_wait)),
+            Some(key) => Vec::from_iter(self.sticky_member_for_hash(key, may_wait)),
             None => self.fallback_members(may_wait),
         }
     }
@@ -259,7 +264,7 @@ impl Group {
     /// Returns whether the session of any member survives a restart of the process.
     pub(crate) fn is_stored(&self) -> bool {
         let members = self.members.lock();
-        let sets = members.sets().into_iter();
+        let sets = members.member_sets_by_availability().into_iter();
         let mut all = sets.flat_map(|set| set.members.values());
         all.any(|member| member.session.is_stored())
     }
@@ -288,12 +293,12 @@ impl Group {
 }
 
 impl Members {
-    fn sets(&self) -> [&RoundRobin; 3] {
+    fn member_sets_by_availability(&self) -> [&RoundRobin; 3] {
         [&self.offline, &self.connected, &self.limited]
     }
 
     fn is_empty(&self) -> bool {
-        let mut sets = self.sets().into_iter();
+        let mut sets = self.member_sets_by_availability().into_iter();
         sets.all(|set| set.members.is_empty())
     }
 
@@ -319,13 +324,15 @@ impl Members {
 impl RoundRobin {
     /// Returns all members in round-robin order, starting after the one chosen last.
     fn iter_from_next(&self) -> impl Iterator<Item = &SessionTarget> {
-        let all = self.after_last().chain(self.members.range(..=self.last));
+        let all = self
+            .members_after_last_chosen()
+            .chain(self.members.range(..=self.last));
         all.map(|(_, member)| member)
     }
 
-    fn after_last(&self) -> Range<'_, SessionId, SessionTarget> {
-        let after_last = (Bound::Excluded(self.last), Bound::Unbounded);
-        self.members.range(after_last)
+    fn members_after_last_chosen(&self) -> Range<'_, SessionId, SessionTarget> {
+        let members_after_last_chosen = (Bound::Excluded(self.last), Bound::Unbounded);
+        self.members.range(members_after_last_chosen)
     }
 
     /// Chooses the next member that isn't stalled, or the next member if none is found, and advances the round-robin
@@ -347,7 +354,7 @@ impl RoundRobin {
     }
 
     fn advance(&mut self) -> Option<SessionTarget> {
-        let next = self.after_last().next();
+        let next = self.members_after_last_chosen().next();
         let (session, member) = next.or_else(|| self.members.first_key_value())?;
         let session = *session;
         let member = member.clone();

@@ -22,14 +22,19 @@ impl ReplacedGroups {
         self.has_any.store(has_any, Ordering::Release);
     }
 
-    /// Returns whether a queue takes the messages with a topic in place of the shared subscription
-    /// `$share/name/filter`.
+    /// Returns whether a declared queue called `name` exists and subscribes to `topic`. The members of the shared
+    /// subscription `$share/name/filter` then get such messages from that queue, not through the shared subscription.
     #[inline]
-    pub fn is_replaced(&self, subscription: &str, topic: TopicName<'_>) -> bool {
-        self.has_any.load(Ordering::Acquire) && self.is_replaced_slow_path(subscription, topic)
+    pub fn is_served_by_declared_queue(&self, subscription: &str, topic: TopicName<'_>) -> bool {
+        self.has_any.load(Ordering::Acquire)
+            && self.is_served_by_declared_queue_slow_path(subscription, topic)
     }
 
-    fn is_replaced_slow_path(&self, subscription: &str, topic: TopicName<'_>) -> bool {
+    fn is_served_by_declared_queue_slow_path(
+        &self,
+        subscription: &str,
+        topic: TopicName<'_>,
+    ) -> bool {
         let all = self.filters.load();
         let filters = subscription
             .split('/')

@@ -23,7 +23,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Subscriptions of clients and bridges, sorted by their key: the topic filter, a space and the client ID.
 pub(crate) struct SortedSubscriptions {
-    /// Whether changes of subscriptions are applied to `shards`.
+    /// Whether the sorted list is being built or in use, so that new and removed subscriptions must update `shards`.
+    /// Otherwise the list doesn't exist, and is built from the sessions when an operator next needs it.
     is_active: AtomicBool,
     // Locked before the subscriptions of a session, and never by workers.
     state: Mutex<State>,
@@ -34,12 +35,13 @@ pub(crate) struct SortedSubscriptions {
 #[derive(Clone, Copy)]
 enum State {
     Absent,
-    /// The copy contains the sessions of the first `shards` shards of the directory.
+    /// The sorted list of subscriptions is being built or read. It covers the sessions in the first `shards` shards of
+    /// the session directory.
     InUse {
         shards: usize,
         read_at: Monotonic,
     },
-    /// The first `shards` shards of the copy are freed.
+    /// The sorted list of subscriptions is being freed, and its first `shards` shards are already empty.
     Freeing {
         shards: usize,
     },
@@ -66,7 +68,7 @@ impl SortedSubscriptions {
 
     /// Adds a subscription. The caller holds the lock of the session's subscriptions.
     pub fn insert(&self, session: &Arc<Session>, subscription: &SubscriptionBuf) {
-        if self.is_active.load(Relaxed) && session.owner().is_listed() {
+        if self.is_active.load(Relaxed) && session.owner().appears_in_client_list() {
             let mut shard = self.shard(session).lock();
             // The shard may have been freed in the meantime.
             if self.is_active.load(Relaxed) {
@@ -84,13 +86,13 @@ impl SortedSubscriptions {
     }
 
     /// Does one step of building the sorted copy of the subscriptions. Returns whether another step is needed.
-    pub fn build_step(&self, directory: &Directory, now: Monotonic) -> bool {
+    pub fn continue_building_sorted_list(&self, directory: &Directory, now: Monotonic) -> bool {
         let mut state = self.state.lock();
         let mut shards = match *state {
             State::Absent => 0,
             State::InUse { shards, .. } => shards,
             State::Freeing { shards } => {
-                *state = self.free_shard(shards);
+                *state = self.clear_shard_and_return_next_state(shards);
                 return true;
             }
         };
@@ -113,21 +115,22 @@ impl SortedSubscriptions {
 
     /// Does one step of freeing the sorted copy of the subscriptions if it is idle or memory is short. Returns whether
     /// another step is needed.
-    pub fn free_step(&self, now: Monotonic, is_memory_short: bool) -> bool {
+    pub fn continue_freeing_sorted_list(&self, now: Monotonic, is_memory_short: bool) -> bool {
         let mut state = self.state.lock();
         *state = match *state {
             State::InUse { read_at, .. } if is_memory_short || read_at + IDLE_TIMEOUT <= now => {
                 self.is_active.store(false, Relaxed);
-                self.free_shard(0)
+                self.clear_shard_and_return_next_state(0)
             }
-            State::Freeing { shards } => self.free_shard(shards),
+            State::Freeing { shards } => self.clear_shard_and_return_next_state(shards),
             State::Absent | State::InUse { .. } => return false,
         };
         true
     }
 
-    /// Returns the first `count` subscriptions whose key is greater than `after`, only those with the topic filter
-    /// `filter` if it is set. Returns `None` if the copy is incomplete.
+    /// Returns the first `count` subscriptions whose key (topic filter, space, client ID) is greater than `after`. If
+    /// `filter` is set, only subscriptions with that topic filter are included. Returns `None` if the sorted list isn't
+    /// completely built.
     pub fn page(
         &self,
         after: &str,
@@ -139,9 +142,9 @@ impl SortedSubscriptions {
             return None;
         }
         let start = filter.map_or_else(String::new, |filter| format!("{filter} "));
-        let start = Entry::position(after.max(start.as_str()));
+        let start = Entry::range_bound_after_key(after.max(start.as_str()));
         // `!` follows the space in ASCII, so this position comes after all keys that start with the filter and a space.
-        let end = filter.map(|filter| Entry::position(&format!("{filter}!")));
+        let end = filter.map(|filter| Entry::range_bound_after_key(&format!("{filter}!")));
         let mut page = Page::new(count);
         for shard in &self.shards {
             let shard = shard.lock();
@@ -165,7 +168,7 @@ impl SortedSubscriptions {
         clippy::mutable_key_type,
         reason = "the order depends only on immutable fields of a session"
     )]
-    fn free_shard(&self, index: usize) -> State {
+    fn clear_shard_and_return_next_state(&self, index: usize) -> State {
         let Some(shard) = self.shards.get(index) else {
             return State::Absent;
         };
@@ -176,8 +179,8 @@ impl SortedSubscriptions {
     }
 
     fn shard(&self, session: &Session) -> &Mutex<BTreeSet<Entry>> {
-        // The shard is the same as in the directory, so that each step of building the copy fills one shard, which fits
-        // into the CPU's cache.
+        // A session has the same shard number here as in the session directory. `continue_building_sorted_list` reads
+        // one directory shard per call, and so writes to only one shard here, which fits into the CPU's cache.
         &self.shards[Directory::shard_of(&session.client_id)]
     }
 }
@@ -191,14 +194,15 @@ impl Entry {
     }
 
     /// Returns the position after all subscriptions with this key.
-    fn position(key: &str) -> Self {
+    fn range_bound_after_key(key: &str) -> Self {
         Entry {
             text: key.into(),
             session: None,
         }
     }
 
-    /// Returns the bytes of the key, from the byte `start` of the text.
+    /// Returns the bytes of the entry's sort key, skipping the first `start`. The key is `text`, followed by a space
+    /// and the client ID if the entry has a session.
     fn key_from(&self, start: usize) -> impl Iterator<Item = u8> {
         let client = self.session.iter();
         let client = client.flat_map(|session| [b' '].into_iter().chain(session.client_id.bytes()));

@@ -12,7 +12,7 @@ use super::group_table::Groups;
 use super::groups::Group;
 use super::replaced::ReplacedGroups;
 use super::sorted::SortedSubscriptions;
-use super::subscriber::{Niche, SessionTarget};
+use super::subscriber::{EnumLayoutNiche, SessionTarget};
 use super::target::Target;
 use crate::ports::{Barrier, Cluster, LocalInterest, RemoteMembers};
 use crate::sessions::leftovers::CleanupQueue;
@@ -31,7 +31,8 @@ pub struct SubscribeRequest {
     pub options: SubscriptionOptions,
     /// Subscription Identifier, if the client set one.
     pub identifier: Option<NonZeroU32>,
-    /// Whether the client may read only some topics of the filter, so that each delivery must be checked.
+    /// Whether the read permission could not be checked for the filter as a whole, because the client may read only
+    /// some of its topics. Each message for the subscription then needs its own check.
     pub unchecked: bool,
 }
 
@@ -124,7 +125,7 @@ impl Subscriptions {
         let limit = self.maximum_per_session;
         // Repeated subscriptions to the same filter count towards the limit while they wait for retained messages,
         // because each of them gets the retained messages again.
-        if subscriptions.pending_scans() >= limit {
+        if subscriptions.prune_and_count_retained_scans() >= limit {
             return SubscribeOutcome::LimitReached;
         }
         let existed = subscriptions.contains(&subscription);
@@ -150,7 +151,7 @@ impl Subscriptions {
             session: session.clone(),
             identifier,
             flags,
-            niche: Niche::Value,
+            niche: EnumLayoutNiche::Value,
         };
         self.add_target(&subscription, target);
         let mut barrier = Barrier::default();
@@ -328,15 +329,17 @@ impl Subscriptions {
     }
 }
 
-/// Returns whether a new filter would exceed the maximum total length of the filters of a session, which may have
-/// `limit` subscriptions.
+/// Returns whether a new topic filter would make the total length of a session's filters exceed its maximum. That
+/// maximum is `limit`, the number of subscriptions that a session may have, times [`AVERAGE_FILTER_BYTES`].
 fn is_too_long(
     subscription: &SubscriptionBuf,
     existing: &SessionSubscriptions,
     limit: usize,
 ) -> bool {
     let new_length = subscription.as_str().len();
-    // The total length is computed only if the new filter is longer than the average.
+    // A filter of up to `AVERAGE_FILTER_BYTES` is always accepted, because the limit on the number of subscriptions
+    // already bounds such filters. This avoids adding up the lengths of all the session's filters for most
+    // subscriptions.
     new_length > AVERAGE_FILTER_BYTES
         && new_length + existing.text_bytes() > limit * AVERAGE_FILTER_BYTES
 }

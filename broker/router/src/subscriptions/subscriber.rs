@@ -16,14 +16,14 @@ pub struct SessionTarget {
     pub identifier: Option<NonZeroU32>,
     /// QoS and other options of the subscription.
     pub flags: SubscriptionFlags,
-    pub niche: Niche,
+    pub niche: EnumLayoutNiche,
 }
 
 /// Byte with a single valid value. The compiler uses its other values to distinguish the variants of
 /// [`Target`](crate::Target), which saves 8 bytes.
 #[derive(Clone, Copy, Debug, Default)]
 #[repr(u8)]
-pub enum Niche {
+pub enum EnumLayoutNiche {
     #[default]
     Value = 0,
 }

@@ -6,18 +6,20 @@ use std::num::NonZeroU32;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// Maximum number of listed shared subscriptions. It bounds the list if no thread runs the balancer.
+/// Maximum number of shared subscriptions that can wait for a check by the balancer. It bounds [`GroupsToRebalance`] if
+/// no thread runs the balancer.
 const MAX_GROUPS: usize = 1 << 20;
 
-/// Numbers of the shared subscriptions that need a check.
+/// IDs of the shared subscriptions that the balancer must check, because some members may be idle while messages wait
+/// for others.
 #[derive(Default)]
-pub(crate) struct UnevenGroups {
+pub(crate) struct GroupsToRebalance {
     // No other lock is taken while it is held.
     numbers: Mutex<BTreeSet<NonZeroU32>>,
     pub added: Notify,
 }
 
-impl UnevenGroups {
+impl GroupsToRebalance {
     pub fn add(&self, number: NonZeroU32) {
         let mut numbers = self.numbers.lock();
         if numbers.len() < MAX_GROUPS {
@@ -27,7 +29,7 @@ impl UnevenGroups {
         self.added.notify_one();
     }
 
-    pub fn take(&self) -> BTreeSet<NonZeroU32> {
+    pub fn take_group_ids_to_rebalance(&self) -> BTreeSet<NonZeroU32> {
         std::mem::take(&mut self.numbers.lock())
     }
 }

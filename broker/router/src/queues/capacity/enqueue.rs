@@ -40,13 +40,19 @@ impl Capacity {
     ) -> (PushOutcome, bool) {
         let mut limits = self.limits_of(session);
         if limits.backlog_bytes < usize::MAX {
-            self.exempt_tenant(session, delivery.message.topic(), &mut limits);
+            self.lift_disk_limit_for_tenant_within_quota(
+                session,
+                delivery.message.topic(),
+                &mut limits,
+            );
         }
         let mut memory = None;
-        if self.may_defer(session, delivery.qos) {
+        if self.may_store_in_disk_backlog(session, delivery.qos) {
             let mut in_memory = self.backlogs.memory_for(&limits);
             if delivery.group.is_some() && limits.lifted.bytes {
-                // A connected member first fills its queue in memory, which makes further messages go to other members.
+                // For a shared subscription, a connected member first uses its whole queue limit in memory instead of
+                // starting a backlog on disk. Its queue then counts as full, so that further messages go to other
+                // members.
                 let connected_bytes = std::mem::replace(&mut in_memory.connected_bytes, usize::MAX);
                 match session.reserve_or_defer(delivery, &limits, Some(in_memory)) {
                     (PushOutcome::Full, _) => in_memory.connected_bytes = connected_bytes,
@@ -68,8 +74,9 @@ impl Capacity {
             pushed => pushed,
         };
         if outcome == PushOutcome::Filled && limits.when_full == WhenFull::DropOldest {
-            // Only the store can drop the oldest messages of a backlog.
-            let is_new = self.backlogs.request(session, true);
+            // The queue is now full and must drop its oldest messages. Only the store can drop them from a backlog on
+            // disk, so it is asked to, and woken unless such a request was already pending.
+            let is_new = self.backlogs.request_load_or_trim(session, true);
             if is_new {
                 self.store.load_requested();
             }
@@ -86,7 +93,7 @@ impl Capacity {
         counters: &WorkerCounters,
     ) -> PushOutcome {
         if delivery.message.count() > 1 {
-            return self.push_separately(session, delivery, counters);
+            return self.push_burst_messages_one_by_one(session, delivery, counters);
         }
         self.offer_to_full(session, &delivery, limits, counters, |limits| {
             session
@@ -95,7 +102,9 @@ impl Capacity {
         })
     }
 
-    /// Calls `add` with the limits that apply to a delivery for which a session's queue had no space.
+    /// Handles a delivery that didn't fit into a session's queue. Depending on the queue's `when_full` and its client's
+    /// progress, drops other messages or raises the limits, and tries again. `add` makes one attempt to queue the
+    /// delivery within the limits that it is given.
     #[cold]
     fn offer_to_full(
         &self,
@@ -113,7 +122,10 @@ impl Capacity {
             PushOutcome::NotConnected => Some(PushOutcome::NotConnected),
             _ => Some(PushOutcome::Filled),
         };
-        let extended = || self.overflow.extend_for(delivery, limits);
+        let extended = || {
+            self.overflow
+                .limits_with_overflow_allowance(delivery, limits)
+        };
         let has_dropped = self.make_room(session, limits, qos, bytes, counters);
         if has_dropped && let Some(outcome) = add_within() {
             return outcome;
@@ -122,10 +134,11 @@ impl Capacity {
         let mut case = ShortageCase {
             can_wait: false,
             can_be_refused: false,
-            ..self.full_queue_case(session, limits, qos)
+            ..self.decision_inputs_for_full_queue(session, limits, qos)
         };
-        // The server's own messages must not exceed the queue's limits, because backpressure doesn't slow their
-        // publishers down. These publishers learn of full queues from the result.
+        // Messages that the broker itself publishes, such as those of the admin API, must not exceed the queue's
+        // limits, because backpressure doesn't slow down the code that publishes them. That code sees full queues in
+        // the returned `Published`.
         if case.pace == SubscriberProgress::Progressing
             && delivery.message.publisher() != SessionId::SERVER
             && decide(case) == Verdict::Accept
@@ -140,8 +153,8 @@ impl Capacity {
                 if session.owner() != QueueOwner::Node {
                     self.refusing.add(session, delivery.message.topic());
                 }
-                if self.may_defer(session, delivery.qos) {
-                    add_beyond(QueueLimits::NONE)
+                if self.may_store_in_disk_backlog(session, delivery.qos) {
+                    add_beyond(QueueLimits::UNLIMITED)
                 } else {
                     add_beyond(extended())
                 }
@@ -151,8 +164,8 @@ impl Capacity {
                 if has_dropped { add_within() } else { None }
             }
             Verdict::DropOldest => {
-                // A declared queue may have newer messages in memory than in its backlog. Only the store knows that, so
-                // nothing is dropped here while the queue has a backlog.
+                // `drop_oldest` drops from memory. In a declared queue with a backlog on disk, the messages in memory
+                // may not be the oldest ones, so dropping is left to the store, which knows their order.
                 if session.owner() != QueueOwner::DeclaredQueue || session.deferred().messages == 0
                 {
                     self.drop_oldest(session, limits, Amount::one(bytes), counters);
@@ -168,7 +181,7 @@ impl Capacity {
 
     /// Queues those messages of a burst that fit, and reports the others as dropped.
     #[cold]
-    fn push_separately(
+    fn push_burst_messages_one_by_one(
         &self,
         session: &Arc<Session>,
         burst: Delivery,

@@ -27,7 +27,7 @@ impl Capacity {
         counters: &WorkerCounters,
     ) -> bool {
         // Dropping messages from memory doesn't help if the disk budget is the limit. A stream drops nothing here,
-        // because its expired messages keep their offsets.
+        // because removing even an expired message from its middle would shift the offsets of the later ones.
         if limits.is_backlog_full(session.deferred()) || session.owner() == QueueOwner::Stream {
             return false;
         }
@@ -116,17 +116,18 @@ impl Capacity {
     /// change of the rules, and calls no plugins. Keeps messages of shared subscriptions, which go to another member
     /// when they leave the queue.
     fn drop_denied(&self, session: &Session, counters: &WorkerCounters) -> bool {
-        let has_changed = access::take_may_have_denied(session);
+        let has_changed = access::take_access_rules_changed_flag(session);
         if !has_changed {
             return false;
         }
         let Some(permissions) = SessionAccess::of(session) else {
             return false;
         };
-        let time = &mut PluginTime::none(self.clock);
+        let time = &mut PluginTime::with_zero_budget(self.clock);
         let denied = session.take_matching(|delivery| {
             delivery.group.is_none()
-                && permissions.check(access::request(delivery), time) == ReadDecision::Denied
+                && permissions.check(access::read_request_for(delivery), time)
+                    == ReadDecision::Denied
         });
         let Some(first) = denied.front() else {
             return false;
@@ -143,7 +144,7 @@ impl Capacity {
         bytes: usize,
         counters: &WorkerCounters,
     ) -> bool {
-        let dropped = session.take_qos_0(bytes);
+        let dropped = session.evict_oldest_qos_0_messages(bytes);
         self.discard(session, &dropped, counters)
     }
 }

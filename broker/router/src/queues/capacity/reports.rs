@@ -29,7 +29,9 @@ impl Capacity {
             .and_then(is_qos_0_refused);
         let shortage = match not_stored.unwrap_or_else(|| self.shortage_of(session)) {
             Shortage::Queue if self.pressure.is_over() => Shortage::Memory,
-            Shortage::Queue if session.restricted_bytes() < usize::MAX => Shortage::Tenant,
+            Shortage::Queue if session.byte_limit_from_tenant_quota() < usize::MAX => {
+                Shortage::Tenant
+            }
             shortage => shortage,
         };
         self.report_dropped_with_cause(shortage, session, topic, messages, counters);

@@ -23,26 +23,27 @@ impl Capacity {
             Qos::AtMostOnce => self.limits_in_memory(session),
             _ => self.limits_of(session),
         };
-        self.exempt_tenant(session, topic, &mut limits);
+        self.lift_disk_limit_for_tenant_within_quota(session, topic, &mut limits);
         if !limits.are_reached(session.usage()) {
             return None;
         }
-        let verdict = decide(self.full_queue_case(session, &limits, qos));
+        let verdict = decide(self.decision_inputs_for_full_queue(session, &limits, qos));
         Some((verdict, self.shortage_of(session)))
     }
 
-    /// Returns the inputs of [`decide`] for a client's message to a session whose queue is full.
-    pub fn full_queue_case(
+    /// Returns the facts from which [`decide`] determines whether a client's message is accepted, delayed, refused or
+    /// dropped when the queue of `session` is full.
+    pub fn decision_inputs_for_full_queue(
         &self,
         session: &Session,
         limits: &QueueLimits,
         qos: Qos,
     ) -> ShortageCase {
         ShortageCase {
-            pace: SubscriberProgress::of(self.overflow.makes_progress(session)),
+            pace: SubscriberProgress::progressing_if(self.overflow.makes_progress(session)),
             when_full: limits.when_full,
-            // The queue's own limit and its share of the disk budget lead to the same verdicts, so `Shortage::Queue`
-            // stands for both.
+            // `decide` treats `Shortage::Queue` and `Shortage::DiskBudget` alike, so there is no need to find out which
+            // of the two limits the queue has reached.
             ..ShortageCase::of_client(Shortage::Queue, qos != Qos::AtMostOnce)
         }
     }
@@ -102,8 +103,8 @@ impl Capacity {
         };
         let case = ShortageCase {
             can_be_refused: !is_from_node,
-            can_be_stored: self.may_defer(session, delivery.qos),
-            pace: SubscriberProgress::of(
+            can_be_stored: self.may_store_in_disk_backlog(session, delivery.qos),
+            pace: SubscriberProgress::progressing_if(
                 self.pressure.get() < MemoryPressure::Exhausted && keeps_up(),
             ),
             when_full: self.limits_of(session).when_full,
@@ -114,7 +115,7 @@ impl Capacity {
 
     /// Returns the filters of the messages that other nodes must refuse, because a queue on this node is full.
     pub fn refused_filters(&self) -> Vec<Box<str>> {
-        self.refusing.update(|session| {
+        self.refusing.prune_and_list_refused_filters(|session| {
             !session.has_ended()
                 && session.lacks_space(1, &self.limits_of(session), None)
                 && !self.overflow.makes_progress(session)

@@ -146,15 +146,15 @@ fn a_message_is_checked_once_when_a_subscription_first_matches_it() {
             (topics, total_checks)
         );
     };
-    retained.withhold(check());
+    retained.replace_visibility_check(check());
     expect(&retained, &["a/2"], 2);
     expect(&retained, &["a/2"], 2);
     // A new message was authorized when it was published, so only the next check applies to it.
     set(&mut retained, &message("a/1", "hidden", 2));
     expect(&retained, &["a/1", "a/2"], 2);
-    retained.withhold(check());
+    retained.replace_visibility_check(check());
     expect(&retained, &["a/2"], 4);
-    retained.withhold(None);
+    retained.replace_visibility_check(None);
     expect(&retained, &["a/1", "a/2"], 4);
 }
 
