@@ -101,7 +101,7 @@ impl BridgeState {
         let (messages, bytes) = (total.messages, total.bytes);
         state.is_disk_full = limits.is_backlog_full(backlog);
         state.verdict = router
-            .verdict(&session, Qos::AtLeastOnce)
+            .outcome_if_queue_is_full(&session, Qos::AtLeastOnce)
             .map(|(verdict, _)| verdict);
         state.is_queue_full = state.verdict.is_some();
         state.forecast = QueueForecast::read(admin, &session);

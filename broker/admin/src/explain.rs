@@ -124,7 +124,7 @@ async fn failing_bridge(admin: &Admin, client_id: &str) -> Option<Step> {
         "This is the {} \"{}\", which is {state}.",
         stats.kind, stats.name
     );
-    Some(Step::obstacle("Client", true, text))
+    Some(Step::with_delivery_problem("Client", true, text))
 }
 
 /// Explains what would happen to a message that the client publishes. The message has QoS 1 if the client's listener
@@ -192,7 +192,7 @@ async fn explain_receiving(admin: &Admin, client: &Client, topic: &str) -> Vec<S
     }
     let Some(session) = &client.session else {
         let text = "Not checked. The client gets the message only if it connects and subscribes to the topic first.";
-        steps.push(Step::obstacle("Subscriptions", true, text));
+        steps.push(Step::with_delivery_problem("Subscriptions", true, text));
         return steps;
     };
     let bridges = bridge_state::all(admin);

@@ -70,7 +70,8 @@ impl DiskForecast {
         let trend = admin.live_stats.trends.borrow().disk;
         Some(DiskForecast {
             space,
-            room: (space.full_at().saturating_sub(space.used)).min(free.saturating_sub(reserve)),
+            room: (space.full_threshold_bytes().saturating_sub(space.used))
+                .min(free.saturating_sub(reserve)),
             bytes_per_second: trend.map_or(0.0, |it| it.growth(now, used_amount(space)).bytes),
         })
     }

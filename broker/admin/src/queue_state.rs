@@ -40,7 +40,7 @@ impl ClientQueueState {
             limits: router.queue_limits(session),
             drops: router.queue_drops(&session.client_id),
             verdict: router
-                .verdict(session, Qos::AtLeastOnce)
+                .outcome_if_queue_is_full(session, Qos::AtLeastOnce)
                 .map(|(verdict, _)| verdict),
         }
     }

@@ -1,7 +1,7 @@
 //! Words for the verdicts of [`decide`], so that `explain` and the alarms say what publishing does.
 
 use dunlin_router::WhenFull;
-use dunlin_router::admission::{Shortage, ShortageCase, Verdict, decide};
+use dunlin_router::admission::{ResourceShortageDecisionInputs, Shortage, Verdict, decide};
 
 const NAMES: [(Verdict, &str); 5] = [
     (Verdict::Accept, "accept"),
@@ -13,9 +13,9 @@ const NAMES: [(Verdict, &str); 5] = [
 
 /// Returns what happens to a new message with QoS 1 once a queue is full and its consumer makes no progress.
 pub fn when_stalled(when_full: WhenFull) -> Verdict {
-    decide(ShortageCase {
+    decide(ResourceShortageDecisionInputs {
         when_full,
-        ..ShortageCase::of_client(Shortage::Queue, true)
+        ..ResourceShortageDecisionInputs::of_client(Shortage::Queue, true)
     })
 }
 

@@ -185,7 +185,7 @@ impl Client {
     /// Returns the client with the field `connected` filled in from `state`, because nodes of earlier releases don't
     /// send `connected`.
     #[must_use]
-    pub fn completed(self) -> Self {
+    pub fn with_connected_derived_from_state(self) -> Self {
         let connected = self.state == "connected";
         Client { connected, ..self }
     }
@@ -193,7 +193,7 @@ impl Client {
 
 impl From<NodeClientDetails> for ClientDetails {
     fn from(mut details: NodeClientDetails) -> Self {
-        details.session.client = details.session.client.completed();
+        details.session.client = details.session.client.with_connected_derived_from_state();
         let as_subscribed = |details: &SubscriptionDetails| match &details.shared {
             Some(group) => format!("$share/{group}/{}", details.filter),
             None => details.filter.clone(),

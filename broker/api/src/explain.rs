@@ -128,7 +128,11 @@ impl Step {
     /// Creates the result of a delivery check that has found that some subscribers would get the message late or not at
     /// all. If other subscribers still get it (`reaches_others`), the check counts as passed with a warning, and
     /// otherwise as failed.
-    pub fn obstacle(title: &str, reaches_others: bool, text: impl Into<String>) -> Self {
+    pub fn with_delivery_problem(
+        title: &str,
+        reaches_others: bool,
+        text: impl Into<String>,
+    ) -> Self {
         Step {
             warning: Some(reaches_others),
             ..Step::new(title, reaches_others, text)

@@ -44,8 +44,8 @@ fn decisions(users: usize) {
         });
     }
     let filter = TopicFilter::new("plant/+/#").expect("a valid filter");
-    report("coverage of a filter", || {
-        acl.coverage(black_box(&principal), black_box(filter))
+    report("topic_filter_coverage of a filter", || {
+        acl.topic_filter_coverage(black_box(&principal), black_box(filter))
     });
 
     let access = AccessPolicy::allow_all().with_authorizer(Arc::new(acl));
@@ -70,8 +70,8 @@ fn many_patterns(count: usize) {
         let request = AccessRequest::new(Action::Publish, black_box(topic));
         acl.authorize(black_box(&principal), &request)
     });
-    report("coverage of a filter", || {
-        acl.coverage(black_box(&principal), black_box(topic.into()))
+    report("topic_filter_coverage of a filter", || {
+        acl.topic_filter_coverage(black_box(&principal), black_box(topic.into()))
     });
 }
 

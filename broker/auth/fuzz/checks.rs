@@ -9,7 +9,7 @@ use dunlin_topic::{TopicFilter, TopicName};
 
 /// Parses an ACL file. After a NUL, the input may contain a client ID, a user name and a topic filter, one per line.
 ///
-/// Checks that a parsed ACL file never panics, and that `coverage` agrees with individual decisions.
+/// Checks that a parsed ACL file never panics, and that `topic_filter_coverage` agrees with individual decisions.
 pub fn acl(input: &[u8]) {
     let Ok(input) = std::str::from_utf8(input) else {
         return;
@@ -25,7 +25,7 @@ pub fn acl(input: &[u8]) {
     let Ok(filter) = TopicFilter::new(request.next().unwrap_or("#")) else {
         return;
     };
-    let coverage = acl.coverage(&principal, filter);
+    let topic_filter_coverage = acl.topic_filter_coverage(&principal, filter);
     // Replaces the wildcards of the filter with each of these levels, to get topic names that the filter probably
     // matches.
     for level in ["", "a", "$a"] {
@@ -36,7 +36,7 @@ pub fn acl(input: &[u8]) {
         if !filter.matches(name) {
             continue;
         }
-        let expected = match coverage {
+        let expected = match topic_filter_coverage {
             Coverage::All => Decision::Allow,
             Coverage::None => Decision::Deny,
             Coverage::Mixed => continue,

@@ -43,8 +43,8 @@ pub struct AccessPolicy {
     authenticators: Vec<Arc<dyn Authenticator>>,
     authorizers: Vec<Arc<dyn Authorizer>>,
     filters: Vec<Arc<dyn PublishFilter>>,
-    wants_details: bool,
-    checks_retain_source: bool,
+    needs_principal_details: bool,
+    checks_publisher_of_retained_messages: bool,
     generation: u32,
     sources: Sources,
     tenancy: Arc<Tenancy>,
@@ -110,8 +110,8 @@ impl AccessPolicy {
             authenticators: Vec::new(),
             authorizers: Vec::new(),
             filters: Vec::new(),
-            wants_details: false,
-            checks_retain_source: true,
+            needs_principal_details: false,
+            checks_publisher_of_retained_messages: true,
             generation: 0,
             sources: Sources::default(),
             tenancy: Arc::default(),
@@ -162,16 +162,16 @@ impl AccessPolicy {
     /// Requests [`PrincipalDetails`](crate::PrincipalDetails) for every client, because an authorizer or filter needs
     /// them.
     #[must_use]
-    pub fn with_details(mut self) -> Self {
-        self.wants_details = true;
+    pub fn with_client_details(mut self) -> Self {
+        self.needs_principal_details = true;
         self
     }
 
-    /// Disables [`checks_retain_source`](Self::checks_retain_source): retained messages are then also delivered if
+    /// Disables [`checks_publisher_of_retained_messages`](Self::checks_publisher_of_retained_messages): retained messages are then also delivered if
     /// their publisher has lost the permission to publish to the topic.
     #[must_use]
-    pub fn without_retain_source_check(mut self) -> Self {
-        self.checks_retain_source = false;
+    pub fn without_retained_publisher_check(mut self) -> Self {
+        self.checks_publisher_of_retained_messages = false;
         self
     }
 
@@ -360,8 +360,8 @@ impl AccessPolicy {
     /// Returns whether a retained message must be withheld when its publisher has lost the permission to publish to the
     /// topic. The publisher may be offline, so only authorizers that need nothing but client ID and user name are
     /// asked.
-    pub fn checks_retain_source(&self) -> bool {
-        self.checks_retain_source
+    pub fn checks_publisher_of_retained_messages(&self) -> bool {
+        self.checks_publisher_of_retained_messages
             && self
                 .authorizers
                 .iter()
@@ -370,13 +370,18 @@ impl AccessPolicy {
 
     /// Returns whether retained messages must be stored with their publisher, so that its permission can be checked at
     /// delivery. Also `true` if there are no rules yet, but rules can be added through the admin API.
-    pub fn records_retain_source(&self) -> bool {
-        self.checks_retain_source() || self.checks_retain_source && self.sources.uses_managed_rules
+    pub fn stores_publisher_of_retained_messages(&self) -> bool {
+        self.checks_publisher_of_retained_messages()
+            || self.checks_publisher_of_retained_messages && self.sources.uses_managed_rules
     }
 
     /// Returns whether the publisher of a retained message may still publish to its topic, judging by client ID and
     /// user name only.
-    pub fn permits_retain_source(&self, principal: &Principal, topic: TopicName<'_>) -> bool {
+    pub fn publisher_of_retained_message_is_permitted(
+        &self,
+        principal: &Principal,
+        topic: TopicName<'_>,
+    ) -> bool {
         let principal = &*tenant_view::client_with_full_user_name(&self.tenancy, principal);
         let request = tenant_view::request_without_tenant_prefix(
             principal,
@@ -393,7 +398,7 @@ impl AccessPolicy {
     /// topic. It only has the authorizers that decide by client ID and user name, so holding it keeps neither passwords
     /// nor plugins in memory.
     #[must_use]
-    pub fn retain_source_rules(&self) -> Self {
+    pub fn policy_for_checking_retained_publishers(&self) -> Self {
         let rules = self
             .authorizers
             .iter()
@@ -442,12 +447,16 @@ impl AccessPolicy {
     }
 
     /// Returns whether an authorizer or filter needs [`PrincipalDetails`](crate::PrincipalDetails) of clients.
-    pub fn wants_details(&self) -> bool {
-        self.wants_details
+    pub fn needs_principal_details(&self) -> bool {
+        self.needs_principal_details
     }
 
     /// Returns whether `principal` may receive all, some or none of the topics that match `filter`.
-    pub fn coverage(&self, principal: &Principal, filter: TopicFilter<'_>) -> Coverage {
+    pub fn topic_filter_coverage(
+        &self,
+        principal: &Principal,
+        filter: TopicFilter<'_>,
+    ) -> Coverage {
         if self.needs_tenant_grant(principal, filter.as_str().as_bytes())
             && !tenant_boundary::has_rules_needing_explicit_tenant_prefix(
                 &self.authorizers,
@@ -464,13 +473,13 @@ impl AccessPolicy {
         let filter = tenant_view::filter(principal, filter);
         let granted = principal
             .granted_rules()
-            .map(|rules| rules.coverage(principal.names(), filter));
+            .map(|rules| rules.topic_filter_coverage(principal.names(), filter));
         let mut total = granted.unwrap_or(Coverage::All);
         if total == Coverage::None {
             return total;
         }
         for rules in &self.authorizers {
-            match rules.coverage(principal, filter) {
+            match rules.topic_filter_coverage(principal, filter) {
                 Coverage::All => {}
                 Coverage::Mixed => total = Coverage::Mixed,
                 Coverage::None => return Coverage::None,
@@ -483,8 +492,12 @@ impl AccessPolicy {
     ///
     /// Compare it for equality only. The upper 32 bits contain the version number of the policy, and the lower bits the
     /// sum of the authorizers' epochs and the revision of the managed users and rules.
-    pub fn epoch(&self) -> u64 {
-        let authorizers: u64 = self.authorizers.iter().map(|rules| rules.epoch()).sum();
+    pub fn decision_cache_epoch(&self) -> u64 {
+        let authorizers: u64 = self
+            .authorizers
+            .iter()
+            .map(|rules| rules.decision_cache_epoch())
+            .sum();
         (u64::from(self.generation) << 32).wrapping_add(authorizers + self.sources.revision)
     }
 

@@ -213,7 +213,10 @@ impl AclFile {
 
     /// Returns the users to whom allow patterns with `%u` don't apply, because a name with `/`, `+` or `#` can't be a
     /// topic level. Returns no users if the file has no allow pattern with `%u`.
-    pub fn users_without_patterns<'u>(&self, users: impl Iterator<Item = &'u str>) -> Vec<&'u str> {
+    pub fn users_with_names_invalid_in_patterns<'u>(
+        &self,
+        users: impl Iterator<Item = &'u str>,
+    ) -> Vec<&'u str> {
         let mut patterns = self
             .file_and_managed_pattern_rules()
             .into_iter()
@@ -233,8 +236,8 @@ impl AclFile {
         principal: &Principal,
         request: &AccessRequest<'_>,
     ) -> Option<&Rule> {
-        if principal.client_id_is_level()
-            && (principal.username().is_none() || principal.username_is_level())
+        if principal.client_id_is_valid_topic_level()
+            && (principal.username().is_none() || principal.username_is_valid_topic_level())
         {
             return None;
         }
@@ -326,7 +329,7 @@ impl Authorizer for AclFile {
         }
     }
 
-    fn coverage(&self, principal: &Principal, filter: TopicFilter<'_>) -> Coverage {
+    fn topic_filter_coverage(&self, principal: &Principal, filter: TopicFilter<'_>) -> Coverage {
         let (own, patterns, client) = (
             self.own_rules(principal),
             self.file_and_managed_pattern_rules(),

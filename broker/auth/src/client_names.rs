@@ -10,8 +10,8 @@ use dunlin_topic::tenant;
 pub(crate) struct ClientNames {
     client_id: Arc<str>,
     username: Option<Arc<str>>,
-    client_id_is_level: bool,
-    username_is_level: bool,
+    client_id_is_valid_topic_level: bool,
+    username_is_valid_topic_level: bool,
     has_separator: bool,
     has_wildcard: bool,
 }
@@ -26,8 +26,8 @@ impl ClientNames {
         Self {
             has_separator: contains(&['/']),
             has_wildcard: contains(&['+', '#']),
-            client_id_is_level: is_valid_topic_level(id),
-            username_is_level: user.is_some_and(is_valid_topic_level),
+            client_id_is_valid_topic_level: is_valid_topic_level(id),
+            username_is_valid_topic_level: user.is_some_and(is_valid_topic_level),
             client_id,
             username,
         }
@@ -52,13 +52,13 @@ impl ClientNames {
     }
 
     /// Returns whether the client ID is valid as a single topic level.
-    pub(crate) fn client_id_is_level(&self) -> bool {
-        self.client_id_is_level
+    pub(crate) fn client_id_is_valid_topic_level(&self) -> bool {
+        self.client_id_is_valid_topic_level
     }
 
     /// Returns whether the client has a user name that is valid as a single topic level.
-    pub(crate) fn username_is_level(&self) -> bool {
-        self.username_is_level
+    pub(crate) fn username_is_valid_topic_level(&self) -> bool {
+        self.username_is_valid_topic_level
     }
 
     /// Returns whether the client ID or the user name contains `/`.
@@ -101,9 +101,13 @@ mod tests {
             ("a#", false),
         ] {
             let client = ClientNames::new(name.into(), Some(name.into()));
-            assert_eq!(client.client_id_is_level(), expected, "{name:?}");
-            assert_eq!(client.username_is_level(), expected, "{name:?}");
+            assert_eq!(
+                client.client_id_is_valid_topic_level(),
+                expected,
+                "{name:?}"
+            );
+            assert_eq!(client.username_is_valid_topic_level(), expected, "{name:?}");
         }
-        assert!(!ClientNames::new("pump".into(), None).username_is_level());
+        assert!(!ClientNames::new("pump".into(), None).username_is_valid_topic_level());
     }
 }

@@ -19,13 +19,13 @@ const MAX_TOPIC_BYTES: usize = 256;
 /// Caches the latest decisions of one connection. Repeated use of the same topics then costs only a string comparison.
 ///
 /// Takes the memory of one pointer until the first decision is cached. The cache is cleared when
-/// [`AccessPolicy::epoch`] changes. Only [`Decision::Allow`] and [`Decision::Deny`] are cached.
+/// [`AccessPolicy::decision_cache_epoch`] changes. Only [`Decision::Allow`] and [`Decision::Deny`] are cached.
 #[derive(Debug, Default)]
 pub struct DecisionCache(Option<Box<Entries>>);
 
 #[derive(Debug)]
 struct Entries {
-    epoch: u64,
+    decision_cache_epoch: u64,
     /// Index in `entries` of the decision to replace next.
     next: usize,
     entries: Vec<Entry>,
@@ -39,7 +39,7 @@ struct Entry {
     scope: Option<TopicFilterBuf>,
     action: Action,
     allowed: bool,
-    /// Time at which the decision expires, or `None` if it is valid until [`AccessPolicy::epoch`] changes.
+    /// Time at which the decision expires, or `None` if it is valid until [`AccessPolicy::decision_cache_epoch`] changes.
     expires_at: Option<Monotonic>,
 }
 
@@ -72,8 +72,8 @@ impl DecisionCache {
                 is_cacheable: true,
             };
         }
-        let epoch = access.epoch();
-        if let Some(allowed) = self.get(epoch, request.action, request.topic, now) {
+        let decision_cache_epoch = access.decision_cache_epoch();
+        if let Some(allowed) = self.get(decision_cache_epoch, request.action, request.topic, now) {
             let decision = if allowed {
                 Decision::Allow
             } else {
@@ -96,7 +96,7 @@ impl DecisionCache {
             }
         };
         let is_cacheable = validity != Validity::Once;
-        self.insert(epoch, request, allowed, validity, now);
+        self.insert(decision_cache_epoch, request, allowed, validity, now);
         CachedDecision {
             decision,
             is_cacheable,
@@ -115,21 +115,24 @@ impl DecisionCache {
         let cache = self
             .0
             .as_ref()
-            .filter(|cache| cache.epoch == access.epoch())?;
+            .filter(|cache| cache.decision_cache_epoch == access.decision_cache_epoch())?;
         let mut entries = cache.entries.iter();
         let found = entries.find(|entry| entry.matches_last_topic(action, topic, now));
         found.map(|entry| entry.allowed)
     }
 
-    /// Returns whether the action is allowed, if a decision from this [`AccessPolicy::epoch`] is cached.
+    /// Returns whether the action is allowed, if a decision from this [`AccessPolicy::decision_cache_epoch`] is cached.
     pub fn get(
         &mut self,
-        epoch: u64,
+        decision_cache_epoch: u64,
         action: Action,
         topic: TopicName<'_>,
         now: Monotonic,
     ) -> Option<bool> {
-        let cache = self.0.as_mut().filter(|cache| cache.epoch == epoch)?;
+        let cache = self
+            .0
+            .as_mut()
+            .filter(|cache| cache.decision_cache_epoch == decision_cache_epoch)?;
         let bytes = topic.as_str().as_bytes();
         let mut entries = cache.entries.iter();
         if let Some(entry) = entries.find(|entry| entry.matches_last_topic(action, bytes, now)) {
@@ -144,10 +147,10 @@ impl DecisionCache {
         Some(entry.allowed)
     }
 
-    /// Caches a decision that was made in this [`AccessPolicy::epoch`], if its validity permits that.
+    /// Caches a decision that was made in this [`AccessPolicy::decision_cache_epoch`], if its validity permits that.
     pub fn insert(
         &mut self,
-        epoch: u64,
+        decision_cache_epoch: u64,
         request: &AccessRequest<'_>,
         allowed: bool,
         validity: Validity,
@@ -168,9 +171,11 @@ impl DecisionCache {
         if topic.len() > MAX_TOPIC_BYTES && scope.is_none() {
             return;
         }
-        let cache = self.0.get_or_insert_with(|| Box::new(Entries::new(epoch)));
-        if cache.epoch != epoch {
-            **cache = Entries::new(epoch);
+        let cache = self
+            .0
+            .get_or_insert_with(|| Box::new(Entries::new(decision_cache_epoch)));
+        if cache.decision_cache_epoch != decision_cache_epoch {
+            **cache = Entries::new(decision_cache_epoch);
         }
         let entry = cache.next_entry(expires_at.is_some());
         entry.topic.clear();
@@ -204,9 +209,9 @@ impl Entry {
 }
 
 impl Entries {
-    fn new(epoch: u64) -> Self {
+    fn new(decision_cache_epoch: u64) -> Self {
         Self {
-            epoch,
+            decision_cache_epoch,
             next: 0,
             entries: Vec::new(),
         }
@@ -326,7 +331,10 @@ mod tests {
         let mut rules = Rules::new(Decision::Allow);
         rules.ask(Action::Publish, "a");
         rules.ask(Action::Publish, "b");
-        rules.constant.epoch.fetch_add(1, Ordering::Relaxed);
+        rules
+            .constant
+            .decision_cache_epoch
+            .fetch_add(1, Ordering::Relaxed);
         assert_eq!(rules.ask(Action::Publish, "a").1, 1);
         assert_eq!(rules.ask(Action::Publish, "a").1, 0);
         assert_eq!(rules.ask(Action::Publish, "b").1, 1);

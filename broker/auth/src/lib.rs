@@ -8,7 +8,7 @@
 //! ```text
 //!   CONNECT, AUTH      -> AccessPolicy::authenticate -> AuthOutcome -> Principal
 //!   PUBLISH            -> DecisionCache -> AccessPolicy::authorize -> Decision
-//!   SUBSCRIBE          -> AccessPolicy::subscribe, AccessPolicy::coverage -> All, None or Mixed
+//!   SUBSCRIBE          -> AccessPolicy::subscribe, AccessPolicy::topic_filter_coverage -> All, None or Mixed
 //!   delivery, if Mixed -> DecisionCache -> AccessPolicy::authorize -> Decision
 //! ```
 //!

@@ -48,7 +48,7 @@ impl Principal {
 
     /// Adds the client's address, listener, attributes and granted rules.
     #[must_use]
-    pub fn with_details(self, details: PrincipalDetails) -> Self {
+    pub fn with_client_details(self, details: PrincipalDetails) -> Self {
         Principal {
             shared: Some(Arc::new(SharedDetails {
                 details,
@@ -66,7 +66,7 @@ impl Principal {
         }
     }
 
-    /// Returns additional information about the client, or `None` if [`with_details`](Self::with_details) has added
+    /// Returns additional information about the client, or `None` if [`with_client_details`](Self::with_client_details) has added
     /// none.
     pub fn details(&self) -> Option<&PrincipalDetails> {
         self.shared.as_ref().map(|shared| &shared.details)
@@ -130,18 +130,18 @@ impl Principal {
     }
 
     /// Returns client ID and user name without the tenant, as patterns and plugins see them.
-    pub fn local_names(&self) -> (&str, Option<&str>) {
+    pub fn client_id_and_user_without_tenant(&self) -> (&str, Option<&str>) {
         (self.names.client_id(), self.names.username())
     }
 
     /// Returns whether the client ID is valid as a single topic level.
-    pub fn client_id_is_level(&self) -> bool {
-        self.names.client_id_is_level()
+    pub fn client_id_is_valid_topic_level(&self) -> bool {
+        self.names.client_id_is_valid_topic_level()
     }
 
     /// Returns whether the client has a user name that is valid as a single topic level.
-    pub fn username_is_level(&self) -> bool {
-        self.names.username_is_level()
+    pub fn username_is_valid_topic_level(&self) -> bool {
+        self.names.username_is_valid_topic_level()
     }
 }
 
@@ -151,7 +151,8 @@ mod tests {
 
     #[test]
     fn plugin_time_is_taken_once() {
-        let principal = Principal::new("pump", None).with_details(PrincipalDetails::default());
+        let principal =
+            Principal::new("pump", None).with_client_details(PrincipalDetails::default());
         assert_eq!(principal.take_plugin_time(), Duration::ZERO);
         principal.add_plugin_time(Duration::from_micros(3));
         principal.add_plugin_time(Duration::from_nanos(7));

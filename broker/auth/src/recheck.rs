@@ -24,7 +24,10 @@ impl Recheck {
     ///
     /// # Errors
     /// If the interval is invalid.
-    pub fn assign(grant: &mut Grant, plugin: &str) -> Result<(), String> {
+    pub fn add_plugin_name_to_recheck_attribute(
+        grant: &mut Grant,
+        plugin: &str,
+    ) -> Result<(), String> {
         for (_, value) in grant.attributes.iter_mut().filter(|it| it.0 == ATTRIBUTE) {
             let Ok(seconds) = value.parse::<NonZeroU32>() else {
                 return Err(format!(

@@ -107,7 +107,9 @@ impl Tenancy {
         user: Option<&str>,
         attribute: Option<&str>,
     ) -> Result<Option<&str>, TenantError> {
-        self.require_configured(user, attribute, |name| self.recorded.names.contains(name))?;
+        self.check_client_tenant_is_configured(user, attribute, |name| {
+            self.recorded.names.contains(name)
+        })?;
         if !self.is_enabled() {
             return Ok(None);
         }
@@ -135,7 +137,7 @@ impl Tenancy {
     ///
     /// # Errors
     /// The client must be refused, because it would share topics with the clients of other tenants.
-    pub fn require_configured(
+    pub fn check_client_tenant_is_configured(
         &self,
         user: Option<&str>,
         attribute: Option<&str>,

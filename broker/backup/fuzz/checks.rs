@@ -8,7 +8,7 @@ use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 
-use dunlin_backup::{Archive, Merge, Part, verify};
+use dunlin_backup::{Archive, BackupPart, Merge, verify};
 use dunlin_journal::{Page, PageEntry, PageFileWriter};
 use dunlin_log::MemoryDisk;
 
@@ -41,7 +41,7 @@ pub fn backup(input: &[u8]) {
     let merge = Merge {
         sources: &archive.sources(),
         locations: &locations,
-        part: Part::WHOLE,
+        part: BackupPart::WHOLE,
         keeps_tombstones: false,
         now_ms: 1,
     };

@@ -32,6 +32,6 @@ pub use file::manifest::{ACCESS_ENTRY, BANS_ENTRY, Entry, LOCATIONS_ENTRY, Manif
 pub use file::verify::verify;
 pub use locations::Locations;
 pub use merge::{Merge, MergeSummary};
-pub use part::{InvalidPart, PART_FILE, Part};
+pub use part::{BackupPart, InvalidPart, PART_FILE};
 pub use source::Source;
-pub use staging::{SESSIONS_FILE, Staging, complete_staging};
+pub use staging::{SESSIONS_FILE, Staging, complete_interrupted_restore};

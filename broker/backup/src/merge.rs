@@ -40,7 +40,7 @@ use self::sessions::Sessions;
 use self::transit::Arrivals;
 use crate::error::MergeError;
 use crate::locations::Locations;
-use crate::part::Part;
+use crate::part::BackupPart;
 use crate::source::Source;
 
 /// Stores to merge, and what to keep of them.
@@ -51,7 +51,7 @@ pub struct Merge<'a> {
     pub locations: &'a Locations,
     /// Subset of the sessions to write to the new store, if a backup is split among several nodes. Retained messages
     /// are not split: the new store always gets all of them.
-    pub part: Part,
+    pub part: BackupPart,
     /// Whether to keep the records of deleted retained messages, because nodes with older data may still join.
     pub keeps_tombstones: bool,
     /// Current time in milliseconds since 1970. A restored stream continues at an offset that is derived from this
@@ -70,7 +70,7 @@ pub struct MergeSummary {
     pub undeliverable: usize,
     /// Number of queued messages that are left out, because they are damaged.
     pub damaged: usize,
-    /// Tenants that have sessions or retained messages in the sources, even outside the restored [`Part`].
+    /// Tenants that have sessions or retained messages in the sources, even outside the restored [`BackupPart`].
     pub tenants: BTreeSet<String>,
     /// Tenants whose messages are queued in a session outside any tenant, such as a stream of `$tenant/+/events`. All
     /// sessions of the sources are considered, including those that aren't restored on this node.

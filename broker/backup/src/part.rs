@@ -6,25 +6,25 @@ use std::str::FromStr;
 use dunlin_router::{BRIDGE_CLIENT_ID_PREFIX, is_feed_client_id};
 use dunlin_session::SessionId;
 
-/// File in a data directory that names the restored [`Part`], until the nodes with all parts have formed a cluster.
+/// File in a data directory that names the restored [`BackupPart`], until the nodes with all parts have formed a cluster.
 pub const PART_FILE: &str = "restored-part";
 
 /// Subset of a backup's sessions that one node restores, if the backup is split evenly among several nodes. Written as
 /// `2/5` for the second of five subsets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Part {
+pub struct BackupPart {
     number: u16,
     count: u16,
 }
 
-/// Text that is not a [`Part`].
+/// Text that is not a [`BackupPart`].
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("expected PART/TOTAL, such as 1/3, 2/3 or 3/3 to split a backup among three nodes")]
 pub struct InvalidPart;
 
-impl Part {
+impl BackupPart {
     /// All sessions.
-    pub const WHOLE: Part = Part {
+    pub const WHOLE: BackupPart = BackupPart {
         number: 1,
         count: 1,
     };
@@ -52,19 +52,19 @@ impl Part {
     }
 }
 
-impl FromStr for Part {
+impl FromStr for BackupPart {
     type Err = InvalidPart;
 
     fn from_str(text: &str) -> Result<Self, InvalidPart> {
         let (number, count) = text.trim().split_once('/').ok_or(InvalidPart)?;
         match (number.parse(), count.parse()) {
-            (Ok(number @ 1..), Ok(count)) if number <= count => Ok(Part { number, count }),
+            (Ok(number @ 1..), Ok(count)) if number <= count => Ok(BackupPart { number, count }),
             _ => Err(InvalidPart),
         }
     }
 }
 
-impl fmt::Display for Part {
+impl fmt::Display for BackupPart {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.number, self.count)
     }

@@ -93,7 +93,7 @@ impl Drop for Staging {
 ///
 /// # Errors
 /// The commit is still running, or the directory cannot be written.
-pub fn complete_staging(data: &Path) -> Result<(), StagingError> {
+pub fn complete_interrupted_restore(data: &Path) -> Result<(), StagingError> {
     if [READY_DIRECTORY, MOVING_DIRECTORY]
         .iter()
         .any(|name| data.join(name).exists())

@@ -144,7 +144,7 @@ impl Connection {
         tokio::select! {
             turned = self.wire.drive(true) => turned.map_err(Failure::lost),
             () = ping => {
-                let done = self.client.timeout(self.clock.now(), &mut self.wire.output);
+                let done = self.client.handle_keep_alive_timer(self.clock.now(), &mut self.wire.output);
                 done.map_err(Failure::lost)
             }
         }

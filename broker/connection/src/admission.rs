@@ -128,7 +128,13 @@ impl Admissions {
     }
 
     /// Logs once if a rule or ban names a tenant's user as `USER` instead of `USER@TENANT`, and therefore doesn't apply.
-    pub fn check_short_name(&self, access: &AccessPolicy, tenant: &str, user: &str, now: WallTime) {
+    pub fn warn_if_rule_or_ban_omits_tenant(
+        &self,
+        access: &AccessPolicy,
+        tenant: &str,
+        user: &str,
+        now: WallTime,
+    ) {
         self.short_names
             .check(access, &self.bans, tenant, user, now);
     }

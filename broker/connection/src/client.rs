@@ -19,7 +19,7 @@ use std::sync::Arc;
 use dunlin_auth::PrincipalDetails;
 use dunlin_codec::{Publish, Qos};
 use dunlin_net::Protocol;
-use dunlin_router::admission::{Shortage, ShortageCase, Verdict, decide};
+use dunlin_router::admission::{ResourceShortageDecisionInputs, Shortage, Verdict, decide};
 use dunlin_router::{CheckScope, Session};
 use dunlin_router::{MemoryPressure, Router};
 use dunlin_session::Server;
@@ -83,7 +83,8 @@ impl Client {
             admission.shared_rates(),
             now,
         );
-        if self.permissions.access.wants_details() && self.permissions.principal.details().is_none()
+        if self.permissions.access.needs_principal_details()
+            && self.permissions.principal.details().is_none()
         {
             let details = PrincipalDetails {
                 address: self.address(),
@@ -172,7 +173,7 @@ impl Client {
         } else {
             qos != Qos::AtMostOnce
         };
-        let case = ShortageCase::of_client(Shortage::Tenant, may_take_space);
+        let case = ResourceShortageDecisionInputs::of_client(Shortage::Tenant, may_take_space);
         if decide(case) == Verdict::Refuse && tenant.account.is_full() {
             tenant.account.refused_messages.add(1);
             return Err(PublishRefusal::TenantFull);

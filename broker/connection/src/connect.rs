@@ -187,7 +187,7 @@ async fn establish(worker: Rc<Worker>, connection: NewConnection) -> Option<Esta
             let (end, counted) = RelayEnd::new(locator.relays().clone(), id, stream);
             (relay_end, stream) = (Some(end), counted);
         }
-        (peer.address, peer.is_loopback) = pre_authenticated.origin();
+        (peer.address, peer.is_loopback) = pre_authenticated.client_address_and_is_local();
         // Derive the client's protocol from this node's listener, because the client has connected to the corresponding
         // listener (same position in the configuration) of the relaying node.
         peer.protocol = listener

@@ -62,7 +62,7 @@ impl EventFilters {
 }
 
 impl EventRules for EventFilters {
-    fn derive(
+    fn derive_messages_from_event(
         &self,
         record: &PresenceRecord,
         event: &Message,

@@ -60,7 +60,7 @@ mod subscriber;
 mod will_rules;
 mod worker;
 
-pub use admission::ban_gate::{BanGate, MissingBans};
+pub use admission::ban_gate::{BanGate, MissingBanListReason};
 pub use admission::bans::{Ban, BanList, BanRules, BanTarget, MAX_BANS, TooManyBans};
 pub use admission::{Admission, AdmissionError, AdmissionLimits, Admissions, ListenerAdmissions};
 pub use client::incidents::{TAKEOVER_EVENT, THROTTLED_EVENT};
@@ -71,7 +71,7 @@ pub use control_topic::{CONTROL_TOPIC_REFUSAL, is_control_topic};
 pub use dunlin_queues::Feeds;
 pub use event_filters::EventFilters;
 pub use listener::{
-    BRIDGE_CLIENT_ID_PREFIX, ConnectionLimits, ListenerContext, PresenceSource,
+    BRIDGE_CLIENT_ID_PREFIX, ConnectEventNodeAndPort, ConnectionLimits, ListenerContext,
     is_reserved_client_id,
 };
 pub use quotas::TenantQuotas;

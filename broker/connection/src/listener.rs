@@ -63,7 +63,7 @@ pub struct ConnectionLimits {
     /// Quotas of each tenant.
     pub quotas: BTreeMap<String, TenantQuotas>,
     /// Set if connects and disconnects are published as events.
-    pub presence: Option<PresenceSource>,
+    pub presence: Option<ConnectEventNodeAndPort>,
     /// Durability that a message must have before it is acknowledged with PUBACK or PUBREC. Other packets that confirm
     /// stored changes wait for full durability.
     pub durability: Durability,
@@ -87,7 +87,7 @@ pub struct ConnectionLimits {
 
 /// Node name and port that appear in the connect and disconnect events of a listener's clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PresenceSource {
+pub struct ConnectEventNodeAndPort {
     pub node: String,
     pub port: Option<u16>,
 }

@@ -141,7 +141,7 @@ impl Publisher {
                 return refuse(client, turn, refusal, received());
             }
         };
-        if client.is_node() && client.mqtt.shares_provenance() {
+        if client.is_node() && client.mqtt.sends_message_origin_to_client() {
             self.dispatch_from_node(client, turn, received())?;
             return Ok(is_cacheable);
         }
@@ -215,7 +215,9 @@ impl Publisher {
         turn: &mut Turn<'_, '_>,
         received: UnansweredPublish<'_>,
     ) -> Result<(), CloseReason> {
-        let Some((own, others)) = ProvenanceProperties::split(received.publish.properties) else {
+        let Some((own, others)) =
+            ProvenanceProperties::split_from_other_properties(received.publish.properties)
+        else {
             let failure = Failure::new(
                 ReasonCode::ProtocolError,
                 "a message of another node has no provenance",
@@ -318,7 +320,7 @@ impl Publisher {
                 .back_pressure
                 .queue_fill_level_that_blocks_publishing(client),
         };
-        let published = dispatch.publish_for(&publication, &sender);
+        let published = dispatch.publish_from_sender(&publication, &sender);
         let has_done_much = dispatch.should_yield();
         drop(dispatch);
         if !properties.is_empty() && worker.spans.is_some() {

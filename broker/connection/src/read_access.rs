@@ -158,17 +158,18 @@ impl ReadPermissions {
         request: &AccessRequest<'_>,
         plugin_time: &mut PluginTime,
     ) -> Option<bool> {
-        let (epoch, has_plugins) = (policy.epoch(), policy.has_plugins());
+        let (decision_cache_epoch, has_plugins) =
+            (policy.decision_cache_epoch(), policy.has_plugins());
         // The current time is only needed with plugins, because only their cached decisions expire.
         let now = if has_plugins {
             plugin_time.now()
         } else {
             Monotonic(0)
         };
-        let cached = self
-            .cache
-            .lock()
-            .get(epoch, request.action, request.topic, now);
+        let cached =
+            self.cache
+                .lock()
+                .get(decision_cache_epoch, request.action, request.topic, now);
         if cached.is_some() {
             return cached;
         }
@@ -190,16 +191,20 @@ impl ReadPermissions {
             Decision::Deny => false,
             Decision::Next | Decision::Unavailable => return None,
         };
-        self.cache
-            .lock()
-            .insert(epoch, request, is_allowed, response.validity, now);
+        self.cache.lock().insert(
+            decision_cache_epoch,
+            request,
+            is_allowed,
+            response.validity,
+            now,
+        );
         Some(is_allowed)
     }
 
     /// Returns whether plugins need the client's details (address, listener and attributes), but these aren't known.
     /// The plugins could then deny a message by mistake.
     fn lacks_client_details_for_plugins(&self, policy: &AccessPolicy) -> bool {
-        policy.wants_details() && self.principal.details().is_none()
+        policy.needs_principal_details() && self.principal.details().is_none()
     }
 
     fn explain_denied_delivery(

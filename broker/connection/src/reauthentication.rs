@@ -17,7 +17,7 @@ use dunlin_session::Failure;
 use dunlin_time::Monotonic;
 
 use crate::client::Client;
-use crate::client::permissions::wants_details;
+use crate::client::permissions::needs_principal_details;
 use crate::read_access::identity;
 use crate::worker::turn::Turn;
 use user_check::UserCheck;
@@ -178,7 +178,7 @@ impl State {
 fn request_of(client: &Client, certificate: Option<Certificate>) -> ConnectRequest {
     let principal = &client.permissions.principal;
     ConnectRequest {
-        client_id: principal.local_names().0.to_owned(),
+        client_id: principal.client_id_and_user_without_tenant().0.to_owned(),
         username: principal.username().map(str::to_owned),
         password: None,
         peer: PeerIdentity {
@@ -204,7 +204,7 @@ fn apply_grant(client: &mut Client, grant: Grant, turn: &mut Turn<'_, '_>) {
     };
     let permissions = &mut client.permissions;
     let had_rules = permissions.principal.granted_rules().is_some();
-    if had_rules || wants_details(&permissions.access, &details) {
+    if had_rules || needs_principal_details(&permissions.access, &details) {
         permissions.set_details(details);
         // The client's subscriptions and queued messages were checked against its old rules and attributes.
         permissions.recheck_deliveries();

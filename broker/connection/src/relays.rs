@@ -192,7 +192,7 @@ impl PausedRelay {
 
 impl ParkedConnection {
     /// Ends the connection without a packet to the client and without touching its session, which has moved.
-    pub fn leave(self) {
+    pub fn close_after_session_moved(self) {
         let _ = self.has_moved.send(());
     }
 }

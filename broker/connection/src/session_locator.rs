@@ -37,7 +37,7 @@ pub trait SessionLocator: Send + Sync + 'static {
 pub struct PreAuthenticated {
     /// Permissions that the client got when the other node authenticated it.
     pub grant: Grant,
-    /// Address of the client, which also encodes whether it is local: see [`origin`](Self::origin).
+    /// Address of the client, which also encodes whether it is local: see [`client_address_and_is_local`](Self::client_address_and_is_local).
     pub address: Option<SocketAddr>,
     /// [Key](crate::ListenerContext::key) of the listener that accepted the client.
     pub listener: Arc<str>,
@@ -77,7 +77,7 @@ impl PreAuthenticated {
     }
 
     /// Returns the address of the client, and whether it runs on the same machine as the node that accepted it.
-    pub fn origin(&self) -> (Option<SocketAddr>, bool) {
+    pub fn client_address_and_is_local(&self) -> (Option<SocketAddr>, bool) {
         match self.address {
             // A loopback address with port 0 means that the client is remote and its address unknown. Earlier versions
             // also send such an address for clients behind a trusted HTTP proxy.
@@ -161,7 +161,7 @@ mod tests {
 
     #[test]
     fn a_relayed_client_keeps_its_locality() {
-        let origin = |address: Option<&str>, is_loopback| {
+        let client_address_and_is_local = |address: Option<&str>, is_loopback| {
             let peer = Peer {
                 address: address.map(|address| address.parse().unwrap()),
                 is_loopback,
@@ -171,19 +171,32 @@ mod tests {
                 protocol: Protocol::Tcp,
             };
             let pre_authenticated = PreAuthenticated::new(&peer, Grant::default(), "".into());
-            let (address, is_local) = pre_authenticated.origin();
+            let (address, is_local) = pre_authenticated.client_address_and_is_local();
             (address.map(|address| address.to_string()), is_local)
         };
         let remote = "192.0.2.7:4711";
-        assert_eq!(origin(Some(remote), false), (Some(remote.into()), false));
-        for local in ["127.0.0.1:4711", "[::1]:4711"] {
-            assert_eq!(origin(Some(local), true), (Some(local.into()), true));
-            // A client behind a proxy on the same machine isn't local.
-            assert_eq!(origin(Some(local), false), (None, false));
-        }
-        assert_eq!(origin(None, true), (None, true), "a unix socket");
         assert_eq!(
-            origin(None, false),
+            client_address_and_is_local(Some(remote), false),
+            (Some(remote.into()), false)
+        );
+        for local in ["127.0.0.1:4711", "[::1]:4711"] {
+            assert_eq!(
+                client_address_and_is_local(Some(local), true),
+                (Some(local.into()), true)
+            );
+            // A client behind a proxy on the same machine isn't local.
+            assert_eq!(
+                client_address_and_is_local(Some(local), false),
+                (None, false)
+            );
+        }
+        assert_eq!(
+            client_address_and_is_local(None, true),
+            (None, true),
+            "a unix socket"
+        );
+        assert_eq!(
+            client_address_and_is_local(None, false),
             (None, false),
             "proxy header without an address"
         );

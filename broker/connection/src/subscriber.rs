@@ -192,7 +192,8 @@ impl Subscriber {
                 }
                 continue;
             }
-            if delivery.qos == Qos::ExactlyOnce && !client.mqtt.prepare_qos_2(turn.out) {
+            if delivery.qos == Qos::ExactlyOnce && !client.mqtt.try_choose_qos_2_packet_id(turn.out)
+            {
                 return batch.push_front(delivery);
             }
             let now = turn.now.monotonic;
@@ -217,7 +218,7 @@ impl Subscriber {
                     client.report_undelivered(counters, delivery.message.topic());
                     if delivery.group.is_some() && decision == Decision::Deny {
                         let mut dispatch = turn.worker.dispatch.borrow_mut();
-                        dispatch.pass_on_denied(&client.session, &delivery);
+                        dispatch.reassign_denied_shared_delivery(&client.session, &delivery);
                     } else {
                         client.record_dropped(turn, &delivery);
                     }
@@ -328,7 +329,7 @@ fn whole_seconds(time: Monotonic) -> u32 {
 /// subscribers would get it twice.
 fn hold_until_packet_id_is_durable(turn: &mut Turn<'_, '_>) {
     let router = &turn.worker.router;
-    let recorded = router.last_recorded();
+    let recorded = router.last_recorded_log_position();
     if recorded > router.last_committed() {
         turn.conditions.hold_messages_for_commit(recorded);
     }

@@ -158,7 +158,7 @@ impl Owner {
         // Plugins can't be asked if they need client details, such as the address, that weren't stored. If they can't
         // decide now, only the access rules can deny the will. The plugins have permitted it earlier, and a will that
         // is denied by mistake is lost, because its client is gone.
-        let can_ask = !policy.wants_details() || client.details().is_some();
+        let can_ask = !policy.needs_principal_details() || client.details().is_some();
         let answer = can_ask.then(|| plugin_time.run(ask)).flatten();
         answer.unwrap_or_else(|| {
             let is_denied = policy.denies_without_plugins(client, &request);

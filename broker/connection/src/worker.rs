@@ -232,7 +232,7 @@ impl Worker {
 
     /// Returns the current time. Latency metrics also use this time until the next call.
     pub(crate) fn now(&self) -> Now {
-        let (now, us) = self.clock.now_us();
+        let (now, us) = self.clock.now_and_uptime_us();
         self.counters.begin_turn(us);
         now
     }
@@ -257,7 +257,7 @@ async fn run_large_fan_outs_in_steps(router: &Router, dispatch: &RefCell<Dispatc
     loop {
         router.wait_for_large_fan_out().await;
         loop {
-            let outcome = dispatch.borrow_mut().run_slice();
+            let outcome = dispatch.borrow_mut().run_large_fan_out_step();
             match outcome {
                 SliceOutcome::Done => break,
                 // Yield, so that the subscribers woken by this part of the fan-out run before the next part is queued.

@@ -86,7 +86,7 @@ impl Arrivals {
     }
 
     /// Returns an [`AgeLimit`], which tests whether a message is older than `max_age` at the time `now`.
-    pub fn limit(mut self, max_age: Duration, now: ClockReading) -> AgeLimit {
+    pub fn into_age_limit(mut self, max_age: Duration, now: ClockReading) -> AgeLimit {
         self.note_clock(now);
         AgeLimit {
             arrivals: self,
@@ -203,12 +203,12 @@ impl Arrivals {
 
 impl AgeLimit {
     /// Returns whether a message is too old.
-    pub fn excludes(&self, message: &Message) -> bool {
-        self.keep_from > WallTime(0) && self.excludes_time(accepted_ms(message))
+    pub fn is_too_old(&self, message: &Message) -> bool {
+        self.keep_from > WallTime(0) && self.is_acceptance_time_too_old(accepted_ms(message))
     }
 
     /// Returns whether the messages with this acceptance time are too old.
-    pub fn excludes_time(&self, accepted_ms: u64) -> bool {
+    pub fn is_acceptance_time_too_old(&self, accepted_ms: u64) -> bool {
         self.arrivals
             .latest_possible_arrival_for_timestamp(accepted_ms)
             < self.keep_from
@@ -285,11 +285,14 @@ mod tests {
         }
         arrivals.note_clock(reading(START + 5000, START + 5000));
         for (elapsed, is_old) in [(DAY - 1, false), (DAY + 5001, true)] {
-            let limit = arrivals.clone().limit(
+            let limit = arrivals.clone().into_age_limit(
                 Duration::from_millis(DAY),
                 reading(START + elapsed, 2 * START),
             );
-            assert_eq!(times.map(|time| limit.excludes_time(time)), [is_old; 4]);
+            assert_eq!(
+                times.map(|time| limit.is_acceptance_time_too_old(time)),
+                [is_old; 4]
+            );
         }
     }
 

@@ -67,13 +67,13 @@ impl BacklogFiles {
     }
 
     /// Returns the files with pages, and the number of bytes that these pages use.
-    pub fn used(&self) -> impl Iterator<Item = (u64, u64)> {
-        self.used_from(0)
+    pub fn bytes_per_used_file(&self) -> impl Iterator<Item = (u64, u64)> {
+        self.bytes_per_used_file_from(0)
     }
 
     /// Returns the number of each file that contains pages, with the bytes that its pages use. Starts at the file
     /// number `first`.
-    pub fn used_from(&self, first: u64) -> impl Iterator<Item = (u64, u64)> {
+    pub fn bytes_per_used_file_from(&self, first: u64) -> impl Iterator<Item = (u64, u64)> {
         let used = self
             .by_number
             .range(first..)

@@ -199,14 +199,14 @@ impl QueuedDelivery {
 
     /// Creates the record that `delivery` was added to the [`Backlog`](crate::Backlog) of `session`, which is the part
     /// of a long queue that goes to disk.
-    pub fn deferred(session: SessionId, delivery: &Delivery) -> Self {
+    pub fn for_backlog(session: SessionId, delivery: &Delivery) -> Self {
         let mut queued = Self::new(session, delivery);
         queued.entry.state = DeliveryState::Deferred;
         queued
     }
 
     /// Returns whether the message is added to a backlog.
-    pub fn is_deferred(&self) -> bool {
+    pub fn goes_to_backlog(&self) -> bool {
         self.entry.state == DeliveryState::Deferred
     }
 }

@@ -47,7 +47,7 @@ impl Gaps {
     }
 
     /// Converts the store's consecutive `number` of a message to the offset that readers of the stream see.
-    pub fn offset_of(&self, number: u64) -> u64 {
+    pub fn reader_offset_of_message(&self, number: u64) -> u64 {
         let gap = self.last_of_first_n_gaps(self.count_gaps_before(number));
         gap.offset.saturating_add(number - gap.number)
     }
@@ -55,13 +55,15 @@ impl Gaps {
     /// Converts the exclusive `end` of a range of the store's consecutive message numbers to an exclusive end in the
     /// offsets that readers see: the offset of message `end - 1`, plus one. If the offsets jump right after that
     /// message, no message has the returned offset.
-    pub fn end_offset(&self, end: u64) -> u64 {
+    pub fn reader_offset_for_range_end(&self, end: u64) -> u64 {
         let last = end.checked_sub(1);
-        last.map_or(0, |last| self.offset_of(last).saturating_add(1))
+        last.map_or(0, |last| {
+            self.reader_offset_of_message(last).saturating_add(1)
+        })
     }
 
     /// Returns the number of the first message that has this offset or a higher one.
-    pub fn number_at(&self, offset: u64) -> u64 {
+    pub fn message_number_at_reader_offset(&self, offset: u64) -> u64 {
         let count = self.0.partition_point(|gap| gap.offset <= offset);
         let gap = self.last_of_first_n_gaps(count);
         let number = gap.number.saturating_add(offset - gap.offset);
@@ -74,7 +76,8 @@ impl Gaps {
     /// numbers, and `now_ms` is the system time.
     pub fn skip_lost(&mut self, stored: Range<u64>, now_ms: u64) {
         let number = stored.end;
-        let offset = unused_offset(self.offset_of(number), now_ms);
+        let offset =
+            offset_after_possibly_lost_messages(self.reader_offset_of_message(number), now_ms);
         self.0.retain(|gap| gap.number < number);
         self.0.push(Gap { number, offset });
         let passed = self.count_gaps_before(stored.start);
@@ -83,7 +86,7 @@ impl Gaps {
 
     /// Adds a gap in place of a message. All later messages get the next lower number, and keep their offsets.
     pub fn remove_message(&mut self, number: u64) {
-        let offset = self.offset_of(number + 1);
+        let offset = self.reader_offset_of_message(number + 1);
         let start = self.0.partition_point(|gap| gap.number < number);
         let end = self.count_gaps_before(number + 1);
         for gap in &mut self.0[end..] {
@@ -105,7 +108,7 @@ impl Gaps {
 }
 
 /// Returns an offset that no lost message of a stream can have had. `end` is the offset after the last known message.
-pub fn unused_offset(end: u64, now_ms: u64) -> u64 {
+pub fn offset_after_possibly_lost_messages(end: u64, now_ms: u64) -> u64 {
     // A stream receives less than one message per microsecond, so its offsets stay below the time in microseconds.
     let now_us = now_ms.saturating_mul(1000);
     if PLAUSIBLE_TIMES_US.contains(&now_us) && now_us > end {
@@ -132,8 +135,8 @@ mod tests {
     fn two_restores_of_one_backup_use_different_offsets_with_any_clock() {
         for end in [100, NOW_MS * 1000] {
             for now_ms in [0, NOW_MS - 60_000, NOW_MS + 60_000, 100 * NOW_MS] {
-                let first = unused_offset(end, now_ms);
-                let second = unused_offset(end, now_ms + 1000);
+                let first = offset_after_possibly_lost_messages(end, now_ms);
+                let second = offset_after_possibly_lost_messages(end, now_ms + 1000);
                 assert!(first.min(second) > end + 1_000_000, "{end} at {now_ms}");
                 assert!(first.abs_diff(second) >= 1_000_000, "{end} at {now_ms}");
                 assert!(first.max(second) < 1 << 53, "{end} at {now_ms}");
@@ -145,9 +148,9 @@ mod tests {
     fn gaps_between_deleted_messages_are_forgotten() {
         let mut gaps = Gaps::default();
         for number in 0..100 {
-            let offset = gaps.offset_of(number);
+            let offset = gaps.reader_offset_of_message(number);
             gaps.skip_lost(number..number + 1, NOW_MS + number);
-            assert_eq!(gaps.offset_of(number), offset);
+            assert_eq!(gaps.reader_offset_of_message(number), offset);
         }
         assert_eq!(gaps.0.len(), MAX_PASSED_GAPS + 1);
     }
@@ -173,9 +176,9 @@ mod tests {
                 }
             }
             for (number, offset) in (0..).zip(offsets) {
-                prop_assert_eq!(gaps.offset_of(number), offset);
-                prop_assert_eq!(gaps.number_at(offset), number);
-                prop_assert_eq!(gaps.number_at(offset + 1), number + 1);
+                prop_assert_eq!(gaps.reader_offset_of_message(number), offset);
+                prop_assert_eq!(gaps.message_number_at_reader_offset(offset), number);
+                prop_assert_eq!(gaps.message_number_at_reader_offset(offset + 1), number + 1);
             }
         }
     }

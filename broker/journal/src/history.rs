@@ -77,7 +77,7 @@ impl<'s> History<'s> {
     /// Returns the offset at which to start a search for the first message at or after `time_ms`. All messages before
     /// the offset are older. The caller must still skip older messages in the page that starts at the offset, and among
     /// the messages in memory.
-    pub fn offset_before(&self, time_ms: u64) -> u64 {
+    pub fn stream_offset_before_time(&self, time_ms: u64) -> u64 {
         let last_older = self.index.pages_before(time_ms).checked_sub(1);
         match (&self.record.backlog, last_older) {
             (Some(backlog), Some(at)) => self.page_start(backlog, at),

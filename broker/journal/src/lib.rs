@@ -50,7 +50,7 @@ pub use bytes::{
 pub use change::{Change, QueuedDelivery, RetainedChange};
 pub use compaction::CompactionItem;
 pub use feed_index::{FeedIndex, TenantMeter};
-pub use gaps::{Gaps, unused_offset};
+pub use gaps::{Gaps, offset_after_possibly_lost_messages};
 pub use history::{Excerpt, History, HistoryPart};
 pub use identity::{ClientIdentity, IdentityDetails};
 pub use page::{LoadedPage, Page, PageDetails};

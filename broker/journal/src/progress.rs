@@ -132,7 +132,7 @@ impl Progress {
     /// The range of offsets is empty, and the counts of failed deliveries are dropped, because the messages get other
     /// IDs.
     #[must_use]
-    pub fn for_copy(&self) -> Self {
+    pub fn for_session_copy_without_messages(&self) -> Self {
         Progress {
             offsets: self.offsets.map(|offsets| Offsets {
                 end: offsets.first,

@@ -88,7 +88,7 @@ impl SessionRecord {
     pub fn state(&self, inflight: Vec<(PacketId, Option<Delivery>)>) -> SessionState {
         let mut outbound = Outbound::restore(inflight);
         if self.has_lost_packet_ids {
-            outbound.assume_unknown_ids();
+            outbound.assume_peer_holds_stale_packet_ids();
         }
         let received = self.received.clone();
         SessionState {

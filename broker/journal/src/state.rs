@@ -69,7 +69,7 @@ pub struct StoreState {
     /// Messages affected by the record that is being applied. They are removed afterwards if they are neither in a
     /// queue nor retained.
     touched: Vec<MessageId>,
-    /// Message whose queue entries are in the log, but only partly in `sessions`. See [`StoreState::apply_large`].
+    /// Message whose queue entries are in the log, but only partly in `sessions`. See [`StoreState::apply_without_recipients`].
     queueing: Option<MessageId>,
 }
 
@@ -113,7 +113,7 @@ impl StoreState {
 
     /// Like [`StoreState::apply`], for a record whose first change queues a message for very many sessions without
     /// listing them. The caller must then pass these sessions to [`StoreState::apply_queued`].
-    pub fn apply_large(&mut self, changes: Vec<Change<'_>>, segment: u64) {
+    pub fn apply_without_recipients(&mut self, changes: Vec<Change<'_>>, segment: u64) {
         debug_assert!(self.queueing.is_none(), "one large record at a time");
         if let Some(id) = changes.first().and_then(Change::queued_message) {
             self.add_references(id, 1);
@@ -122,7 +122,7 @@ impl StoreState {
         self.apply(changes, segment);
     }
 
-    /// Adds the message from the last [`StoreState::apply_large`] to the queues of the next group of its recipients.
+    /// Adds the message from the last [`StoreState::apply_without_recipients`] to the queues of the next group of its recipients.
     /// Set `is_last` for the final group.
     pub fn apply_queued(&mut self, queued: &[QueuedDelivery], is_last: bool) {
         let Some(id) = self.queueing else {

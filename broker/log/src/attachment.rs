@@ -2,10 +2,10 @@
 
 use std::io;
 
-use crate::disk::{Disk, DiskFile, is_unreadable, read_exact_at, read_readable};
+use crate::disk::{Disk, DiskFile, is_unreadable, read_exact_at, read_zeroing_unreadable_sectors};
 use crate::format::{Frame, HEADER_BYTES, LENGTH_BYTES, SegmentHeader, SegmentKind, file_name};
 
-/// Content of a segment that [`Log::attach`](crate::Log::attach) has written.
+/// Content of a segment that [`Log::append_attachment`](crate::Log::append_attachment) has written.
 ///
 /// An attachment is written, synced and replicated in order with the records of the log. It is never replayed, and
 /// stays when the segments around it are dropped. Reads are not verified, so the content needs its own checksums.
@@ -68,7 +68,7 @@ fn read_around_damage(file: &dyn DiskFile, offset: u64, into: &mut [u8]) -> io::
         return Ok(());
     }
     into.fill(0);
-    read_readable(file, offset, into)?;
+    read_zeroing_unreadable_sectors(file, offset, into)?;
     Ok(())
 }
 
@@ -105,7 +105,10 @@ mod tests {
         let disk = Arc::new(MemoryDisk::default());
         let (log, _) = open(disk.clone());
         log.append(b"before", Urgency::Now);
-        let (first, second) = (log.attach(b"1111"), log.attach(b"2222"));
+        let (first, second) = (
+            log.append_attachment(b"1111"),
+            log.append_attachment(b"2222"),
+        );
         let after = log.append(b"after", Urgency::Now).segment;
         log.commit_all().unwrap();
         assert_eq!((first, second, after), (2, 3, 4));
@@ -119,7 +122,7 @@ mod tests {
         assert_eq!(followed, 2);
 
         log.drop_before(after).unwrap();
-        log.remove_attachment(second).unwrap();
+        log.remove_attachment_segment(second).unwrap();
         drop(log);
         let (log, records) = open(disk.clone());
         assert_eq!(records, [b"after"]);
@@ -133,7 +136,7 @@ mod tests {
         let disk = Arc::new(FaultyDisk::new(0));
         let (log, _) = open(disk.clone());
         log.append(b"before", Urgency::Now);
-        let attachment = log.attach(&[1; 10_000]);
+        let attachment = log.append_attachment(&[1; 10_000]);
         log.append(b"after", Urgency::Now);
         log.commit_all().unwrap();
         drop(log);
@@ -145,7 +148,7 @@ mod tests {
     fn records_never_follow_an_attachment_in_its_segment() {
         let disk = Arc::new(MemoryDisk::default());
         let (log, _) = open(disk.clone());
-        let attachment = log.attach(b"1111");
+        let attachment = log.append_attachment(b"1111");
         log.commit_all().unwrap();
         drop(log);
         // The second file is what a crash leaves while the attachment is written.
@@ -164,7 +167,7 @@ mod tests {
     fn an_attachment_with_a_damaged_header_is_kept() {
         let disk = Arc::new(MemoryDisk::default());
         let (log, _) = open(disk.clone());
-        let attachment = log.attach(b"1111");
+        let attachment = log.append_attachment(b"1111");
         let after = log.append(b"after", Urgency::Now).segment;
         log.commit_all().unwrap();
         log.drop_before(after).unwrap();
@@ -183,7 +186,7 @@ mod tests {
         }
         log.commit_all().unwrap();
         disk.set_capacity(disk.used_bytes() + 10_000);
-        let attachment = log.attach(&[b'1'; 15_000]);
+        let attachment = log.append_attachment(&[b'1'; 15_000]);
         assert!(log.commit_all().is_err());
         log.drop_before(attachment - 1).unwrap();
         log.commit_all().unwrap();

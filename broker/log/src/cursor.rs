@@ -8,7 +8,7 @@ use crate::recovery::{
 };
 use crate::segment::{Segment, SegmentEnd, damaged};
 
-/// Position in a log that another process appends to, such as a replica. [`Log::open_after`](crate::Log::open_after)
+/// Position in a log that another process appends to, such as a replica. [`Log::open_skipping_replayed_records`](crate::Log::open_skipping_replayed_records)
 /// continues from this position.
 #[derive(Default)]
 pub struct LogCursor {
@@ -98,7 +98,7 @@ mod tests {
     use super::*;
     use crate::{Log, LogReplica, MemoryDisk, Options, Urgency};
 
-    fn open_after(
+    fn open_skipping_replayed_records(
         disk: &MemoryDisk,
         cursor: &LogCursor,
         read: &mut Vec<u8>,
@@ -109,7 +109,7 @@ mod tests {
             ..Options::default()
         };
         let disk = Arc::new(disk.clone());
-        Log::open_after(disk, options, cursor, &mut collect(read), &mut |_| ())
+        Log::open_skipping_replayed_records(disk, options, cursor, &mut collect(read), &mut |_| ())
     }
 
     fn collect(
@@ -123,7 +123,8 @@ mod tests {
 
     fn log_with(records: u8) -> (MemoryDisk, Log) {
         let disk = MemoryDisk::default();
-        let log = open_after(&disk, &LogCursor::default(), &mut Vec::new()).unwrap();
+        let log =
+            open_skipping_replayed_records(&disk, &LogCursor::default(), &mut Vec::new()).unwrap();
         append(&log, 0..records);
         (disk, log)
     }
@@ -157,7 +158,7 @@ mod tests {
                 }
             }
             assert!(followed < pieces.len() || read.len() == 20);
-            let opened = open_after(&disk, &cursor, &mut read).unwrap();
+            let opened = open_skipping_replayed_records(&disk, &cursor, &mut read).unwrap();
             assert_eq!(read, Vec::from_iter(0..20), "after {followed} pieces");
             append(&opened, 20..21);
         }
@@ -175,7 +176,10 @@ mod tests {
             }
             log.drop_before(log.segment_range().1).unwrap();
             drop(log);
-            assert_eq!(open_after(&disk, &cursor, &mut read).is_ok(), is_read);
+            assert_eq!(
+                open_skipping_replayed_records(&disk, &cursor, &mut read).is_ok(),
+                is_read
+            );
             assert_eq!(read.len(), if is_read { 20 } else { 2 });
         }
     }
@@ -219,6 +223,6 @@ mod tests {
         append(&log, 2..3);
         let mut cursor = LogCursor::default();
         cursor.advance(&disk, &mut |_, _| Ok(())).unwrap();
-        assert!(open_after(&shorter, &cursor, &mut Vec::new()).is_err());
+        assert!(open_skipping_replayed_records(&shorter, &cursor, &mut Vec::new()).is_err());
     }
 }

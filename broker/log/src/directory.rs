@@ -16,7 +16,7 @@ use rustix::io::Errno;
 use crate::disk::{Disk, DiskFile, SyncPoint};
 use crate::latency::timed;
 use crate::mapped_tail::{MappedTail, allocate_in_one_piece};
-use crate::reserve::{held_back_bytes, retry_freeing_disk_reserve};
+use crate::reserve::{disk_reserve_bytes, retry_freeing_disk_reserve};
 
 /// Name of the file that is locked while a process uses the directory.
 const LOCK: &str = "lock";
@@ -152,8 +152,8 @@ impl Disk for Directory {
         Ok(space.f_bavail.saturating_mul(space.f_frsize))
     }
 
-    fn held_back_bytes(&self) -> u64 {
-        held_back_bytes(&self.path)
+    fn disk_reserve_bytes(&self) -> u64 {
+        disk_reserve_bytes(&self.path)
     }
 
     fn boot_id(&self) -> u64 {

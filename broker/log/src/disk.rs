@@ -31,7 +31,7 @@ pub trait Disk: Send + Sync + 'static {
 
     /// Returns the size of the disk reserve: placeholder files that are deleted to make room when a write finds the
     /// disk full. [`Disk::free_bytes`] doesn't include this space. See [`fill_reserve`](crate::fill_reserve).
-    fn held_back_bytes(&self) -> u64 {
+    fn disk_reserve_bytes(&self) -> u64 {
         0
     }
 
@@ -163,7 +163,7 @@ pub(crate) const BLOCK_BYTES: u64 = 4096;
 ///
 /// # Errors
 /// The disk failed in another way.
-pub fn read_readable(
+pub fn read_zeroing_unreadable_sectors(
     file: &dyn DiskFile,
     offset: u64,
     into: &mut [u8],

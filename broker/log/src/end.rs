@@ -86,7 +86,7 @@ impl LogEnd {
     ///
     /// # Errors
     /// The disk failed.
-    pub fn is_marked(disk: &dyn Disk) -> io::Result<bool> {
+    pub fn has_end_mark_file(disk: &dyn Disk) -> io::Result<bool> {
         Ok(EndMark::read(disk)?.is_some())
     }
 
@@ -95,7 +95,7 @@ impl LogEnd {
     ///
     /// # Errors
     /// The disk failed.
-    pub fn accept(disk: &dyn Disk) -> io::Result<()> {
+    pub fn declare_current_end_complete(disk: &dyn Disk) -> io::Result<()> {
         let end = LogEnd::examine(disk)?.valid;
         if end.segment > 0 {
             disk.open(&file_name(end.segment))?

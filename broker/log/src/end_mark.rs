@@ -11,7 +11,9 @@
 use std::io;
 use std::sync::Arc;
 
-use crate::disk::{Disk, DiskFile, SyncPoint, ignore_disk_full, open_or_create, read_readable};
+use crate::disk::{
+    Disk, DiskFile, SyncPoint, ignore_disk_full, open_or_create, read_zeroing_unreadable_sectors,
+};
 use crate::format::{u32_at, u64_at};
 use crate::replicator::LogOffset;
 
@@ -43,7 +45,7 @@ impl EndMark {
             file => file?,
         };
         let mut bytes = [0; LATEST_SLOT_FILE_OFFSET + SLOT_BYTES];
-        if !read_readable(&*file, 0, &mut bytes)?.is_empty() {
+        if !read_zeroing_unreadable_sectors(&*file, 0, &mut bytes)?.is_empty() {
             return Ok(None);
         }
         let latest = Slot::decode(&bytes[LATEST_SLOT_FILE_OFFSET..]);

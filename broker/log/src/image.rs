@@ -5,7 +5,8 @@ use std::io;
 use std::ops::Range;
 
 use crate::disk::{
-    BLOCK_BYTES, Disk, SECTOR_BYTES, SyncPoint, default_if_lost, open_or_create, read_readable,
+    BLOCK_BYTES, Disk, SECTOR_BYTES, SyncPoint, default_if_lost, open_or_create,
+    read_zeroing_unreadable_sectors,
 };
 use crate::format::{
     Frame, HEADER_BYTES, SegmentHeader, SegmentKind, VALID_SEGMENT_AND_BATCH_NUMBERS, file_name,
@@ -67,7 +68,7 @@ impl SegmentImage {
             file => file?,
         };
         image.bytes = vec![0; file.len()?.min(limit) as usize];
-        image.unreadable = read_readable(&*file, 0, &mut image.bytes)?;
+        image.unreadable = read_zeroing_unreadable_sectors(&*file, 0, &mut image.bytes)?;
         Ok(image)
     }
 
@@ -105,7 +106,7 @@ impl SegmentImage {
             let end = image.len().min(sector + SECTOR_BYTES);
             let place = &mut image.bytes[sector as usize..end as usize];
             place.fill(UNREADABLE_SECTOR_FILLER);
-            read_readable(&*fetched, sector, place)?;
+            read_zeroing_unreadable_sectors(&*fetched, sector, place)?;
         }
         Ok(image)
     }
@@ -121,7 +122,7 @@ impl SegmentImage {
 
     /// Returns whether the image has a valid header that marks it as an attachment: a segment file whose content is
     /// read on demand instead of being replayed.
-    pub fn is_attachment(&self) -> bool {
+    pub fn is_attachment_segment(&self) -> bool {
         (self.header()).is_some_and(|header| header.kind == SegmentKind::Attachment)
     }
 

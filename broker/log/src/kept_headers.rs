@@ -16,7 +16,7 @@ use std::io;
 
 use crate::disk::{
     Disk, SyncPoint, default_if_lost, ignore_disk_full, is_unreadable, open_or_create,
-    read_readable,
+    read_zeroing_unreadable_sectors,
 };
 use crate::format::{HEADER_BYTES, SegmentHeader};
 use crate::image::{SegmentImage, header_of};
@@ -93,7 +93,7 @@ impl KeptHeaders {
 fn read_headers_file(disk: &dyn Disk) -> io::Result<Vec<u8>> {
     let file = disk.open(FILE)?;
     let mut bytes = vec![0; file.len()? as usize];
-    read_readable(&*file, 0, &mut bytes)?;
+    read_zeroing_unreadable_sectors(&*file, 0, &mut bytes)?;
     Ok(bytes)
 }
 
@@ -120,7 +120,7 @@ mod tests {
         };
         let log = Log::open(disk.clone(), options, &mut |_, _| Ok(()), &mut |_| ()).unwrap();
         for attachment in [2, 5] {
-            assert_eq!(log.attach(b"page"), attachment);
+            assert_eq!(log.append_attachment(b"page"), attachment);
             fill_two_segments(&log);
         }
         log.drop_before(6).unwrap();
@@ -143,12 +143,12 @@ mod tests {
         let disk = Arc::new(FaultyDisk::new(0));
         let log = compacted(&disk);
         assert_eq!(kept(&disk), [2, 3, 5, 6]);
-        log.remove_attachment(2).unwrap();
+        log.remove_attachment_segment(2).unwrap();
         let header = |number| disk.content(&segment_name(number)).unwrap()[..48].to_vec();
         let headers = [5, 6, 7].map(header).concat();
         log.drop_before(7).unwrap();
         assert_eq!(disk.content(FILE), Some(headers));
-        log.remove_attachment(5).unwrap();
+        log.remove_attachment_segment(5).unwrap();
         fill_two_segments(&log);
         log.drop_before(8).unwrap();
         assert_eq!(disk.content(FILE), None);

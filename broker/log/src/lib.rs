@@ -78,7 +78,7 @@ mod writer;
 pub use attachment::Attachment;
 pub use cursor::LogCursor;
 pub use directory::{Directory, DirectoryError, create_private_directory};
-pub use disk::{Disk, DiskFile, SyncPoint, is_unreadable, read_readable};
+pub use disk::{Disk, DiskFile, SyncPoint, is_unreadable, read_zeroing_unreadable_sectors};
 pub use end::{EndState, LogEnd};
 pub use end_mark::END_MARK;
 pub use error::{CommitError, OpenError};
@@ -101,8 +101,10 @@ pub use replace::replace_file;
 pub use replica::LogReplica;
 pub use replicator::{LogOffset, Replicator};
 pub use reserve::{fill_reserve, is_reserve};
-pub use salvage::{DamagedPart, LogSalvage, Precedence, Salvaged, Successor};
-pub use scrub::{CheckedSegment, Scrub, damaged_segments, evict_committed, is_segment_intact};
+pub use salvage::{DamagedPart, LogSalvage, RepairedLogRank, ReplacementLog, Salvaged};
+pub use scrub::{
+    CheckedSegment, Scrub, damaged_segments, evict_synced_data_from_page_cache, is_segment_intact,
+};
 pub use stall::{DiskSample, DiskState, StallDetector};
 pub use stats::LogStats;
 pub use trim::trim_replica;

@@ -35,7 +35,7 @@ use crate::writer::Writer;
 pub struct Log {
     disk: Arc<dyn Disk>,
     low_space_bytes: u64,
-    has_full_follower: AtomicBool,
+    has_follower_with_full_disk: AtomicBool,
     has_copies: bool,
     buffer_bytes: usize,
     pub(crate) commit_delay: Duration,
@@ -77,14 +77,14 @@ impl Log {
         replay: ReplayFn<'_>,
         progress: &mut dyn FnMut(RecoveryProgress),
     ) -> Result<Log, OpenError> {
-        Log::open_after(disk, options, &LogCursor::default(), replay, progress)
+        Log::open_skipping_replayed_records(disk, options, &LogCursor::default(), replay, progress)
     }
 
     /// Like [`Log::open`], but skips the records that `cursor` has already replayed.
     ///
     /// # Errors
     /// Fails like [`Log::open`], and also if the log no longer contains the position of the cursor.
-    pub fn open_after(
+    pub fn open_skipping_replayed_records(
         disk: Arc<dyn Disk>,
         options: Options,
         cursor: &LogCursor,
@@ -108,7 +108,7 @@ impl Log {
             disk,
             has_copies: options.has_copies,
             low_space_bytes: options.low_space_bytes,
-            has_full_follower: AtomicBool::new(false),
+            has_follower_with_full_disk: AtomicBool::new(false),
             buffer_bytes: options.buffer_bytes,
             commit_delay: options.commit_delay,
             sync_delay: options.sync_delay,
@@ -178,7 +178,7 @@ impl Log {
     ///
     /// # Panics
     /// If the content exceeds [`MAX_RECORD_BYTES`](crate::MAX_RECORD_BYTES).
-    pub fn attach(&self, content: &[u8]) -> u64 {
+    pub fn append_attachment(&self, content: &[u8]) -> u64 {
         let bytes = record_bytes(content);
         assert!(bytes as u64 <= MAX_BATCH_BYTES, "{bytes} bytes attached");
         let mut queue = self.queue.lock();
@@ -195,16 +195,16 @@ impl Log {
     /// If the log [has copies](Options::has_copies), flags all new segments so that no records are appended to them
     /// after the log is reopened. Copies of a flagged segment can't diverge, so a repair can trust more of an outdated
     /// copy. Release 0.3.0 can't read flagged segments.
-    pub fn allow_one_writer_segments(&self) {
+    pub fn end_new_segments_on_reopen(&self) {
         if self.has_copies {
             self.queue.lock().end_new_segments_on_reopen();
         }
     }
 
     /// Returns whether any segment has the header flag that
-    /// [forbids appending records after a reopen](Log::allow_one_writer_segments). Reads the headers of all segments
+    /// [forbids appending records after a reopen](Log::end_new_segments_on_reopen). Reads the headers of all segments
     /// with records.
-    pub fn has_one_writer_segments(&self) -> bool {
+    pub fn has_segments_that_end_on_reopen(&self) -> bool {
         let segments = self
             .segments
             .replayed_segment_numbers_and_lengths()
@@ -289,7 +289,7 @@ impl Log {
 
     /// Whether at least twice [`Options::buffer_bytes`] bytes were appended but not committed yet, which usually means
     /// that a caller ignores [`Log::is_behind`].
-    pub fn is_far_behind(&self) -> bool {
+    pub fn is_far_behind_with_writes(&self) -> bool {
         self.buffered_bytes() / 2 >= self.buffer_bytes
     }
 
@@ -358,13 +358,14 @@ impl Log {
     }
 
     /// Returns whether commits depend on a replica whose disk is full. The log should then get no new messages.
-    pub fn has_full_follower(&self) -> bool {
-        self.has_full_follower.load(Ordering::Relaxed)
+    pub fn has_follower_with_full_disk(&self) -> bool {
+        self.has_follower_with_full_disk.load(Ordering::Relaxed)
     }
 
-    /// Records whether commits depend on a replica whose disk is full, for [`Log::has_full_follower`].
-    pub fn set_full_follower(&self, is_full: bool) {
-        self.has_full_follower.store(is_full, Ordering::Relaxed);
+    /// Records whether commits depend on a replica whose disk is full, for [`Log::has_follower_with_full_disk`].
+    pub fn set_follower_disk_full(&self, is_full: bool) {
+        self.has_follower_with_full_disk
+            .store(is_full, Ordering::Relaxed);
     }
 
     /// Sets the replicator, which copies the log to another machine. From now on, records count as committed only after
@@ -388,7 +389,7 @@ impl Log {
     }
 
     /// Returns the first of [`Log::extents`] with at least this number.
-    pub fn extent_from(&self, segment: u64) -> Option<(u64, u64)> {
+    pub fn first_segment_number_and_length_from(&self, segment: u64) -> Option<(u64, u64)> {
         self.segments.first_number_and_length_from(segment)
     }
 
@@ -409,8 +410,8 @@ impl Log {
     }
 
     /// Returns a number that changes whenever a segment is removed.
-    pub fn removals(&self) -> u64 {
-        self.segments.removals()
+    pub fn removed_segment_count(&self) -> u64 {
+        self.segments.removed_segment_count()
     }
 
     /// Returns the disk that contains the log.
@@ -433,7 +434,7 @@ impl Log {
 
     /// Returns the number and the total size of the segments that are replayed when the log is opened, without those
     /// before `from`.
-    pub fn replayed_segments(&self, from: u64) -> (u64, u64) {
+    pub fn replayed_segment_count_and_bytes(&self, from: u64) -> (u64, u64) {
         let mut segments = self.segments.replayed_segment_numbers_and_lengths();
         segments.retain(|(number, _)| *number >= from);
         let bytes = segments.iter().map(|(_, bytes)| bytes).sum();

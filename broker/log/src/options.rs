@@ -52,7 +52,7 @@ pub struct Options {
     /// content of a record is never mistaken for one. Random by default. Tests set it to get reproducible files.
     pub seed: u64,
     /// Whether the log has copies on other machines. See
-    /// [`Log::allow_one_writer_segments`](crate::Log::allow_one_writer_segments). Default: `false`.
+    /// [`Log::end_new_segments_on_reopen`](crate::Log::end_new_segments_on_reopen). Default: `false`.
     pub has_copies: bool,
 }
 

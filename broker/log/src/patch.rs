@@ -57,7 +57,7 @@ impl LogPatcher<'_> {
 
     /// Overwrites the unreadable sectors of a segment with invalid data, and returns whether there were any. The log
     /// must not be in use.
-    pub fn give_up_unreadable(&self, segment: u64) -> io::Result<bool> {
+    pub fn overwrite_unreadable_sectors_if_any(&self, segment: u64) -> io::Result<bool> {
         let mut own = SegmentImage::read_for_repair(self.0, segment, u64::MAX)?;
         own.mark_unreadable_sectors_for_overwrite();
         self.save(own)

@@ -83,7 +83,7 @@ impl Repairs {
         self.awaited.lock().clone()
     }
 
-    pub fn set_awaited(&self, nodes: Vec<String>) {
+    pub fn set_nodes_awaited_for_repair(&self, nodes: Vec<String>) {
         *self.awaited.lock() = nodes;
     }
 

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use crate::disk::{Disk, DiskFile, SyncPoint, open_or_create, read_readable};
+use crate::disk::{Disk, DiskFile, SyncPoint, open_or_create, read_zeroing_unreadable_sectors};
 use crate::end::{EndState, LogEnd};
 use crate::end_mark::{self, EndMark, EndMarkWriter};
 use crate::format::{HEADER_BYTES, file_name};
@@ -107,7 +107,7 @@ impl LogReplica {
     pub fn read(&self, segment: u64, offset: u64, bytes: u64) -> io::Result<Vec<u8>> {
         let file = self.disk.open(&file_name(segment))?;
         let mut content = vec![0; file.len()?.saturating_sub(offset).min(bytes) as usize];
-        read_readable(&*file, offset, &mut content)?;
+        read_zeroing_unreadable_sectors(&*file, offset, &mut content)?;
         Ok(content)
     }
 

@@ -74,7 +74,7 @@ pub(crate) fn retry_freeing_disk_reserve<T>(
 }
 
 /// Returns the remaining size of the reserve of the data directory that contains `path`.
-pub(crate) fn held_back_bytes(path: &Path) -> u64 {
+pub(crate) fn disk_reserve_bytes(path: &Path) -> u64 {
     let candidates = path.ancestors().flat_map(files);
     let found = candidates.filter_map(|file| fs::symlink_metadata(file).ok());
     found.map(|file| file.blocks() * BLOCK_BYTES).sum()
@@ -117,9 +117,9 @@ mod tests {
             })
         };
         fill_reserve(data, 0).unwrap();
-        let whole = held_back_bytes(data);
+        let whole = disk_reserve_bytes(data);
         write_leaving(6, io::ErrorKind::StorageFull).unwrap();
-        assert!((1..whole).contains(&held_back_bytes(&data.join("copies/1"))));
+        assert!((1..whole).contains(&disk_reserve_bytes(&data.join("copies/1"))));
         write_leaving(5, io::ErrorKind::Other).unwrap_err();
         assert_eq!(count(data), 6);
         write_leaving(7, io::ErrorKind::QuotaExceeded).unwrap_err();

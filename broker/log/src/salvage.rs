@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::{fmt, io};
 
 use self::remains::ValidParts;
-pub use self::replacement::{Precedence, Successor};
+pub use self::replacement::{RepairedLogRank, ReplacementLog};
 use crate::disk::Disk;
 use crate::end::{EndState, LogEnd};
 use crate::format::{HEADER_BYTES, SegmentKind, file_name};
@@ -121,7 +121,7 @@ impl<'a> LogSalvage<'a> {
     }
 
     /// Returns what is wrong with an attachment whose content is needed.
-    pub fn attachment_damage(&self, number: u64) -> Option<DamagedPart> {
+    pub fn attachment_segment_damage(&self, number: u64) -> Option<DamagedPart> {
         match self.files.get(&number) {
             None => Some(DamagedPart::Missing),
             Some(file) if file.damage.is_none() && !file.has_batch => Some(DamagedPart::Truncated),
@@ -131,14 +131,14 @@ impl<'a> LogSalvage<'a> {
 
     /// Returns the segment numbers of the undamaged [attachments](crate::Attachment), which are segment files that are
     /// read on demand instead of being replayed.
-    pub fn intact_attachments(&self) -> impl Iterator<Item = u64> {
+    pub fn intact_attachment_segment_numbers(&self) -> impl Iterator<Item = u64> {
         let numbers = self.files.keys().copied();
         numbers.filter(|number| self.is_intact_attachment(*number))
     }
 
     fn is_intact_attachment(&self, number: u64) -> bool {
         self.kind(number) == Some(SegmentKind::Attachment)
-            && self.attachment_damage(number).is_none()
+            && self.attachment_segment_damage(number).is_none()
     }
 
     fn kind(&self, number: u64) -> Option<SegmentKind> {
@@ -249,16 +249,20 @@ impl<'a> LogSalvage<'a> {
     /// Starts writing a new log that replaces this damaged one. The intact [attachments](crate::Attachment) (segment
     /// files that are read on demand) stay on the disk. `precedence` says whether the cluster should prefer the new log
     /// to the copies on other nodes.
-    pub fn successor(&self, precedence: Precedence, segment_bytes: u64) -> Successor<'a> {
+    pub fn replacement_log(
+        &self,
+        precedence: RepairedLogRank,
+        segment_bytes: u64,
+    ) -> ReplacementLog<'a> {
         let position = match precedence {
-            Precedence::OverOtherCopies => self.position + MAX_LOST_BATCHES,
-            Precedence::BelowOtherCopies => 0,
+            RepairedLogRank::OverOtherCopies => self.position + MAX_LOST_BATCHES,
+            RepairedLogRank::BelowOtherCopies => 0,
         };
         let numbers = self.files.keys().copied();
         let replaced = numbers.filter(|number| !self.is_intact_attachment(*number));
         let replaced = replaced.map(file_name).collect();
         let old = self.oldest..=self.newest;
-        Successor::new(
+        ReplacementLog::new(
             self.disk,
             old,
             replaced,

@@ -133,7 +133,7 @@ pub fn is_segment_intact(disk: &dyn Disk, segment: u64) -> io::Result<bool> {
 ///
 /// # Errors
 /// The disk failed.
-pub fn evict_committed(
+pub fn evict_synced_data_from_page_cache(
     disk: &dyn Disk,
     segment: u64,
     file: &dyn DiskFile,

@@ -13,7 +13,7 @@ pub(crate) struct Segments {
     files: Mutex<Files>,
     bytes: AtomicU64,
     /// Number of segments that were removed since the log was opened.
-    removals: AtomicU64,
+    removed_segment_count: AtomicU64,
 }
 
 struct Files {
@@ -35,7 +35,7 @@ impl Segments {
         Segments {
             bytes: AtomicU64::new(by_number.values().map(|file| file.bytes).sum()),
             files: Mutex::new(Files { by_number, oldest }),
-            removals: AtomicU64::new(0),
+            removed_segment_count: AtomicU64::new(0),
         }
     }
 
@@ -66,12 +66,12 @@ impl Segments {
     pub fn remove(&self, segment: u64) {
         if let Some(file) = self.files.lock().by_number.remove(&segment) {
             self.bytes.fetch_sub(file.bytes, Ordering::Relaxed);
-            self.removals.fetch_add(1, Ordering::Release);
+            self.removed_segment_count.fetch_add(1, Ordering::Release);
         }
     }
 
-    pub fn removals(&self) -> u64 {
-        self.removals.load(Ordering::Acquire)
+    pub fn removed_segment_count(&self) -> u64 {
+        self.removed_segment_count.load(Ordering::Acquire)
     }
 
     /// Notes that all segments before this one are dropped.

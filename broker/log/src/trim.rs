@@ -57,7 +57,9 @@ pub fn trim_replica(disk: &dyn Disk) -> Result<bool, OpenError> {
             error,
         })?;
     }
-    let marked = OutdatedMark(disk).set().and_then(|()| LogEnd::accept(disk));
+    let marked = OutdatedMark(disk)
+        .set()
+        .and_then(|()| LogEnd::declare_current_end_complete(disk));
     marked.map_err(|error| OpenError::Disk {
         operation: "marking the replica as outdated".into(),
         error,

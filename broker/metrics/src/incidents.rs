@@ -99,7 +99,7 @@ impl IncidentLog {
 
     /// Records an incident like [`record`](Self::record). Incidents that differ only in `variant` are repetitions in
     /// the log, but separate entries in the history.
-    pub fn record_variant(
+    pub fn record_with_separate_history_entry(
         &self,
         who: impl Source,
         what: impl Hash,
@@ -371,7 +371,9 @@ mod tests {
         assert_eq!(logged(many).len(), SLOTS_PER_BUCKET);
         let variants = || {
             for client_id in ["a", "b"] {
-                incidents.record_variant("network", "", client_id, || denied(client_id, ""));
+                incidents.record_with_separate_history_entry("network", "", client_id, || {
+                    denied(client_id, "")
+                });
             }
         };
         assert!(logged(variants).len() <= 1);

@@ -33,7 +33,7 @@ impl AsRef<[u8]> for Payload {
 pub struct Annotator {
     properties: Vec<u8>,
     scratch: Vec<u8>,
-    stub: Option<Message>,
+    empty_placeholder_message: Option<Message>,
 }
 
 impl Annotator {
@@ -43,7 +43,7 @@ impl Annotator {
     }
 
     /// Returns a copy of a stream's message with the User Properties `offset` and `ts`.
-    pub fn for_reader(&mut self, message: &Message, offset: u64) -> Message {
+    pub fn annotate_stream_message(&mut self, message: &Message, offset: u64) -> Message {
         let time_us = accepted_ms(message).saturating_mul(1000);
         self.copy(
             message,
@@ -53,7 +53,7 @@ impl Annotator {
 
     /// Returns an empty message, which a client's session keeps in place of a sent but unacknowledged message to save
     /// memory. The empty message is created by the first call and then reused.
-    pub fn stub(&mut self) -> Message {
+    pub fn empty_placeholder_message(&mut self) -> Message {
         let parts = MessageParts {
             publisher: SessionId::SERVER,
             qos: Qos::AtLeastOnce,
@@ -64,14 +64,14 @@ impl Annotator {
             provenance: &[],
             payload: &[],
         };
-        self.stub
+        self.empty_placeholder_message
             .get_or_insert_with(|| Message::new(parts, &mut Vec::new()))
             .clone()
     }
 
     fn copy(&mut self, message: &Message, added: &[(&str, u64)]) -> Message {
         self.properties.clear();
-        if !message.forwarded().is_empty() {
+        if !message.encoded_forwarded_properties().is_empty() {
             let kept = properties_without(message, |name| {
                 added.iter().any(|(added_name, _)| *added_name == name)
             });

@@ -16,9 +16,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::definition::{Catalog, FeedId};
 use crate::failures::{FailedDelivery, FailureObserver};
-use crate::link::{Answer, Consumer, Item, Link, Offer, Opened, Peer, Request};
+use crate::link::{Answer, Consumer, FrameToConsumer, Item, Link, Opened, Peer, Request};
 use crate::management::{Command, DeadLetter, FeedStatus, ManageError, Reply, Selection};
-use crate::stream::BATCHES_AHEAD;
+use crate::stream::MAX_PREFETCHED_BATCHES;
 use crate::{dead_letter, remote};
 
 /// Time for which an operator waits for the state of a feed.
@@ -226,7 +226,11 @@ impl Feeds {
     }
 
     /// Deletes the messages and dead letters of a tenant, and returns their number. All nodes must have cluster version 5.
-    pub async fn delete_tenant(&self, id: &FeedId, tenant: &str) -> Result<u64, ManageError> {
+    pub async fn delete_messages_of_tenant(
+        &self,
+        id: &FeedId,
+        tenant: &str,
+    ) -> Result<u64, ManageError> {
         self.execute_and_count(id, Command::DeleteTenant(tenant.into()))
             .await
     }
@@ -241,7 +245,7 @@ impl Feeds {
         self.status(id).await?;
         let mut link = self.link(id, Request::Read(consumer, cursor));
         match timeout(COMMAND_TIMEOUT, link.receive_frame()).await {
-            Ok(Some(Offer::Opened(opened))) => Ok(HistoryReader {
+            Ok(Some(FrameToConsumer::Opened(opened))) => Ok(HistoryReader {
                 link,
                 opened,
                 next: opened.from,
@@ -270,9 +274,9 @@ impl Feeds {
         let mut listed = Vec::new();
         loop {
             match timeout(time, link.receive_frame()).await {
-                Ok(Some(Offer::Messages { items, .. })) => listed.extend(items),
-                Ok(Some(Offer::Reply(Reply::Failed(error)))) => return Err(error),
-                Ok(Some(Offer::Reply(reply))) => return Ok((reply, listed)),
+                Ok(Some(FrameToConsumer::Messages { items, .. })) => listed.extend(items),
+                Ok(Some(FrameToConsumer::Reply(Reply::Failed(error)))) => return Err(error),
+                Ok(Some(FrameToConsumer::Reply(reply))) => return Ok((reply, listed)),
                 _ => return Err(ManageError::Unavailable),
             }
         }
@@ -301,10 +305,10 @@ impl HistoryReader {
             return Ok(None);
         }
         let (mut items, next) = match timeout(COMMAND_TIMEOUT, self.link.receive_frame()).await {
-            Ok(Some(Offer::Messages { items, next })) => (items, next),
-            Ok(Some(Offer::Recall)) => {
+            Ok(Some(FrameToConsumer::Messages { items, next })) => (items, next),
+            Ok(Some(FrameToConsumer::Recall)) => {
                 self.link.answer(Answer::Rewind(self.next));
-                for _ in 0..BATCHES_AHEAD {
+                for _ in 0..MAX_PREFETCHED_BATCHES {
                     self.link.answer(Answer::Next);
                 }
                 return Ok(Some(Vec::new()));

@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::definition::{Definition, FeedId, FeedKind, Key, Settings};
 use crate::excerpt::Reader;
 use crate::feeds::Feeds;
-use crate::link::{Offer, Peer, Request};
+use crate::link::{FrameToConsumer, Peer, Request};
 use crate::management::{Command, FeedStatus, ManageError, Reply};
 use crate::memory::FeedMemory;
 use crate::placement::Placement;
@@ -111,7 +111,7 @@ pub(crate) async fn run<P: Placement>(context: Rc<HostContext<P>>, id: FeedId) {
     let mut inbox = None;
     while feeds.catalog().contains_key(&id) || router.session(&client_id).is_some() {
         if !router.supports_feeds() {
-            placement.request_support().await;
+            placement.enable_queues_and_streams_in_cluster().await;
         }
         let mut is_claimed = false;
         if router.supports_feeds() {
@@ -121,7 +121,7 @@ pub(crate) async fn run<P: Placement>(context: Rc<HostContext<P>>, id: FeedId) {
         }
         if !is_claimed {
             inbox = None;
-            if stopped_at.is_some() && placement.is_elsewhere(&client_id) {
+            if stopped_at.is_some() && placement.is_session_on_other_node(&client_id) {
                 stopped_at = None;
             }
             sleep(CHECK_INTERVAL).await;
@@ -140,7 +140,7 @@ pub(crate) async fn run<P: Placement>(context: Rc<HostContext<P>>, id: FeedId) {
             StopReason::Outdated => {}
             StopReason::Wanted => {
                 stopped_at = Some(Instant::now());
-                placement.wait_until_moved(&client_id).await;
+                placement.wait_until_session_moved_away(&client_id).await;
             }
             StopReason::Deleted(requester) => {
                 let mut is_deleted = true;
@@ -151,7 +151,7 @@ pub(crate) async fn run<P: Placement>(context: Rc<HostContext<P>>, id: FeedId) {
                     }
                 }
                 if is_deleted && let Some((peer, count)) = requester {
-                    peer.offer(Offer::Reply(Reply::Count(count)));
+                    peer.offer(FrameToConsumer::Reply(Reply::Count(count)));
                 }
             }
         }
@@ -193,7 +193,7 @@ async fn end_session(context: &HostContext<impl Placement>, client_id: &str) -> 
     }
     context
         .router
-        .commit_now(context.router.last_recorded())
+        .commit_now(context.router.last_recorded_log_position())
         .await;
     context.placement.release(client_id).await;
     true
@@ -216,7 +216,7 @@ impl<P: Placement> Host<P> {
                 QueueOrStream::Queue(Queue::new(reader, dead_letters, observer).into())
             }
             None => {
-                session.begin_stream(is_known);
+                session.assign_first_stream_offset(is_known);
                 QueueOrStream::Stream(Stream::new(reader).into())
             }
         };
@@ -268,7 +268,10 @@ impl<P: Placement> Host<P> {
         };
         let wanted = async {
             sleep(stay).await;
-            self.context.placement.wait_until_wanted(&client_id).await;
+            self.context
+                .placement
+                .wait_until_other_node_requests_session(&client_id)
+                .await;
         };
         let ending = tokio::select! {
             biased;
@@ -287,14 +290,17 @@ impl<P: Placement> Host<P> {
         // Commit the creation of the stream before recording its name. Otherwise, a crash could leave only the name,
         // and the recreated stream would be mistaken for the successor of a lost one, whose offsets don't start at 0.
         let router = &self.context.router;
-        router.commit_now(router.last_recorded()).await;
+        router.commit_now(router.last_recorded_log_position()).await;
         // Recording a name needs the cluster version that also introduced gaps in stream offsets. Wait until the
         // store's record format supports such gaps, which is cheaper to poll than the cluster version.
-        while !router.record_format().has_gaps() {
+        while !router.record_format().supports_stream_offset_gaps() {
             sleep(4 * CHECK_INTERVAL).await;
         }
         let name = StreamName::of(&self.id.client_id());
-        self.context.placement.remember_stream(name).await;
+        self.context
+            .placement
+            .record_stream_name_in_metadata(name)
+            .await;
     }
 
     async fn run_engine(&self) -> Infallible {
@@ -342,7 +348,7 @@ impl<P: Placement> Host<P> {
         let mut declared = self.context.feeds.0.declared.subscribe();
         let mut is_logged = false;
         while self.definition().is_none() && !self.session.has_ended() {
-            if self.context.placement.is_permanent().await {
+            if self.context.placement.is_permanent_session_owner().await {
                 self.set_topics(&[]).await;
                 let FeedStatus {
                     messages,
@@ -411,7 +417,7 @@ impl<P: Placement> Host<P> {
             (_, Request::Watch) => self.report_topics(&peer).await,
             (_, Request::Manage(command)) => {
                 let reply = Box::pin(self.execute(command, &peer)).await;
-                peer.offer(Offer::Reply(reply.unwrap_or_else(Reply::Failed)));
+                peer.offer(FrameToConsumer::Reply(reply.unwrap_or_else(Reply::Failed)));
             }
             (_, Request::Consume(..) | Request::Read(..)) => {
                 debug_assert!(false, "{} is of another kind", self.id)
@@ -422,7 +428,7 @@ impl<P: Placement> Host<P> {
     async fn report_topics(&self, peer: &Peer) {
         loop {
             if let Some(topics) = &*self.topics.borrow() {
-                peer.offer(Offer::Filters(
+                peer.offer(FrameToConsumer::Filters(
                     topics.iter().map(|topic| topic.as_str().into()).collect(),
                 ));
             }
@@ -442,10 +448,10 @@ impl<P: Placement> Host<P> {
                 let erased = self.session.erase(&name).await;
                 let mut count = erased.ok_or(ManageError::Unavailable)?;
                 if let QueueOrStream::Queue(queue) = engine {
-                    count += queue.delete_tenant(&name).await?;
+                    count += queue.delete_messages_of_tenant(&name).await?;
                 }
                 let router = &self.context.router;
-                router.commit_now(router.last_recorded()).await;
+                router.commit_now(router.last_recorded_log_position()).await;
                 count
             }
             (_, QueueOrStream::Stream(_)) => return Err(ManageError::NoQueue),
@@ -457,7 +463,7 @@ impl<P: Placement> Host<P> {
             (Command::ListDeadLetters { from, limit }, QueueOrStream::Queue(queue)) => {
                 let items = queue.dead_letters.list(from, limit).await?;
                 let count = items.len() as u64;
-                peer.offer(Offer::Messages { items, next: 0 });
+                peer.offer(FrameToConsumer::Messages { items, next: 0 });
                 count
             }
             (Command::RetryDeadLetters(selection), QueueOrStream::Queue(queue)) => {

@@ -46,10 +46,12 @@ pub use dunlin_journal::Cursor;
 pub use failures::FailedDelivery;
 pub use feeds::{Feeds, HistoryReader};
 pub use host::TOPIC_REMOVAL_DELAY;
-pub use link::{Answer, Consumer, Item, Link, Offer, Opened, Outcome, Request, packet_id_of_lease};
+pub use link::{
+    Answer, Consumer, FrameToConsumer, Item, Link, Opened, Outcome, Request, packet_id_of_delivery,
+};
 pub use management::{ConsumerStatus, DeadLetter, FeedStatus, ManageError, Selection, Totals};
 pub use memory::MAX_READS;
 pub use placement::{FEED_LISTENER, Placement, SingleNode};
 pub use start::{InvalidStart, START_PROPERTY, Start};
-pub use stream::BATCHES_AHEAD;
+pub use stream::MAX_PREFETCHED_BATCHES;
 pub use supervisor::supervise;

@@ -85,7 +85,7 @@ impl TopicMatcher {
 
 /// Frame that the host task of a queue or stream sends over a link, for example to a consumer.
 #[derive(Clone, Debug)]
-pub enum Offer {
+pub enum FrameToConsumer {
     Filters(Vec<String>),
     Opened(Opened),
     Messages {
@@ -135,7 +135,7 @@ pub struct Item {
 
 /// Returns the MQTT packet ID for a delivery from a queue. `number` is the [`Item::number`] that identifies the
 /// delivery.
-pub fn packet_id_of_lease(number: u64) -> PacketId {
+pub fn packet_id_of_delivery(number: u64) -> PacketId {
     PacketId::MIN.saturating_add((number % u64::from(u16::MAX)) as u16)
 }
 
@@ -156,9 +156,9 @@ pub enum Answer {
     Leave,
     /// The reader has sent a batch to its client.
     Next,
-    /// Confirms that the stream reader has dropped its prefetched message batches, as [`Offer::Recall`] demanded. The
+    /// Confirms that the stream reader has dropped its prefetched message batches, as [`FrameToConsumer::Recall`] demanded. The
     /// value is the offset at which the stream must resume. The stream stays paused until the reader has requested
-    /// [`BATCHES_AHEAD`](crate::BATCHES_AHEAD) new batches, each with one [`Answer::Next`].
+    /// [`MAX_PREFETCHED_BATCHES`](crate::MAX_PREFETCHED_BATCHES) new batches, each with one [`Answer::Next`].
     Rewind(u64),
 }
 
@@ -198,14 +198,14 @@ pub(crate) type Receiver<T> = UnboundedReceiver<Box<T>>;
 
 /// Two-way channel from a consumer or operator to the task that serves a queue or stream, on this node or another one.
 pub struct Link {
-    offers: Receiver<Offer>,
+    offers: Receiver<FrameToConsumer>,
     answers: Sender<Answer>,
 }
 
 /// Host's end of a link.
 pub(crate) struct Peer {
     pub request: Request,
-    pub offers: Sender<Offer>,
+    pub offers: Sender<FrameToConsumer>,
     pub answers: Receiver<Answer>,
 }
 
@@ -222,13 +222,13 @@ impl Link {
     }
 
     /// Polls for the next frame from the host of the queue or stream. Returns `None` if the link has ended.
-    pub fn poll_offer(&mut self, context: &mut Context<'_>) -> Poll<Option<Offer>> {
+    pub fn poll_next_frame(&mut self, context: &mut Context<'_>) -> Poll<Option<FrameToConsumer>> {
         let offer = ready!(self.offers.poll_recv(context));
         Poll::Ready(offer.map(|offer| *offer))
     }
 
     /// Receives the next frame from the task that serves the queue or stream. Returns `None` if the link is closed.
-    pub async fn receive_frame(&mut self) -> Option<Offer> {
+    pub async fn receive_frame(&mut self) -> Option<FrameToConsumer> {
         self.offers.recv().await.map(|offer| *offer)
     }
 
@@ -237,14 +237,14 @@ impl Link {
         let _ = self.answers.send(Box::new(answer));
     }
 
-    pub(crate) fn into_parts(self) -> (Receiver<Offer>, Sender<Answer>) {
+    pub(crate) fn into_parts(self) -> (Receiver<FrameToConsumer>, Sender<Answer>) {
         (self.offers, self.answers)
     }
 }
 
 impl Peer {
     /// Sends a frame to the consumer's end of the link. The frame is lost if the link has ended.
-    pub fn offer(&self, offer: Offer) {
+    pub fn offer(&self, offer: FrameToConsumer) {
         let _ = self.offers.send(Box::new(offer));
     }
 

@@ -17,7 +17,7 @@ pub trait Placement: 'static {
 
     /// Raises the cluster version to one that supports queues and streams, if all nodes can run it. A cluster of one
     /// node needs this call, because it doesn't raise its version automatically.
-    fn request_support(&self) -> impl Future<Output = ()>;
+    fn enable_queues_and_streams_in_cluster(&self) -> impl Future<Output = ()>;
 
     /// Returns whether this node has the session or may create it. The session then stays until [`Placement::unclaim`].
     fn claim(&self, client_id: &str) -> impl Future<Output = bool>;
@@ -27,7 +27,7 @@ pub trait Placement: 'static {
 
     /// Records the name of a stream in the cluster metadata, so that a later stream with this name doesn't reuse its
     /// offsets. If the cluster can't record the name yet, waits until it can.
-    fn remember_stream(&self, name: StreamName) -> impl Future<Output = ()>;
+    fn record_stream_name_in_metadata(&self, name: StreamName) -> impl Future<Output = ()>;
 
     /// Allows a claimed session to move to another node.
     fn unclaim(&self, client_id: &str);
@@ -37,21 +37,25 @@ pub trait Placement: 'static {
 
     /// Waits until another node asks to take over a session that this node has claimed. That happens after this node
     /// was removed from the cluster, when its sessions move to the remaining nodes.
-    fn wait_until_wanted(&self, client_id: &str) -> impl Future<Output = ()>;
+    fn wait_until_other_node_requests_session(&self, client_id: &str) -> impl Future<Output = ()>;
 
     /// Waits until a session that another node has asked for has moved there, or it is clear that it won't move soon.
-    fn wait_until_moved(&self, client_id: &str) -> impl Future<Output = ()>;
+    fn wait_until_session_moved_away(&self, client_id: &str) -> impl Future<Output = ()>;
 
     /// Returns whether this process is the permanent owner of its sessions. Returns `false` while it serves the
     /// sessions of a failed node, whose configuration may declare other queues and streams.
-    fn is_permanent(&self) -> impl Future<Output = bool>;
+    fn is_permanent_session_owner(&self) -> impl Future<Output = bool>;
 
     /// Returns whether another node has the session, even if that node is down.
-    fn is_elsewhere(&self, client_id: &str) -> bool;
+    fn is_session_on_other_node(&self, client_id: &str) -> bool;
 
     /// Returns whether the cluster metadata has persistent routes for all `topics` to the store with this client's
     /// session. Other nodes then queue matching messages for that store, even while its node is down.
-    fn is_routed(&self, client_id: &str, topics: &[SubscriptionBuf]) -> impl Future<Output = bool>;
+    fn has_persistent_routes_to_session(
+        &self,
+        client_id: &str,
+        topics: &[SubscriptionBuf],
+    ) -> impl Future<Output = bool>;
 
     /// Opens a byte stream to the node that has the session of `client_id`. That node must pass the accepted byte
     /// stream to [`Feeds::serve`](crate::Feeds::serve).
@@ -64,7 +68,7 @@ pub struct SingleNode;
 impl Placement for SingleNode {
     type Stream = Empty;
 
-    async fn request_support(&self) {}
+    async fn enable_queues_and_streams_in_cluster(&self) {}
 
     async fn claim(&self, _: &str) -> bool {
         true
@@ -74,27 +78,27 @@ impl Placement for SingleNode {
         false
     }
 
-    async fn remember_stream(&self, _: StreamName) {}
+    async fn record_stream_name_in_metadata(&self, _: StreamName) {}
 
     fn unclaim(&self, _: &str) {}
 
     async fn release(&self, _: &str) {}
 
-    async fn wait_until_wanted(&self, _: &str) {
+    async fn wait_until_other_node_requests_session(&self, _: &str) {
         pending().await
     }
 
-    async fn wait_until_moved(&self, _: &str) {}
+    async fn wait_until_session_moved_away(&self, _: &str) {}
 
-    async fn is_permanent(&self) -> bool {
+    async fn is_permanent_session_owner(&self) -> bool {
         true
     }
 
-    fn is_elsewhere(&self, _: &str) -> bool {
+    fn is_session_on_other_node(&self, _: &str) -> bool {
         false
     }
 
-    async fn is_routed(&self, _: &str, _: &[SubscriptionBuf]) -> bool {
+    async fn has_persistent_routes_to_session(&self, _: &str, _: &[SubscriptionBuf]) -> bool {
         false
     }
 

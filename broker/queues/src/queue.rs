@@ -40,7 +40,7 @@ use crate::annotation::accepted_ms;
 use crate::definition::QueueSettings;
 use crate::excerpt::Reader;
 use crate::failures::FailureObserver;
-use crate::link::{Answer, Consumer, Offer, Outcome, Peer, Sender};
+use crate::link::{Answer, Consumer, FrameToConsumer, Outcome, Peer, Sender};
 use crate::management::{FeedStatus, ManageError, Selection};
 
 /// Maximum number of messages that are taken from the queue's session at once.
@@ -66,7 +66,7 @@ struct State {
     /// Whether the queue is declared, in the configuration or through the API. If not, its messages stay stored but
     /// aren't delivered.
     is_declared: bool,
-    links: BTreeMap<ConsumerId, Sender<Offer>>,
+    links: BTreeMap<ConsumerId, Sender<FrameToConsumer>>,
     /// Number of failed deliveries that the store has recorded for each message. An entry is removed when its message
     /// is loaded for delivery.
     failures: BTreeMap<MessageId, u32>,
@@ -97,7 +97,10 @@ impl Queue {
             schedule: Schedule::new(QueueSettings::default(), seed),
             is_declared: false,
             links: BTreeMap::new(),
-            failures: session.router().progress(session.session()).failures,
+            failures: session
+                .router()
+                .stored_read_state(session.session())
+                .failures,
             releases: VecDeque::new(),
             bytes_outside_session: None,
             window: Window::new(session.clone(), memory),
@@ -208,7 +211,7 @@ impl Queue {
     }
 
     /// Drops the messages of a tenant that are in memory, and its dead letters. Returns their number.
-    pub async fn delete_tenant(&self, name: &str) -> Result<u64, ManageError> {
+    pub async fn delete_messages_of_tenant(&self, name: &str) -> Result<u64, ManageError> {
         let is_own = |message: &Message| tenant::of(message.topic()) == Some(name);
         let dropped = self.update_state(|state| {
             self.schedule_all(state, self.session.router().now(), Waker::noop());
@@ -291,7 +294,7 @@ impl Queue {
         for (id, items) in std::mem::take(&mut state.schedule.effects.leased) {
             if let Some(link) = state.links.get(&id) {
                 // If the link has ended, `Queue::serve` is about to notice.
-                let _ = link.send(Box::new(Offer::Messages { items, next: 0 }));
+                let _ = link.send(Box::new(FrameToConsumer::Messages { items, next: 0 }));
             }
         }
         self.apply_limits(state);
@@ -389,7 +392,7 @@ impl Drop for Queue {
         let messages = Vec::from_iter(failed.chain(state.schedule.jobs.take_all()));
         self.session.put_back(messages.into_iter());
         for session in [&self.session, self.dead_letters.session()] {
-            session.set_draining(false);
+            session.set_loads_backlog_without_client(false);
             session.set_full(false);
             session.set_limits(None);
         }

@@ -26,12 +26,12 @@ use dunlin_session::Message;
 use tokio::sync::{Mutex, Notify};
 use tokio::time::sleep;
 
-pub use self::batches::BATCHES_AHEAD;
+pub use self::batches::MAX_PREFETCHED_BATCHES;
 use self::batches::{Batches, Event};
 use self::last_values::LastValues;
 use crate::annotation::accepted_ms;
 use crate::excerpt::Reader;
-use crate::link::{Consumer, Item, Offer, Opened, Peer, TopicMatcher};
+use crate::link::{Consumer, FrameToConsumer, Item, Opened, Peer, TopicMatcher};
 use crate::management::{ConsumerStatus, FeedStatus, Totals};
 
 /// Number of non-matching messages after which a reader with a filter is sent its new position.
@@ -89,7 +89,7 @@ impl Stream {
     pub fn new(reader: Reader) -> Self {
         let session = &reader.session;
         Stream {
-            gaps: session.router().progress(session.session()).gaps,
+            gaps: session.router().stored_read_state(session.session()).gaps,
             committed: Cell::new(session.offsets().first),
             has_grown: Notify::new(),
             reader,
@@ -163,7 +163,7 @@ impl Stream {
     async fn commit_stored_messages(&self) -> Offsets {
         let offsets = self.session().offsets();
         let router = self.session().router();
-        router.commit_now(router.last_recorded()).await;
+        router.commit_now(router.last_recorded_log_position()).await;
         if offsets.end > self.committed.get() {
             self.committed.set(offsets.end);
             self.has_grown.notify_waiters();
@@ -173,8 +173,11 @@ impl Stream {
 
     pub fn describe(&self, status: &mut FeedStatus) {
         let offsets = self.session().offsets();
-        status.next_offset = self.gaps.end_offset(offsets.end);
-        status.first_offset = self.gaps.offset_of(offsets.first).min(status.next_offset);
+        status.next_offset = self.gaps.reader_offset_for_range_end(offsets.end);
+        status.first_offset = self
+            .gaps
+            .reader_offset_of_message(offsets.first)
+            .min(status.next_offset);
         // No reader can be past the end of the stream. The exception is a stream whose session has ended: its offsets
         // are gone, but `self.readers` may still have entries.
         debug_assert!(
@@ -198,7 +201,7 @@ impl Stream {
 
     /// Serves a reader until it leaves.
     pub async fn serve(&self, mut peer: Peer, consumer: Consumer, cursor: Cursor) {
-        let number = self.session().router().next_number();
+        let number = self.session().router().next_unique_id();
         let offers = peer.offers.clone();
         let matcher = TopicMatcher::new(&consumer);
         self.readers.borrow_mut().insert(number, (consumer, 0));
@@ -229,9 +232,9 @@ impl Stream {
         let _counted = memory.readers.charge(1);
         // The boxes keep the state of an idle reader small.
         let opened = Box::pin(self.open(cursor)).await?;
-        peer.offer(Offer::Opened(Opened {
-            from: self.gaps.offset_of(opened.from),
-            end: self.gaps.offset_of(opened.end),
+        peer.offer(FrameToConsumer::Opened(Opened {
+            from: self.gaps.reader_offset_of_message(opened.from),
+            end: self.gaps.reader_offset_of_message(opened.end),
             ..opened
         }));
         let mut selection = None;
@@ -264,7 +267,7 @@ impl Stream {
                 match event {
                     Event::Progress => {}
                     Event::Rewound(offset) => {
-                        next = self.gaps.number_at(offset).min(next);
+                        next = self.gaps.message_number_at_reader_offset(offset).min(next);
                         reported = next;
                         needed = None;
                     }
@@ -315,10 +318,10 @@ impl Stream {
         );
         self.totals.borrow_mut().delivered += items.len() as u64;
         for item in &mut items {
-            item.number = self.gaps.offset_of(item.number);
+            item.number = self.gaps.reader_offset_of_message(item.number);
         }
-        let next = self.gaps.offset_of(next);
-        peer.offer(Offer::Messages { items, next });
+        let next = self.gaps.reader_offset_of_message(next);
+        peer.offer(FrameToConsumer::Messages { items, next });
     }
 
     async fn open(&self, cursor: Cursor) -> io::Result<Opened> {
@@ -350,7 +353,7 @@ impl Stream {
 
     /// Returns the number of the first message that a reader at an offset needs.
     fn find_offset(&self, epoch: u64, offset: u64, stored: Offsets) -> u64 {
-        let number = self.gaps.number_at(offset);
+        let number = self.gaps.message_number_at_reader_offset(offset);
         let is_same_epoch = epoch == 0 || epoch == stored.epoch;
         if !is_same_epoch || number > stored.end {
             // The offset is from another stream with this name, so all messages may be new to the reader.
@@ -364,7 +367,7 @@ impl Stream {
 
     /// Returns the number of the first message that was accepted at a time or later.
     async fn find_time(&self, time_ms: u64, end: u64) -> io::Result<u64> {
-        let mut range = self.session().offset_before(time_ms)..end;
+        let mut range = self.session().stream_offset_before_time(time_ms)..end;
         while !range.is_empty() {
             let messages = self.reader.next(&mut range).await?;
             if let Some((offset, _)) = messages
@@ -480,7 +483,7 @@ impl Stream {
         let max_age = self.retention.get().map(|retention| retention.max_age);
         let limit = router.age_limit(self.session().session(), max_age);
         let now = router.now().wall;
-        move |message| !limit.excludes(message) && message.expires().is_none_or(|at| at > now)
+        move |message| !limit.is_too_old(message) && message.expires().is_none_or(|at| at > now)
     }
 }
 

@@ -16,7 +16,7 @@ use crate::address::Address;
 use crate::definition::{Definition, FeedId, FeedKind, Settings};
 use crate::feeds::Feeds;
 use crate::host::{self, HostContext};
-use crate::link::{Offer, Peer, Request};
+use crate::link::{FrameToConsumer, Peer, Request};
 use crate::management::{ManageError, Reply};
 use crate::memory::FeedMemory;
 use crate::placement::Placement;
@@ -75,7 +75,7 @@ async fn follow_catalog<P: Placement>(context: Rc<HostContext<P>>) {
         };
         context
             .router
-            .set_has_refusing_queues(catalog.values().any(refuses));
+            .set_any_queue_refuses_messages_when_full(catalog.values().any(refuses));
         hosts.retain(|_, host| !host.is_finished());
         for id in stored.drain(..).chain(catalog.keys().cloned()) {
             hosts
@@ -121,7 +121,7 @@ async fn watch_topics(context: Rc<HostContext<impl Placement>>, id: FeedId) {
 async fn receive_topic_filter_reports<P>(context: &HostContext<P>, id: &FeedId) {
     loop {
         let mut link = context.feeds.link(id, Request::Watch);
-        while let Some(Offer::Filters(filters)) = link.receive_frame().await {
+        while let Some(FrameToConsumer::Filters(filters)) = link.receive_frame().await {
             let topics = filters
                 .into_iter()
                 .filter_map(|filter| SubscriptionBuf::new(filter).ok());
@@ -152,7 +152,10 @@ async fn confirm_subscriptions_from_routing_table(
             context.router.subscriptions_of(&session)
         });
         let is_kept = topics.iter().all(|topic| subscribed.contains(topic))
-            || context.placement.is_routed(&id.client_id(), topics).await;
+            || context
+                .placement
+                .has_persistent_routes_to_session(&id.client_id(), topics)
+                .await;
         if is_kept && is_unconfirmed() {
             return set_active_topic_filters(context, id, Some(topics.clone()));
         }
@@ -225,7 +228,7 @@ async fn route_to_host<P: Placement>(context: Rc<HostContext<P>>, id: FeedId, mu
             // If the host has just stopped, the link ends.
             return drop(host.send(peer));
         }
-        if placement.is_elsewhere(&client_id) {
+        if placement.is_session_on_other_node(&client_id) {
             let connect = async {
                 let mut stream = placement.connect(&client_id).await?;
                 let mut request = Vec::new();
@@ -243,7 +246,7 @@ async fn route_to_host<P: Placement>(context: Rc<HostContext<P>>, id: FeedId, mu
             && !feeds.catalog().contains_key(&id)
             && router.session(&client_id).is_none()
         {
-            return peer.offer(Offer::Reply(Reply::Failed(ManageError::NotFound)));
+            return peer.offer(FrameToConsumer::Reply(Reply::Failed(ManageError::NotFound)));
         }
         sleep(RETRY_INTERVAL).await;
     }

@@ -17,7 +17,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::definition::FeedId;
-use crate::link::{Answer, Consumer, Item, Offer, Opened, Outcome, Request};
+use crate::link::{Answer, Consumer, FrameToConsumer, Item, Opened, Outcome, Request};
 
 /// Publisher of messages from another node. It matches no session.
 const REMOTE_PUBLISHER: SessionId = SessionId::new(u16::MAX, 0);
@@ -135,30 +135,30 @@ impl Frame for (FeedId, Request) {
     }
 }
 
-impl Frame for Offer {
+impl Frame for FrameToConsumer {
     fn put(&self, now: WallTime, out: &mut Vec<u8>) {
         match self {
-            Offer::Filters(filters) => {
+            FrameToConsumer::Filters(filters) => {
                 out.put_u8(1);
                 put_json(out, filters);
             }
-            Offer::Opened(opened) => {
+            FrameToConsumer::Opened(opened) => {
                 out.put_u8(2);
                 out.put_u64(opened.epoch);
                 out.put_u64(opened.from);
                 out.put_u64(opened.end);
                 out.put_u8(opened.has_last_values.into());
             }
-            Offer::Messages { items, next } => {
+            FrameToConsumer::Messages { items, next } => {
                 out.put_u8(3);
                 out.put_u64(*next);
                 for item in items {
                     put_item(item, now, out);
                 }
             }
-            Offer::Evicted => out.put_u8(4),
-            Offer::Recall => out.put_u8(6),
-            Offer::Reply(reply) => {
+            FrameToConsumer::Evicted => out.put_u8(4),
+            FrameToConsumer::Recall => out.put_u8(6),
+            FrameToConsumer::Reply(reply) => {
                 out.put_u8(5);
                 put_json(out, reply);
             }
@@ -167,8 +167,8 @@ impl Frame for Offer {
 
     fn get(now: WallTime, input: &mut &[u8]) -> Result<Self, InvalidFrame> {
         Ok(match input.try_get_u8()? {
-            1 => Offer::Filters(get_json(input)?),
-            2 => Offer::Opened(Opened {
+            1 => FrameToConsumer::Filters(get_json(input)?),
+            2 => FrameToConsumer::Opened(Opened {
                 epoch: input.try_get_u64()?,
                 from: input.try_get_u64()?,
                 end: input.try_get_u64()?,
@@ -181,11 +181,11 @@ impl Frame for Offer {
                 while !input.is_empty() {
                     items.push(get_item(now, input, &mut scratch)?);
                 }
-                Offer::Messages { items, next }
+                FrameToConsumer::Messages { items, next }
             }
-            4 => Offer::Evicted,
-            5 => Offer::Reply(get_json(input)?),
-            6 => Offer::Recall,
+            4 => FrameToConsumer::Evicted,
+            5 => FrameToConsumer::Reply(get_json(input)?),
+            6 => FrameToConsumer::Recall,
             _ => return Err(InvalidFrame),
         })
     }

@@ -38,7 +38,7 @@ pub enum SubscriberProgress {
 
 /// Inputs of [`decide`], which accepts, delays, refuses or drops a message when queue space, disk or memory runs short.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ShortageCase {
+pub struct ResourceShortageDecisionInputs {
     pub shortage: Shortage,
     /// Whether the publisher expects the message to be kept, because its QoS is above 0.
     pub is_promised: bool,
@@ -69,7 +69,7 @@ pub enum Verdict {
 
 /// Decides whether a message is accepted, delayed, refused or dropped when a resource is short. Callers first drop
 /// expired messages, which may end the shortage.
-pub fn decide(case: ShortageCase) -> Verdict {
+pub fn decide(case: ResourceShortageDecisionInputs) -> Verdict {
     let refusal = if case.can_be_refused {
         Verdict::Refuse
     } else {
@@ -107,13 +107,13 @@ pub fn decide(case: ShortageCase) -> Verdict {
     }
 }
 
-impl ShortageCase {
+impl ResourceShortageDecisionInputs {
     /// Returns the inputs of [`decide`] for a message from a connected client, which can be paused or refused.
     /// `is_promised` means that the message has QoS 1 or 2, so its publisher expects it to be kept. The other fields
     /// get defaults that callers can override: a stalled subscriber, `when_full = "drop_new"`, and a message that can't
     /// wait on disk.
     pub fn of_client(shortage: Shortage, is_promised: bool) -> Self {
-        ShortageCase {
+        ResourceShortageDecisionInputs {
             shortage,
             is_promised,
             can_wait: true,
@@ -212,7 +212,7 @@ mod tests {
                 let expected = Vec::from_iter(table.iter().filter(applies).map(|row| row.verdicts));
                 let policies = [WhenFull::DropNew, WhenFull::DropOldest, WhenFull::Refuse];
                 let verdicts = policies.map(|when_full| {
-                    decide(ShortageCase {
+                    decide(ResourceShortageDecisionInputs {
                         shortage,
                         is_promised: flags[0],
                         can_wait: flags[1],

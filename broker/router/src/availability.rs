@@ -32,7 +32,7 @@ pub(crate) struct Availability {
     /// End of the period in which this cluster node may serve clients, in milliseconds of [`Monotonic`].
     serve_until: AtomicU64,
     /// Time of the system clock from which the node pauses, in milliseconds since 1970. `u64::MAX` without a lease.
-    pause_at: AtomicU64,
+    pause_serving_clients_at: AtomicU64,
 }
 
 impl Availability {
@@ -43,7 +43,7 @@ impl Availability {
             is_moving: AtomicBool::new(false),
             move_changed: Notify::new(),
             serve_until: AtomicU64::new(u64::MAX),
-            pause_at: AtomicU64::new(u64::MAX),
+            pause_serving_clients_at: AtomicU64::new(u64::MAX),
         }
     }
 
@@ -85,19 +85,22 @@ impl Availability {
         }
     }
 
-    pub fn pause_at(&self, system_ms: u64) {
-        if self.pause_at.load(Ordering::Relaxed) != system_ms {
-            // `Release` ensures that a thread that reads this `pause_at` also sees the `serve_until` that was stored
+    pub fn pause_serving_clients_at(&self, system_ms: u64) {
+        if self.pause_serving_clients_at.load(Ordering::Relaxed) != system_ms {
+            // `Release` ensures that a thread that reads this `pause_serving_clients_at` also sees the `serve_until` that was stored
             // before.
-            self.pause_at.store(system_ms, Ordering::Release);
+            self.pause_serving_clients_at
+                .store(system_ms, Ordering::Release);
         }
     }
 
     pub fn state(&self, now: Monotonic, clock: &Clock) -> ServiceState {
-        let pause_at = self.pause_at.load(Ordering::Acquire);
+        let pause_serving_clients_at = self.pause_serving_clients_at.load(Ordering::Acquire);
         if now.0 >= self.serve_until.load(Ordering::Relaxed) {
             ServiceState::Expired
-        } else if pause_at != u64::MAX && clock.system_ms() >= pause_at {
+        } else if pause_serving_clients_at != u64::MAX
+            && clock.system_ms() >= pause_serving_clients_at
+        {
             ServiceState::Paused
         } else {
             ServiceState::Serving
@@ -119,7 +122,7 @@ mod tests {
         manual.set_system_clock(60_000);
         assert_eq!(state(0), ServiceState::Serving);
         availability.serve_until(Monotonic(10_000));
-        availability.pause_at(70_000);
+        availability.pause_serving_clients_at(70_000);
         assert_eq!(state(0), ServiceState::Serving);
         manual.set_system_clock(70_000);
         assert_eq!(state(0), ServiceState::Paused);

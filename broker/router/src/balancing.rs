@@ -22,7 +22,7 @@ use crate::ports::{MemberCounts, Urgency};
 use crate::publish::dispatch::Dispatch;
 use crate::publish::shared::has_remote_member;
 use crate::router::Router;
-use crate::stored_originals::ORIGINALS_QUEUE;
+use crate::stored_originals::SHARED_MESSAGES_ON_DISK_QUEUE_ID;
 use crate::subscriptions::groups::Group;
 use crate::subscriptions::subscriber::SessionTarget;
 
@@ -48,7 +48,7 @@ pub async fn balance_groups(dispatch: &RefCell<Dispatch>) {
         sleep(pause).await;
         if balancer.uneven.is_empty()
             && router.originals.is_empty()
-            && !router.has_messages_for(ORIGINALS_QUEUE)
+            && !router.has_messages_for(SHARED_MESSAGES_ON_DISK_QUEUE_ID)
         {
             let added = router.subscriptions.groups.uneven.added.notified();
             match balancer.announce_at {

@@ -10,7 +10,7 @@ use std::task::{Poll, Waker};
 use dunlin_codec::{Qos, RetainHandling, SubscriptionOptions};
 use dunlin_journal::{
     Arrivals, Change, Excerpt, Gaps, Offsets, ProgressChange, RetainedChange, StreamName,
-    unused_offset,
+    offset_after_possibly_lost_messages,
 };
 use dunlin_metrics::WorkerCounters;
 use dunlin_session::{Delivery, Identifiers, Message, MessageId};
@@ -19,7 +19,7 @@ use tokio::sync::oneshot;
 
 use crate::admission::Shortage;
 use crate::ports::{Barrier, Commit, Urgency};
-use crate::queues::backlogs::Erasure;
+use crate::queues::backlogs::TenantMessageErasureRequest;
 use crate::queues::limits::QueueLimits;
 use crate::queues::outbox::Outbox;
 use crate::retentions::Retention;
@@ -48,7 +48,11 @@ impl FeedSession {
             session,
             counters: counters.clone(),
         };
-        if router.store.arrivals(feed.session.id).is_none() {
+        if router
+            .store
+            .message_arrival_times(feed.session.id)
+            .is_none()
+        {
             let arrivals = Arrivals::new(router.read_clock());
             feed.record(ProgressChange::ArrivalsSet(arrivals.into()), Urgency::Later);
         }
@@ -109,7 +113,7 @@ impl FeedSession {
                 router.unsubscribe(session, &old, &self.counters);
             }
         }
-        router.commit_now(router.last_recorded()).await;
+        router.commit_now(router.last_recorded_log_position()).await;
         is_complete
     }
 
@@ -130,8 +134,8 @@ impl FeedSession {
 impl FeedSession {
     /// Sets whether the queue is being drained (emptied) by [`FeedSession::take`]. While it is, the store loads
     /// messages from the backlog on disk into memory, because `take` only returns messages that are in memory.
-    pub fn set_draining(&self, is_draining: bool) {
-        self.session.set_draining(is_draining);
+    pub fn set_loads_backlog_without_client(&self, is_draining: bool) {
+        self.session.set_loads_backlog_without_client(is_draining);
     }
 
     /// Sets or removes the selector that decides which messages the store loads.
@@ -144,18 +148,18 @@ impl FeedSession {
     }
 
     /// Makes the store ask the session's [`Selector`] which messages to load from the backlog next.
-    pub fn request_selection(&self) {
+    pub fn request_backlog_selector_run(&self) {
         let backlogs = &self.router.queues.capacity.backlogs;
-        let is_new = backlogs.request_selection(&self.session);
+        let is_new = backlogs.request_backlog_selector_run(&self.session);
         if is_new {
-            self.router.store.load_requested();
+            self.router.store.wake_pager_to_load_backlog();
         }
     }
 
     /// Sets how many bytes new messages may take in memory. Further messages go into the backlog. Returns whether a
     /// message has gone into the backlog since the last call.
-    pub fn set_window(&self, bytes: usize) -> bool {
-        self.session.set_window(bytes)
+    pub fn set_memory_limit_and_take_spill_flag(&self, bytes: usize) -> bool {
+        self.session.set_memory_limit_and_take_spill_flag(bytes)
     }
 
     /// Sets whether the declared queue has reached `max_bytes` when its dead letters and unacknowledged messages are
@@ -180,19 +184,19 @@ impl FeedSession {
     /// don't change. Returns `None` if the session or the store ends first.
     pub async fn erase(&self, tenant: &str) -> Option<u64> {
         let (reply, erased) = oneshot::channel();
-        let erasure = Erasure {
+        let erasure = TenantMessageErasureRequest {
             session: self.session.clone(),
             tenant: tenant.into(),
             reply,
         };
         let backlogs = &self.router.queues.capacity.backlogs;
         backlogs.erasures.lock().push_back(erasure);
-        self.router.store.load_requested();
+        self.router.store.wake_pager_to_load_backlog();
         erased.await.ok()
     }
 
     /// Removes up to `limit` of the oldest messages, with about `bytes` in total, from the queue in memory and returns
-    /// them. They stay on disk until [`Self::consume`] deletes them. If there are no messages, wakes `waker` when the
+    /// them. They stay on disk until [`Self::delete_consumed_messages`] deletes them. If there are no messages, wakes `waker` when the
     /// next one arrives.
     pub fn take(&self, limit: usize, bytes: usize, waker: &Waker) -> VecDeque<Delivery> {
         let mut taken = VecDeque::new();
@@ -216,7 +220,11 @@ impl FeedSession {
     }
 
     /// Deletes messages that [`FeedSession::take`] has returned from the store.
-    pub fn consume(&self, mut messages: Vec<MessageId>, urgency: Urgency) -> Commit {
+    pub fn delete_consumed_messages(
+        &self,
+        mut messages: Vec<MessageId>,
+        urgency: Urgency,
+    ) -> Commit {
         messages.sort_unstable();
         self.record(ProgressChange::Consumed(messages), urgency)
     }
@@ -252,7 +260,7 @@ impl FeedSession {
     /// Returns the range of stream offsets that the messages of this stream have, including messages that aren't
     /// committed yet. As a side effect, a stream whose messages aren't numbered yet gets offsets that start at 0.
     pub fn offsets(&self) -> Offsets {
-        let recorded = || self.router.progress(&self.session).offsets;
+        let recorded = || self.router.stored_read_state(&self.session).offsets;
         if let Some(offsets) = recorded() {
             return offsets;
         }
@@ -264,12 +272,17 @@ impl FeedSession {
     /// new name. If an earlier stream has had the name, it is a large number derived from the time, so that no offset
     /// of the earlier stream is reused. `was_name_used_in_cluster` is set if the cluster has had a stream with this
     /// name.
-    pub fn begin_stream(&self, was_name_used_in_cluster: bool) {
+    pub fn assign_first_stream_offset(&self, was_name_used_in_cluster: bool) {
         let name = StreamName::of(&self.session.client_id);
         let is_known_here = self.router.store.knows_stream(name);
-        if self.router.progress(&self.session).offsets.is_none() {
+        if self
+            .router
+            .stored_read_state(&self.session)
+            .offsets
+            .is_none()
+        {
             let first = if is_known_here || was_name_used_in_cluster {
-                unused_offset(0, self.router.system_ms())
+                offset_after_possibly_lost_messages(0, self.router.system_ms())
             } else {
                 0
             };
@@ -307,8 +320,10 @@ impl FeedSession {
     }
 
     /// Returns an offset in the stream such that all messages before the offset are older than `time_ms`.
-    pub fn offset_before(&self, time_ms: u64) -> u64 {
-        self.router.store.offset_before(self.session.id, time_ms)
+    pub fn stream_offset_before_time(&self, time_ms: u64) -> u64 {
+        self.router
+            .store
+            .stream_offset_before_time(self.session.id, time_ms)
     }
 
     /// Returns some messages of the stream around `offset`, or `None` if they must be read from the disk.

@@ -105,12 +105,12 @@ pub use publish::routing_plan::{
     ShareTarget,
 };
 pub use publish::slices::SliceOutcome;
-pub use queues::backlogs::Erasure;
 pub use queues::backlogs::QueueMemory;
+pub use queues::backlogs::TenantMessageErasureRequest;
 pub use queues::dropped::report_expired;
 pub use queues::expiry::MessageExpiry;
-pub use queues::limits::{LiftedLimits, QueueLimits, QueueUsage, WhenFull};
-pub use queues::overflow::WaitLevel;
+pub use queues::limits::{LimitsWaivedWithDiskBacklog, QueueLimits, QueueUsage, WhenFull};
+pub use queues::overflow::QueueFillLevel;
 pub use restore::RestoredSession;
 pub use retained::limits::RetainedLimit;
 pub use retained::merge::MergedRetained;
@@ -135,7 +135,7 @@ pub use sessions::session::{
 };
 pub use sessions::traffic::{Traffic, TrafficRates};
 pub use settings::{RetainedLimits, Settings};
-pub use stored_originals::ORIGINALS_QUEUE;
+pub use stored_originals::SHARED_MESSAGES_ON_DISK_QUEUE_ID;
 pub use subscriptions::groups::{Group, group_identifier};
 pub use subscriptions::observe::ObserverHandle;
 pub use subscriptions::observer::{ObservedTopic, Observer};

@@ -50,7 +50,7 @@ impl<'r> Listing<'r> {
 
     /// Does one step of building the index of subscriptions, unless memory is short. Returns whether another step is
     /// needed: the caller should then let other tasks run and call again.
-    pub fn index_subscriptions(self) -> bool {
+    pub fn continue_building_subscription_index(self) -> bool {
         let Listing(router) = self;
         let sorted = &router.subscriptions.sorted;
         let directory = &router.sessions.directory;
@@ -63,7 +63,7 @@ impl<'r> Listing<'r> {
     /// Returns the first `count` subscriptions whose key is greater than `after`, in ascending order. The key is the
     /// topic filter, a space and the client ID. `filter` selects the subscriptions with exactly this topic filter.
     ///
-    /// Returns `None` if [`Listing::index_subscriptions`] hasn't completed the index.
+    /// Returns `None` if [`Listing::continue_building_subscription_index`] hasn't completed the index.
     pub fn subscriptions(
         self,
         after: &str,

@@ -11,7 +11,7 @@ use crate::admission::Shortage;
 use crate::memory::MemoryPressure;
 use crate::orphaned_backlogs::{OrphanedBacklog, id_of_shared_subscription_matching};
 use crate::publish::dispatch::Dispatch;
-use crate::queues::backlogs::{Erasure, QueueMemory};
+use crate::queues::backlogs::{QueueMemory, TenantMessageErasureRequest};
 use crate::queues::capacity::Capacity;
 use crate::queues::limits::{QueueLimits, WhenFull, clamp_bytes};
 use crate::retentions::Retention;
@@ -53,8 +53,8 @@ impl Paging {
     }
 
     /// Sets whether a session is exempt from the maximum backlog size in [`Paging::set_budget`].
-    pub fn set_protected(&self, session: &Session, is_protected: bool) {
-        session.set_protected(is_protected);
+    pub fn set_exempt_from_disk_budget(&self, session: &Session, is_exempt_from_disk_budget: bool) {
+        session.set_exempt_from_disk_budget(is_exempt_from_disk_budget);
     }
 
     /// Sets whether a declared queue, or the queue of messages for another node, counts as full because the disk budget
@@ -64,7 +64,7 @@ impl Paging {
     }
 
     /// Returns the selector that decides which messages of a session are loaded, unless its backlog is being purged.
-    pub fn selector(&self, session: &Session) -> Option<Arc<dyn Selector>> {
+    pub fn backlog_message_selector(&self, session: &Session) -> Option<Arc<dyn Selector>> {
         if session.owner() != QueueOwner::DeclaredQueue || self.is_purging(session) {
             return None;
         }
@@ -78,8 +78,10 @@ impl Paging {
 
     /// Schedules a declared queue's session for another run of its [`Selector`], which chooses the messages to load
     /// from disk. [`Paging::next_request`] returns the session after all sessions that are already waiting.
-    pub fn request_selection(&self, session: &Arc<Session>) {
-        self.capacity().backlogs.request_selection(session);
+    pub fn request_backlog_selector_run(&self, session: &Arc<Session>) {
+        self.capacity()
+            .backlogs
+            .request_backlog_selector_run(session);
     }
 
     pub fn is_purging(&self, session: &Session) -> bool {
@@ -92,7 +94,7 @@ impl Paging {
         session.take_all_for_disk_backlog()
     }
 
-    pub fn next_erasure(&self) -> Option<Erasure> {
+    pub fn next_erasure(&self) -> Option<TenantMessageErasureRequest> {
         self.capacity().backlogs.erasures.lock().pop_front()
     }
 
@@ -102,15 +104,15 @@ impl Paging {
     }
 
     /// Returns the session that has waited longest for the store to load or drop messages of its backlog. The caller
-    /// drops the [messages beyond the queue's limits](Paging::excess), [loads](Paging::load) the next messages if the
-    /// session [needs them](Paging::needs_load), and then calls [`Paging::end_request`].
+    /// drops the [messages beyond the queue's limits](Paging::trim_memory_and_get_backlog_excess), [loads](Paging::load) the next messages if the
+    /// session [needs them](Paging::needs_load), and then calls [`Paging::finish_backlog_request`].
     pub fn next_request(&self) -> Option<Arc<Session>> {
         self.capacity().backlogs.next_request()
     }
 
     /// Marks a session from [`Paging::next_request`] as handled. Queues it again if more of its backlog must be loaded
     /// or dropped.
-    pub fn end_request(&self, session: &Arc<Session>) {
+    pub fn finish_backlog_request(&self, session: &Arc<Session>) {
         session.clear_backlog_work_request();
         self.capacity()
             .backlogs
@@ -120,11 +122,11 @@ impl Paging {
     /// Enforces the limits of a queue that drops its oldest messages when full. First drops messages from memory. Then
     /// returns the remaining excess: the minimum number of messages and bytes that the caller must drop from the front
     /// of the backlog on disk.
-    pub fn excess(&self, session: &Session) -> Amount {
+    pub fn trim_memory_and_get_backlog_excess(&self, session: &Session) -> Amount {
         let limits = self.limits_for_dropping_oldest(session);
         let has_selection = self
-            .selector(session)
-            .is_some_and(|selector| selector.has_selection_in_memory());
+            .backlog_message_selector(session)
+            .is_some_and(|selector| selector.has_selected_messages_in_memory());
         // A declared queue's `Selector` can load messages from the middle of the backlog. The messages in memory are
         // then not the oldest ones, so they aren't dropped.
         if !has_selection {
@@ -208,7 +210,7 @@ impl Paging {
         let outdated = session.take_matching(|delivery| {
             let is_expired = delivery.message.expires().is_some_and(|at| at <= now);
             // A stream only drops messages from its front, so once one message stays, all later ones stay too.
-            if excess == 0 && !is_expired && !limit.excludes(&delivery.message) {
+            if excess == 0 && !is_expired && !limit.is_too_old(&delivery.message) {
                 is_outdated = false;
             }
             excess = excess.saturating_sub(delivery.memory_bytes());
@@ -218,7 +220,7 @@ impl Paging {
     }
 
     /// Returns the next backlog of an ended session whose messages must go to other members of its shared
-    /// subscriptions, with [`Paging::pass_on`]. If messages remain afterwards, give the backlog to
+    /// subscriptions, with [`Paging::redistribute_to_other_members`]. If messages remain afterwards, give the backlog to
     /// [`Paging::resume_later`], so that it is returned again.
     pub fn next_orphaned_backlog(&self) -> Option<OrphanedBacklog> {
         self.router.orphaned_backlogs.take_next()
@@ -232,7 +234,7 @@ impl Paging {
     /// Returns whether the store should wait before it passes on more shared subscription messages from the backlog of
     /// an ended session. That is the case if the connected members of one of its shared subscriptions all have
     /// congested queues, and at least one of them makes progress.
-    pub fn must_wait(&self, backlog: &OrphanedBacklog) -> bool {
+    pub fn must_delay_redistribution(&self, backlog: &OrphanedBacklog) -> bool {
         self.current_groups(backlog).iter().any(|group| {
             let members = group.fallback_members(false);
             let makes_progress =
@@ -245,7 +247,7 @@ impl Paging {
     /// Offers messages from the backlog of an ended session to the remaining members of its shared subscriptions.
     /// Messages that belong to no shared subscription are dropped. The store records the new deliveries together with
     /// `removal`, which takes the messages out of the backlog.
-    pub fn pass_on(
+    pub fn redistribute_to_other_members(
         &mut self,
         backlog: &OrphanedBacklog,
         mut deliveries: Vec<Delivery>,
@@ -281,7 +283,7 @@ impl Paging {
     fn must_load_page_to_enforce_limits(&self, session: &Session) -> bool {
         self.router.memory_pressure() == MemoryPressure::Normal
             && session.excess(&self.limits_for_dropping_oldest(session)) != Amount::default()
-            && self.selector(session).is_none()
+            && self.backlog_message_selector(session).is_none()
             // A message that is loaded during a transfer by pages would be missed or overtake older ones.
             && !session.is_moving()
     }

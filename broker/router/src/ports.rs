@@ -10,7 +10,7 @@ mod store;
 
 pub use access::{PluginTime, ReadAccess, ReadDecision, ReadRequest};
 pub use acks::PendingAcks;
-pub use cluster::{Barrier, Cluster, LocalInterest, RemoteMembers, WorkerLinks};
+pub use cluster::{Barrier, Cluster, LocalSubscriptionAnnouncement, RemoteMembers, WorkerLinks};
 pub use forwarder::{Forwarded, Forwarder, ShareOutcome};
 pub use remote_plan::{
     GroupDelivery, GroupDestination, LocalMembers, MemberCounts, OfflineDestination, PlanRequest,

@@ -15,7 +15,7 @@ use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use crate::ports::Commit;
 use crate::ports::recipients::Recipients;
-use crate::queues::overflow::WaitLevel;
+use crate::queues::overflow::QueueFillLevel;
 use crate::sessions::session::Session;
 
 /// Message to publish, borrowed from its packet.
@@ -81,7 +81,7 @@ pub struct Sender<'a> {
     pub large_packet: Option<&'a Bytes>,
     /// How full a subscriber's queue must be before this message waits for space in it. `None` if the publisher can't
     /// be paused, so that the message never waits for a queue.
-    pub waits_at: Option<WaitLevel>,
+    pub waits_at: Option<QueueFillLevel>,
 }
 
 /// Source of a message. Determines which change is recorded together with it.
@@ -264,7 +264,7 @@ impl Published {
     }
 
     /// Waits until the message is in all its queues, and returns the complete result.
-    pub async fn complete(mut self) -> Self {
+    pub async fn wait_until_queued_for_all(mut self) -> Self {
         poll_fn(|context| self.poll_complete(context)).await;
         self
     }

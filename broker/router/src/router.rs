@@ -142,7 +142,7 @@ impl Router {
     }
 
     /// Returns a new number that is unique among the sessions, connections and observers of this process.
-    pub fn next_number(&self) -> u64 {
-        self.sessions.next_number()
+    pub fn next_unique_id(&self) -> u64 {
+        self.sessions.next_unique_id()
     }
 }

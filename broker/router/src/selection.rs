@@ -19,11 +19,11 @@ pub trait Selector: Send + Sync {
 
     /// Returns whether the queue has messages in memory that [`Selector::select`] picked from the middle of the backlog
     /// on disk. The messages in memory are then not the oldest, and must not be dropped first when the queue is full.
-    fn has_selection_in_memory(&self) -> bool;
+    fn has_selected_messages_in_memory(&self) -> bool;
 
     /// Called after the store has moved the queue's messages from memory back to the front of its backlog on disk, as
     /// requested with [`SelectionStep::Unload`].
-    fn unloaded(&self);
+    fn messages_moved_to_disk(&self);
 }
 
 /// State of a session with a [`Selector`].

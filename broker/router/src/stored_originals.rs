@@ -21,7 +21,7 @@ use crate::sessions::session::Session;
 /// Reserved session store ID that names a special queue. The queue keeps shared subscription messages on disk (the
 /// originals) while members with clean sessions have copies in memory. It is stored like a [queue for another
 /// node](crate::Router::node_queue), under an ID that no real node uses.
-pub const ORIGINALS_QUEUE: u16 = 0;
+pub const SHARED_MESSAGES_ON_DISK_QUEUE_ID: u16 = 0;
 
 /// Shared subscription messages that stay on disk (the originals) until the member with a clean session that got an
 /// in-memory copy has acknowledged it. Bounded by the queues and send quotas of these members.
@@ -78,7 +78,7 @@ impl SharedMessagesKeptOnDisk {
     }
 
     /// Returns whether the message of a delivery is on disk: either in the stored queue of the delivery's own session
-    /// or, for a clean session in a shared subscription, in the queue [`ORIGINALS_QUEUE`].
+    /// or, for a clean session in a shared subscription, in the queue [`SHARED_MESSAGES_ON_DISK_QUEUE_ID`].
     pub fn is_on_disk(&self, delivery: &Delivery) -> bool {
         delivery.stored || key(delivery).is_some_and(|key| self.open.lock().contains_key(&key))
     }
@@ -126,7 +126,7 @@ impl SharedMessageOnDisk {
     }
 
     /// Makes the message on disk available to the balancer, which offers it to other members of its shared
-    /// subscription. Until one accepts it, the message waits in the in-memory part of the queue [`ORIGINALS_QUEUE`].
+    /// subscription. Until one accepts it, the message waits in the in-memory part of the queue [`SHARED_MESSAGES_ON_DISK_QUEUE_ID`].
     pub fn requeue(self) {
         self.queue.put_back([self.original].into_iter());
     }

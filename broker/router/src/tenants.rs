@@ -46,10 +46,10 @@ pub struct TenantAccount {
     quota: UsageCounter,
     /// Whether the tenant keeps its messages even when the disk budget (`limits.disk`) is used up. Set if the budget is
     /// large enough to reserve the full quota of every tenant, unless this tenant is far beyond its quota.
-    is_protected: AtomicBool,
+    is_exempt_from_disk_budget: AtomicBool,
     /// Whether the tenant's exemption from the disk budget also covers its messages in transit, which wait in this
     /// node's queues for other nodes. Set while the tenant is within its quota even with these messages included.
-    is_protected_in_transit: AtomicBool,
+    is_exempt_from_disk_budget_in_node_queues: AtomicBool,
     pub retained_messages: UsageCounter,
     pub retained_bytes: UsageCounter,
     /// Number and size of the tenant's expired retained messages. They are only deleted once they are replicated to all
@@ -98,7 +98,7 @@ impl Tenants {
     }
 
     /// Sets the configured tenants, each with its `max_stored_bytes`.
-    pub fn configure<'n>(
+    pub fn set_configured_tenants<'n>(
         &self,
         names_and_max_stored_bytes: impl Iterator<Item = (&'n str, Option<u64>)>,
     ) {
@@ -124,7 +124,7 @@ impl Tenants {
     }
 
     /// Returns the `max_stored_bytes` of the tenants that have one.
-    pub fn quotas(&self) -> Vec<u64> {
+    pub fn max_stored_bytes_of_all_tenants(&self) -> Vec<u64> {
         Vec::from_iter(
             self.configured
                 .lock()
@@ -136,7 +136,7 @@ impl Tenants {
     /// Extends the lifetime of the usage reports from the session stores that `is_store_awaiting_owner` selects,
     /// because these stores wait for their next owner. Their sessions and messages keep counting towards quotas, but
     /// their connections don't.
-    pub fn extend_usage_reports(
+    pub fn postpone_expiry_of_usage_reports(
         &self,
         is_store_awaiting_owner: impl Fn(u16) -> bool,
         now: Monotonic,
@@ -192,22 +192,26 @@ impl TenantAccount {
         Some(self.quota.get()).filter(|quota| *quota > 0)
     }
 
-    pub fn is_protected(&self) -> bool {
-        self.is_protected.load(Ordering::Relaxed) && self.quota().is_some()
+    pub fn is_exempt_from_disk_budget(&self) -> bool {
+        self.is_exempt_from_disk_budget.load(Ordering::Relaxed) && self.quota().is_some()
     }
 
     /// Returns whether this tenant's messages in transit may enter this node's queues for other nodes even when the
     /// disk budget is used up.
-    pub fn is_protected_in_transit(&self) -> bool {
-        self.is_protected() && self.is_protected_in_transit.load(Ordering::Relaxed)
+    pub fn is_exempt_from_disk_budget_in_node_queues(&self) -> bool {
+        self.is_exempt_from_disk_budget()
+            && self
+                .is_exempt_from_disk_budget_in_node_queues
+                .load(Ordering::Relaxed)
     }
 
     /// Sets whether the tenant's messages are exempt (protected) from the limits that apply when the disk budget is
     /// used up. `in_transit` extends the exemption to the tenant's messages in this node's queues for other nodes. The
     /// store computes both values.
-    pub fn set_protected(&self, is_protected: bool, in_transit: bool) {
-        self.is_protected.store(is_protected, Ordering::Relaxed);
-        self.is_protected_in_transit
+    pub fn set_exempt_from_disk_budget(&self, is_exempt_from_disk_budget: bool, in_transit: bool) {
+        self.is_exempt_from_disk_budget
+            .store(is_exempt_from_disk_budget, Ordering::Relaxed);
+        self.is_exempt_from_disk_budget_in_node_queues
             .store(in_transit, Ordering::Relaxed);
     }
 

@@ -4,7 +4,7 @@ use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 
 use dunlin_connection::{LocateError, Relays, SessionLocation, SessionLocator, SessionRequest};
-use dunlin_subsystems::managed_access::store::AccessBarrier;
+use dunlin_subsystems::managed_access::store::AccessUpdateWaiter;
 
 /// [`SessionLocator`] that refuses clients until the node has started, and then passes them to the wrapped locator.
 pub struct ClientGate {
@@ -12,7 +12,7 @@ pub struct ClientGate {
     /// Makes a connecting client wait until this node has applied the latest users and access rules. Unset until the
     /// node has finished starting, and all clients are refused until then, because the listeners may be open before the
     /// bridges have subscribed.
-    barrier: OnceLock<AccessBarrier>,
+    access_update_waiter: OnceLock<AccessUpdateWaiter>,
 }
 
 impl ClientGate {
@@ -20,13 +20,14 @@ impl ClientGate {
     pub fn new(locator: Arc<dyn SessionLocator>) -> Arc<Self> {
         Arc::new(ClientGate {
             locator,
-            barrier: OnceLock::new(),
+            access_update_waiter: OnceLock::new(),
         })
     }
 
     /// Admits clients from now on.
-    pub fn open(&self, barrier: AccessBarrier) {
-        self.barrier.get_or_init(|| barrier);
+    pub fn open(&self, access_update_waiter: AccessUpdateWaiter) {
+        self.access_update_waiter
+            .get_or_init(|| access_update_waiter);
     }
 }
 
@@ -40,12 +41,15 @@ impl SessionLocator for ClientGate {
         request: SessionRequest<'a>,
     ) -> Pin<Box<dyn Future<Output = Result<SessionLocation, LocateError>> + 'a>> {
         Box::pin(async move {
-            let barrier = self.barrier.get().ok_or(LocateError::Starting)?;
+            let access_update_waiter = self
+                .access_update_waiter
+                .get()
+                .ok_or(LocateError::Starting)?;
             // Locate the session before waiting for current users and rules: `locate` may wait until a node that was
             // cut off is ready again, and only then does the node learn of missed changes. Connections check their user
             // again after this call.
             let location = self.locator.locate(request).await?;
-            if barrier.wait().await {
+            if access_update_waiter.wait_until_up_to_date().await {
                 Ok(location)
             } else {
                 Err(LocateError::OutdatedAccess)

@@ -157,7 +157,10 @@ fn spawn_housekeeping(broker: &Broker) {
         broker.failover.clone(),
     ));
     spawn_local(housekeeping::expire_retained(router.clone()));
-    spawn_local(housekeeping::end_orphans(router.clone(), dispatch.clone()));
+    spawn_local(housekeeping::report_clients_offline_after_crash(
+        router.clone(),
+        dispatch.clone(),
+    ));
     let for_groups = dispatch.clone();
     spawn_local(async move { dunlin_router::balance_groups(&for_groups).await });
     spawn_local(housekeeping::summarize_incidents(dispatch.clone()));

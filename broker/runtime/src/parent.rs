@@ -100,7 +100,11 @@ impl Parent {
             // If the parent node has exited, the thread that reads its messages stops this process.
             let _ = (&self.socket).write_all(&[LOADED]);
         };
-        let (preload, data_dir) = standby::follow(&self.data_dir, &self.take_over, report_loaded)?;
+        let (preload, data_dir) = standby::preload_replica_until_takeover(
+            &self.data_dir,
+            &self.take_over,
+            report_loaded,
+        )?;
         self.data_dir = data_dir;
         Ok(preload)
     }
@@ -134,7 +138,7 @@ impl ParentReader {
                 self.snapshot.send_replace(snapshot);
             }
             ToInstance::ReopenLog => log.reopen(),
-            ToInstance::OtherMemory { bytes } => usage::set_other_memory_bytes(bytes),
+            ToInstance::OtherMemory { bytes } => usage::set_memory_bytes_of_other_processes(bytes),
             ToInstance::TakeOver { data_dir } => drop(self.take_over.send(data_dir)),
         }
         Ok(())

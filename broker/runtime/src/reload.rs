@@ -54,7 +54,7 @@ pub async fn reload(
         broker.loaded = loaded;
         reloaded
     });
-    let review = broker.admin.listeners.borrow().review_completion();
+    let review = broker.admin.listeners.borrow().access_change_completion();
     let error = outcome.as_ref().err();
     broker.admin.config.set_rejection(error.map(String::as_str));
     match &outcome {
@@ -128,7 +128,7 @@ async fn apply(
         let listeners = listeners.borrow();
         let plugins = listeners.plugins().load(config)?;
         let prepared = bridges::prepare(config, &plugins, &files, listeners.generation() + 1)?;
-        let staged = listeners.stage(config, &plugins, &files)?;
+        let staged = listeners.prepare_listeners(config, &plugins, &files)?;
         (plugins, prepared, staged)
     };
     let closing = listeners.borrow_mut().release_ports(&staged);

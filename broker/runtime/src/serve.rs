@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use dunlin_config::{ConfigRequest, FileCopies};
-use dunlin_membership::{ClusterError, is_copier, run_copier};
+use dunlin_membership::{ClusterError, is_store_copier_process, run_store_copier_process};
 use dunlin_store::Preload;
 use dunlin_subsystems::listeners::InheritedSockets;
 use dunlin_subsystems::logging::{self, LogHandle};
@@ -30,8 +30,8 @@ pub fn run(request: ConfigRequest) -> Result<(), Error> {
     let initial = InitialConfig::load(&request, &mut copies)?;
     allocator::adapt_to_limit(wiring::effective_limits(&initial.loaded.config).memory_bytes);
     let log = logging::start(&initial.loaded.config.logging, None)?;
-    if is_copier() {
-        let outcome = run_copier(initial.loaded);
+    if is_store_copier_process() {
+        let outcome = run_store_copier_process(initial.loaded);
         log.flush();
         return outcome.map_err(|error| ClusterError::CopyBack(error).into());
     }

@@ -16,7 +16,7 @@ use dunlin_subsystems::listeners::InheritedSockets;
 use dunlin_subsystems::logging::LogHandle;
 use dunlin_subsystems::process::supervisor::Supervisor;
 use dunlin_subsystems::process::usage::resident_memory_bytes;
-use dunlin_subsystems::storage::restore::complete_staging;
+use dunlin_subsystems::storage::restore::complete_interrupted_restore;
 use dunlin_subsystems::version;
 use dunlin_subsystems::wiring::load_admin_tls;
 use tokio::sync::mpsc;
@@ -55,12 +55,12 @@ pub async fn start(
     } = initial;
     let config = &loaded.config;
     log_start(config);
-    complete_staging(config)?;
+    complete_interrupted_restore(config)?;
     let startup = Rc::new(Startup::new(config));
     startup.tls().set(load_admin_tls(config)?);
     let address = open_admin(&loaded, startup.clone()).await?;
     let report_wait = |wait| startup.set_stage(StartupStage::Waiting(wait));
-    let data = prepare_data_dir(&loaded, startup.copier(), report_wait).await?;
+    let data = prepare_data_dir(&loaded, startup.store_copier_requests(), report_wait).await?;
     let preload = data.preload.unwrap_or(preload);
 
     let (core, workers) = Core::start(&loaded, &startup, preload, data.is_unchecked).await?;
@@ -78,7 +78,7 @@ pub async fn start(
     let tokens = AdminTokens::new(address, is_admin_exposed(config));
     let admin = Rc::new(parts.into_admin(config, active, tokens, &startup));
     if let Some(errors) = rejection {
-        admin.config.set_fallback(&errors);
+        admin.config.record_start_with_fallback_config(&errors);
     }
     if let Some(accepted) = accepted {
         fallback::save(accepted).await;

@@ -63,7 +63,7 @@ impl Message {
     }
 
     /// Returns the client ID and user name of the message's publisher, if the message contains them.
-    pub fn source(&self) -> Option<(&str, Option<&str>)> {
+    pub fn publisher_client_id_and_user(&self) -> Option<(&str, Option<&str>)> {
         let properties = self.properties().user_properties();
         let mut names = properties.take_while(|(name, _)| *name == SOURCE_PROPERTY);
         let ((_, client_id), (_, username)) = (names.next()?, names.next()?);
@@ -72,7 +72,7 @@ impl Message {
 
     /// Returns whether the broker has marked the message, in a `dunlin-source` User Property, as published on a
     /// listener without access rules, so that the publisher's permission for the topic was never checked.
-    pub fn has_unchecked_source(&self) -> bool {
+    pub fn was_published_without_access_rules(&self) -> bool {
         let properties = self.properties().user_properties();
         let mut values = properties.take_while(|(name, _)| *name == SOURCE_PROPERTY);
         values
@@ -131,8 +131,11 @@ mod tests {
                 payload: b"",
             };
             let message = Message::new(parts, &mut Vec::new());
-            assert_eq!(message.source(), Some(("pump", username)));
-            assert!(!message.has_unchecked_source());
+            assert_eq!(
+                message.publisher_client_id_and_user(),
+                Some(("pump", username))
+            );
+            assert!(!message.was_published_without_access_rules());
         }
     }
 }

@@ -48,7 +48,7 @@ pub struct Negotiated {
     /// Method of enhanced authentication (section 4.12).
     pub authentication_method: Option<Box<str>>,
     client_id_assigned: bool,
-    shares_provenance: bool,
+    sends_message_origin_to_client: bool,
     requested_keep_alive: u16,
     requested_session_expiry: u32,
     receive_maximum: u16,
@@ -103,7 +103,7 @@ impl Handshake {
             keep_alive: keep_alive(connect, &options)?,
             will,
             is_bridge: connect.bridge || has_user_property(properties, BRIDGE_PROPERTY),
-            shares_provenance: options.allow_provenance
+            sends_message_origin_to_client: options.allow_provenance
                 && has_user_property(properties, PROVENANCE_PROPERTY),
             authentication_method: method.map(Into::into),
             client_id_assigned: false,
@@ -211,7 +211,7 @@ impl Negotiated {
     ///
     /// # Errors
     /// The packet isn't AUTH with the expected reason code and method.
-    pub fn response<'p>(&self, packet: &Packet<'p>) -> Result<&'p [u8], Failure> {
+    pub fn auth_data_from_response<'p>(&self, packet: &Packet<'p>) -> Result<&'p [u8], Failure> {
         match packet {
             Packet::Auth(auth)
                 if auth.reason == ReasonCode::ContinueAuthentication
@@ -292,7 +292,7 @@ impl Negotiated {
             last_packet_at: now.monotonic,
             session_expiry: self.session_expiry,
             is_bridge: self.is_bridge,
-            shares_provenance: self.shares_provenance,
+            sends_message_origin_to_client: self.sends_message_origin_to_client,
             wants_problem_information: self.wants_problem_information,
             requested_persistence: self.requested_session_expiry > 0,
             authentication_method: self.authentication_method.map(Box::new),
@@ -342,7 +342,7 @@ impl Negotiated {
         if self.keep_alive != self.requested_keep_alive {
             push_property(properties, Property::ServerKeepAlive(self.keep_alive));
         }
-        if self.shares_provenance {
+        if self.sends_message_origin_to_client {
             push_property(properties, Property::UserProperty(PROVENANCE_PROPERTY, ""));
         }
     }

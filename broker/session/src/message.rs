@@ -192,7 +192,7 @@ impl Message {
             retain: self.retain(),
             expires: self.expires(),
             topic: self.topic(),
-            forwarded: self.forwarded(),
+            forwarded: self.encoded_forwarded_properties(),
             provenance: self.provenance(),
             payload: self.payload(),
         }
@@ -298,7 +298,7 @@ impl Message {
     }
 
     /// Returns the encoded properties that are forwarded to subscribers unchanged.
-    pub fn forwarded(&self) -> &[u8] {
+    pub fn encoded_forwarded_properties(&self) -> &[u8] {
         if !self.has_any_flag(HAS_PROPERTIES) {
             return &[];
         }
@@ -317,7 +317,7 @@ impl Message {
     /// [`Message::new`] must rule out.
     pub fn properties(&self) -> Properties<'_> {
         Properties::parse(
-            self.forwarded(),
+            self.encoded_forwarded_properties(),
             PropertyContext::Packet(PacketType::Publish),
         )
         .unwrap_or(Properties::EMPTY)
@@ -350,7 +350,7 @@ impl Message {
     pub fn content_bytes(&self) -> usize {
         let shared_payload = self.0.header.header.shared_payload.as_deref();
         let payload = shared_payload.map_or(self.0.slice.len() - self.payload_start(), Bytes::len);
-        self.topic_length() + self.forwarded().len() + payload
+        self.topic_length() + self.encoded_forwarded_properties().len() + payload
     }
 
     /// Returns the memory use of the message, in bytes. A burst counts like its separate messages.
@@ -385,7 +385,7 @@ impl Message {
     }
 
     fn properties_end_offset(&self) -> usize {
-        match self.forwarded().len() {
+        match self.encoded_forwarded_properties().len() {
             0 => self.topic_length(),
             length => self.topic_length() + size_of::<u32>() + length,
         }

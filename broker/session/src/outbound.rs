@@ -78,7 +78,7 @@ impl Outbound {
         self.maximum_bytes = i32::try_from(maximum_bytes).unwrap_or(i32::MAX);
         self.sent = 0;
         self.first_releases = self
-            .unanswered_releases()
+            .connections_with_unanswered_pubrel_probe()
             .map_or(0, |it| it.saturating_add(1));
     }
 
@@ -392,7 +392,7 @@ impl Outbound {
 
     /// Called when the session ends. Removes unacknowledged QoS 1 messages of shared subscriptions, so that other
     /// members get them. QoS 2 messages must not go to another member [MQTT-4.8.2-5].
-    pub fn take_shared(&mut self) -> Vec<Delivery> {
+    pub fn take_shared_subscription_deliveries(&mut self) -> Vec<Delivery> {
         let is_reassignable = |entry: &Inflight| {
             matches!(&entry.delivery, Some(delivery)
                 if delivery.group.is_some() && delivery.qos == Qos::AtLeastOnce)
@@ -433,7 +433,11 @@ impl Outbound {
     }
 
     /// Replaces a message that waits for its retransmission. It keeps its packet ID and its position.
-    pub(crate) fn replace_waiting(&mut self, packet_id: PacketId, message: Message) {
+    pub(crate) fn replace_message_before_retransmission(
+        &mut self,
+        packet_id: PacketId,
+        message: Message,
+    ) {
         debug_assert!(
             message.qos() != Qos::AtMostOnce,
             "a message with a packet ID must have QoS 1 or 2"

@@ -110,7 +110,9 @@ impl<'a> ProvenanceProperties<'a> {
     /// Decodes the message's original QoS, time, ID and publisher from the first three User Properties of a PUBLISH,
     /// and returns them together with the remaining properties. Returns `None` unless all three are a valid
     /// [`PROVENANCE_PROPERTY`]. Later properties with that name come from the publisher, and aren't interpreted.
-    pub fn split(properties: Properties<'a>) -> Option<(Self, PropertiesBuf)> {
+    pub fn split_from_other_properties(
+        properties: Properties<'a>,
+    ) -> Option<(Self, PropertiesBuf)> {
         let mut values = properties.user_properties();
         let mut next = || {
             values
@@ -214,7 +216,8 @@ mod tests {
                 provenance,
             };
             let bytes = own.prepend_to(&forged);
-            let (read, others) = ProvenanceProperties::split(parse(&bytes)).unwrap();
+            let (read, others) =
+                ProvenanceProperties::split_from_other_properties(parse(&bytes)).unwrap();
             assert_eq!(
                 (read, others.as_properties().as_bytes()),
                 (own, &forged[..])

@@ -24,7 +24,7 @@ pub struct SendContext<'a> {
     /// Whether the peer is a bridge, which may see the bridges that a message has passed.
     pub is_bridge: bool,
     /// Whether the peer gets the provenance of messages.
-    pub shares_provenance: bool,
+    pub sends_message_origin_to_client: bool,
     /// Whether the caller sends the payload itself, after the encoded bytes.
     pub omits_payload: bool,
 }
@@ -47,7 +47,7 @@ impl PacketFit {
         let maximum_length = delivery.message.content_bytes()
             + MAX_OVERHEAD_BYTES
             + 5 * identifiers.len()
-            + usize::from(context.shares_provenance) * MAX_PROPERTIES_BYTES;
+            + usize::from(context.sends_message_origin_to_client) * MAX_PROPERTIES_BYTES;
         if maximum_length <= maximum {
             return PacketFit::WithAlias;
         }
@@ -108,8 +108,8 @@ fn encoded_properties_for_peer<'d>(
     context: &SendContext<'_>,
 ) -> Cow<'d, [u8]> {
     let message = &delivery.message;
-    let visible = visible_properties(message.forwarded(), context.is_bridge);
-    if !context.shares_provenance {
+    let visible = visible_properties(message.encoded_forwarded_properties(), context.is_bridge);
+    if !context.sends_message_origin_to_client {
         return visible.into();
     }
     let (qos, provenance) = (message.qos(), Provenance::decode(message.provenance()));
@@ -136,7 +136,7 @@ pub(crate) fn plain_publish<'d>(
         && context.aliases.is_none()
         && context.mount_point_bytes == 0
         && !context.omits_payload
-        && !context.shares_provenance
+        && !context.sends_message_origin_to_client
         && topic.len() + payload.len() + MAX_OVERHEAD_BYTES
             <= max_packet_bytes(context.maximum_packet_size);
     is_plain.then_some(PublishParts {

@@ -54,7 +54,7 @@ pub struct Server {
     pub(crate) is_bridge: bool,
     /// Whether each PUBLISH to this client starts with [`PROVENANCE_PROPERTY`](crate::PROVENANCE_PROPERTY) User
     /// Properties, which contain the message's original QoS, time, ID and publisher.
-    pub(crate) shares_provenance: bool,
+    pub(crate) sends_message_origin_to_client: bool,
     /// Whether acknowledgements may have a Reason String [MQTT-3.1.2-29].
     pub(crate) wants_problem_information: bool,
     /// Whether CONNECT requested a session that outlives its connection.
@@ -84,8 +84,8 @@ impl Server {
 
     /// Returns whether the client has asked for, and is allowed to get, the provenance of each message: User Properties
     /// with its original QoS, time, ID and publisher.
-    pub fn shares_provenance(&self) -> bool {
-        self.shares_provenance
+    pub fn sends_message_origin_to_client(&self) -> bool {
+        self.sends_message_origin_to_client
     }
 
     /// Returns the client's MQTT version.
@@ -236,11 +236,11 @@ impl Server {
     /// Frees the message that was just sent with QoS 1, and keeps `stub` in its place. The message must be
     /// [abandoned](Self::abandon) unless the client acknowledges it. Returns the number of freed bytes, which still
     /// count against the send quota until they are [released](Self::restore_send_quota_bytes).
-    pub fn replace_last_with_stub(&mut self, stub: Message) -> u32 {
+    pub fn free_last_sent_message_and_count_bytes(&mut self, stub: Message) -> u32 {
         self.outbound.replace_last_message(stub)
     }
 
-    /// Gives the bytes that [`Server::replace_last_with_stub`] has returned back to the send quota.
+    /// Gives the bytes that [`Server::free_last_sent_message_and_count_bytes`] has returned back to the send quota.
     pub fn restore_send_quota_bytes(&mut self, bytes: u32) {
         self.outbound.restore_send_quota_bytes(bytes);
     }
@@ -413,7 +413,7 @@ impl Server {
             wall,
             mount_point_bytes: self.options.mount_point.len(),
             is_bridge: self.is_bridge,
-            shares_provenance: self.shares_provenance,
+            sends_message_origin_to_client: self.sends_message_origin_to_client,
             omits_payload: false,
         };
         (&mut self.outbound, context)

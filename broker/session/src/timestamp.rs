@@ -11,7 +11,7 @@ use triomphe::ThinArc;
 use crate::Identifiers;
 
 /// Subscription Identifier with which a bridge, webhook or connector requests timestamps on its messages.
-pub const REQUEST_IDENTIFIER: NonZeroU32 = NonZeroU32::new(2).unwrap();
+pub const SUBSCRIPTION_ID_REQUESTING_TIMESTAMPS: NonZeroU32 = NonZeroU32::new(2).unwrap();
 
 /// A timestamp is split across two Subscription Identifiers, and each holds this many of its bits. The two bits above
 /// them mark an identifier as the high or the low half.
@@ -52,7 +52,7 @@ mod tests {
 
     #[test]
     fn the_stored_encoding_never_changes() {
-        assert_eq!(REQUEST_IDENTIFIER.get(), 2);
+        assert_eq!(SUBSCRIPTION_ID_REQUESTING_TIMESTAMPS.get(), 2);
         assert_eq!(numbers(0x19b_1234_5678), [0x0800_66c4, 0x0634_5678]);
     }
 

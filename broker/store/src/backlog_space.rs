@@ -10,7 +10,7 @@ pub struct BacklogSpace {
 impl BacklogSpace {
     /// Returns the used disk space from which the largest backlog counts as full. The rest of the budget is for the
     /// other backlogs.
-    pub fn full_at(self) -> u64 {
+    pub fn full_threshold_bytes(self) -> u64 {
         self.limit / 20 * 19
     }
 }

@@ -104,7 +104,8 @@ impl DiskStore {
         );
         let pins = self.pins.lock();
         // On a nearly full disk, pinned segments are removed anyway. The backup then fails instead of filling the disk.
-        let has_room = self.log.low_space_reason().is_none() && !self.log.has_full_follower();
+        let has_room =
+            self.log.low_space_reason().is_none() && !self.log.has_follower_with_full_disk();
         if pins.is_segment_pinned(segments.end - 1) && has_room {
             return Ok(false);
         }
@@ -117,7 +118,7 @@ impl DiskStore {
         journal.compaction.rewritten_bytes = 0;
         drop(journal);
         for &file in files {
-            self.log.remove_attachment(file)?;
+            self.log.remove_attachment_segment(file)?;
             self.journal.lock().state.files.forget_file(file);
         }
         Ok(true)
@@ -126,7 +127,7 @@ impl DiskStore {
     /// Whether the log from segment `from` on has more than `MIN_SEGMENTS` segments and is more than twice as large as
     /// its live data.
     fn is_worth_compacting(&self, journal: &Journal, from: u64) -> bool {
-        let (segments, bytes) = self.log.replayed_segments(from);
+        let (segments, bytes) = self.log.replayed_segment_count_and_bytes(from);
         let is_large = segments > MIN_SEGMENTS && bytes > journal.state.live_bytes * 2;
         (is_large || from < journal.compaction.forced_before) && !journal.state.is_behind_log()
     }
@@ -135,7 +136,7 @@ impl DiskStore {
     /// old files. The limit protects followers that are nearly out of disk space, because they must store both copies.
     /// Returns `None`, meaning no limit, if no follower reports a full disk.
     pub(crate) fn rewrite_limit_bytes_for_full_followers(&self) -> Option<u64> {
-        let is_limited = self.log.has_full_follower();
+        let is_limited = self.log.has_follower_with_full_disk();
         is_limited.then(|| self.log.bytes() / LOG_SIZE_TO_FULL_FOLLOWER_SPACE_RATIO)
     }
 
@@ -360,8 +361,8 @@ mod tests {
         let repairs = disk.log.repairs();
         repairs.record(1, RepairState::Pending).unwrap();
         assert!(!disk.has_replaceable_damage());
-        repairs.set_awaited(vec!["another node".into()]);
-        let backlog_file = disk.log.attach(b"page");
+        repairs.set_nodes_awaited_for_repair(vec!["another node".into()]);
+        let backlog_file = disk.log.append_attachment(b"page");
         disk.log.commit_all().unwrap();
         repairs.record(backlog_file, RepairState::Pending).unwrap();
         assert!(!disk.has_replaceable_damage());
@@ -376,7 +377,7 @@ mod tests {
     #[test]
     fn a_full_follower_postpones_compaction_until_little_is_copied() {
         let disk = open(&MemoryDisk::default());
-        disk.log.set_full_follower(true);
+        disk.log.set_follower_disk_full(true);
         let retain_and_compact = |topic: &str, bytes: usize| {
             retain(&disk, topic, &vec![0; bytes]);
             disk.commit().unwrap();
@@ -395,7 +396,7 @@ mod tests {
     #[test]
     fn dead_segments_are_removed_while_a_follower_is_full() {
         let disk = open(&MemoryDisk::default());
-        disk.log.set_full_follower(true);
+        disk.log.set_follower_disk_full(true);
         for _ in 0..6 {
             retain(&disk, "a", &vec![0; 2 << 20]);
             disk.commit().unwrap();

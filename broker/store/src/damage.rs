@@ -90,7 +90,7 @@ impl Damage {
     }
 
     /// Requests the repairs again that have failed.
-    pub fn retry(&self) {
+    pub fn retry_failed_repairs(&self) {
         self.log.repairs().retry_failed();
         for file in self.files().into_keys() {
             self.report(file);

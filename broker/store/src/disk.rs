@@ -72,7 +72,7 @@ impl DiskStore {
         progress: &mut dyn FnMut(RecoveryProgress),
     ) -> Result<Self, OpenError> {
         let mut scratch = Vec::new();
-        let log = Log::open_after(
+        let log = Log::open_skipping_replayed_records(
             storage.clone(),
             options,
             &cursor,
@@ -167,8 +167,9 @@ impl DiskStore {
 
     /// Returns the oldest format version that can read the records and the headers of the segments.
     pub fn needed_format(&self) -> FormatVersion {
-        if self.log.has_one_writer_segments() {
-            self.format().max(FormatVersion::ONE_WRITER_SEGMENTS)
+        if self.log.has_segments_that_end_on_reopen() {
+            self.format()
+                .max(FormatVersion::FIRST_WITH_SINGLE_WRITER_SEGMENT_MARK)
         } else {
             self.format()
         }
@@ -271,7 +272,7 @@ impl DiskStore {
         }
         let appended = self.log.append(scratch, log_urgency(urgency));
         match large {
-            Some(_) => state.apply_large(changes.into_owned(), appended.segment),
+            Some(_) => state.apply_without_recipients(changes.into_owned(), appended.segment),
             None => state.apply(changes.iter().cloned(), appended.segment),
         }
         self.pager
@@ -298,7 +299,7 @@ impl Store for DiskStore {
     }
 
     fn is_overloaded(&self) -> bool {
-        self.log.is_far_behind() || self.pager.is_unwritten_backlog_at_limit()
+        self.log.is_far_behind_with_writes() || self.pager.is_unwritten_backlog_at_limit()
     }
 
     fn record(&self, changes: &[Change<'_>], urgency: Urgency) -> Commit {
@@ -337,7 +338,7 @@ impl Store for DiskStore {
         record.progress = stored
             .progress
             .as_ref()
-            .map(|progress| progress.for_copy().into());
+            .map(|progress| progress.for_session_copy_without_messages().into());
         Some(record)
     }
 
@@ -355,14 +356,14 @@ impl Store for DiskStore {
         names.contains_key(&name) || names.len() >= StreamName::MAX_REMEMBERED
     }
 
-    fn arrivals(&self, session: SessionId) -> Option<Arrivals> {
+    fn message_arrival_times(&self, session: SessionId) -> Option<Arrivals> {
         let state = &self.journal.lock().state;
         state.sessions.get(&session)?.arrivals().cloned()
     }
 
-    fn offset_before(&self, session: SessionId, time_ms: u64) -> u64 {
+    fn stream_offset_before_time(&self, session: SessionId, time_ms: u64) -> u64 {
         let state = &self.journal.lock().state;
-        History::of(state, session).map_or(0, |history| history.offset_before(time_ms))
+        History::of(state, session).map_or(0, |history| history.stream_offset_before_time(time_ms))
     }
 
     fn history_in_memory(
@@ -417,9 +418,9 @@ impl Store for DiskStore {
             .map(|entries| Vec::from_iter(entries.into_iter().map(|entry| entry.map(delivery)))))
     }
 
-    fn free_backlog_bytes(&self) -> u64 {
+    fn remaining_backlog_budget_bytes(&self) -> u64 {
         let space = self.backlog_space();
-        space.full_at().saturating_sub(space.used)
+        space.full_threshold_bytes().saturating_sub(space.used)
     }
 
     fn prepend(&self, session: SessionId, deliveries: Vec<Delivery>) -> Amount {
@@ -447,7 +448,7 @@ impl Store for DiskStore {
         self.has_backlogs.load(Ordering::Relaxed)
     }
 
-    fn backlog_since(&self, session: SessionId) -> Option<u64> {
+    fn oldest_backlog_message_time_ms(&self, session: SessionId) -> Option<u64> {
         let state = &self.journal.lock().state;
         let backlog = state.backlog(session)?;
         if let Some(page) = backlog.pages.front() {
@@ -457,7 +458,7 @@ impl Store for DiskStore {
         Some(Provenance::decode(first.message.provenance())?.accepted_ms)
     }
 
-    fn load_requested(&self) {
+    fn wake_pager_to_load_backlog(&self) {
         self.pager.wake();
     }
 
@@ -472,8 +473,8 @@ impl Store for DiskStore {
     fn allow_format(&self, format: FormatVersion) {
         let mut journal = self.journal.lock();
         let before = journal.state.format;
-        if format >= FormatVersion::ONE_WRITER_SEGMENTS {
-            self.log.allow_one_writer_segments();
+        if format >= FormatVersion::FIRST_WITH_SINGLE_WRITER_SEGMENT_MARK {
+            self.log.end_new_segments_on_reopen();
         }
         if format <= before {
             return;
@@ -481,12 +482,12 @@ impl Store for DiskStore {
         journal.state.format = format;
         self.has_backlogs
             .store(format.has_backlogs(), Ordering::Relaxed);
-        if format.has_gaps() && !before.has_gaps() {
+        if format.supports_stream_offset_gaps() && !before.supports_stream_offset_gaps() {
             self.write_feed_state_after_format_upgrade(&mut journal);
         }
     }
 
-    fn last_recorded(&self) -> Commit {
+    fn last_recorded_log_position(&self) -> Commit {
         Commit(self.log.appended().0)
     }
 

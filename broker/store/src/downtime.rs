@@ -12,20 +12,25 @@ use crate::DiskStore;
 /// Postpones the expiry that a broker downtime would cause: for the time `grace`, the `duration` of the downtime
 /// doesn't count towards the age of stored data, so that an operator can correct a wrong system clock. `start` is the
 /// time at which this process started. Call this before the store gets new data.
-pub fn postpone(store: &DiskStore, duration: Duration, start: ClockReading, grace: Duration) {
+pub fn postpone_expiry_after_downtime(
+    store: &DiskStore,
+    duration: Duration,
+    start: ClockReading,
+    grace: Duration,
+) {
     let state = &store.journal.lock().state;
     *store.downtime.lock() = Some(Downtime {
         duration,
         start,
         grace,
         last_session: state.last_session,
-        last_message: state.last_message(),
+        last_message: state.highest_message_id(),
     });
 }
 
 /// Returns the time for which the broker was not running before this start, if that time doesn't count towards the
 /// expiry of stored data yet. It only counts after a grace period, which lets an operator correct a wrong system clock.
-pub fn postponed(store: &DiskStore) -> Option<Downtime> {
+pub fn downtime_not_yet_applied(store: &DiskStore) -> Option<Downtime> {
     *store.downtime.lock()
 }
 

@@ -192,7 +192,7 @@ impl Journal {
 
 impl AppendState {
     fn copy_from_state(&mut self, state: &StoreState) {
-        self.last_message = state.last_message();
+        self.last_message = state.highest_message_id();
         self.format = state.format;
         self.has_feeds = !state.feeds.is_empty();
     }
@@ -230,7 +230,7 @@ fn can_apply_changes_later(changes: &[Change<'_>]) -> bool {
         ] => {
             message.memory_bytes() <= MAX_MESSAGE_BYTES
                 && queued.len() <= MAX_RECIPIENTS
-                && !queued.iter().any(QueuedDelivery::is_deferred)
+                && !queued.iter().any(QueuedDelivery::goes_to_backlog)
         }
         _ => {
             changes.len() <= BATCH_CHANGES

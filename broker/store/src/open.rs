@@ -128,14 +128,14 @@ fn skip_lost_offsets(
     let stored = progress.offsets?;
     let mut gaps = progress.gaps.clone();
     gaps.skip_lost(stored.first..stored.end, now_ms);
-    if format.has_gaps() {
+    if format.supports_stream_offset_gaps() {
         return Some(ProgressChange::GapsSet(gaps));
     }
     // Older nodes require consecutive offsets, so renumber the stored messages too, starting after the skipped range.
     // The saved positions of readers then lie before all stored messages, so readers get duplicates but miss nothing.
     Some(ProgressChange::Numbered {
         epoch: now_ms.max(stored.epoch + 1),
-        first: gaps.offset_of(stored.end),
+        first: gaps.reader_offset_of_message(stored.end),
     })
 }
 
@@ -177,8 +177,8 @@ mod tests {
     fn an_outdated_stream_continues_after_a_gap() {
         let (progress, _) = outdated_stream(5);
         assert_eq!(progress.offsets.unwrap().epoch, 1);
-        assert_eq!(progress.gaps.offset_of(6), 6);
-        assert!(progress.gaps.offset_of(7) > 1 << 40);
+        assert_eq!(progress.gaps.reader_offset_of_message(6), 6);
+        assert!(progress.gaps.reader_offset_of_message(7) > 1 << 40);
     }
 
     #[test]

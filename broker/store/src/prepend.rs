@@ -25,7 +25,7 @@ pub(crate) fn write_pages(log: &Log, deliveries: Vec<Delivery>) -> Vec<Page> {
     for page in entries.chunks(entries.len().div_ceil(MAX_PAGES_PER_FILE)) {
         writer.add(page);
     }
-    writer.finish(|content| log.attach(content))
+    writer.finish(|content| log.append_attachment(content))
 }
 
 /// Returns the entry that a message has in the pages of a declared queue.

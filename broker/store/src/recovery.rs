@@ -24,10 +24,10 @@ pub(crate) fn finish(
     };
     let mut reader = PageReader::default();
     let mut damaged = DamageAtStart::default();
-    for loaded in state.unread_pages() {
+    for loaded in state.pages_to_read_for_recovery() {
         let content = reader.read(disk, &loaded.page).map_err(failed)?;
         let messages = content.into_iter().map(|entry| Some(entry?.message));
-        let lost = state.fill_page(&loaded, messages);
+        let lost = state.restore_messages_from_page(&loaded, messages);
         if lost > 0 {
             *damaged.entry(loaded.page.file).or_default() += lost;
         }
@@ -49,9 +49,9 @@ pub(crate) fn reconcile_backlog_files_with_log(
     log: &Log,
     damaged: &DamageAtStart,
 ) -> Result<(), OpenError> {
-    let used = state.files.used().map(|(file, _)| file);
+    let used = state.files.bytes_per_used_file().map(|(file, _)| file);
     for file in used.chain(damaged.keys().copied()) {
-        log.expect_attachment(file)
+        log.create_placeholder_for_missing_attachment(file)
             .map_err(|error| OpenError::Disk {
                 operation: format!("replacing the missing file {}", segment_name(file)),
                 error,

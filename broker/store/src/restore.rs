@@ -47,7 +47,7 @@ impl DiskStore {
         let mut journal = self.journal.lock();
         journal.state.feeds.set_meter(router.tenants().clone());
         let state = &journal.state;
-        router.reserve_numbers(state.last_session);
+        router.reserve_session_ids_up_to(state.last_session);
         let mut restored = RestoreSummary {
             sessions: state.sessions.len(),
             damaged: self.damaged_at_start.values().sum(),
@@ -165,7 +165,7 @@ fn restore_retained(
         };
         // The publisher may have had a session that was not stored. New sessions must not get the number of that
         // session.
-        router.reserve_numbers(message.publisher());
+        router.reserve_session_ids_up_to(message.publisher());
         let is_expired = message.expires().is_some_and(|at| at <= now);
         // In a cluster, the router removes expired messages once all nodes have them. Otherwise another node could
         // restore an older message.
@@ -175,7 +175,7 @@ fn restore_retained(
             router.restore_retained(message);
         }
     }
-    restored.retained = router.total_retained().0;
+    restored.retained = router.retained_count_and_bytes().0;
     // The topics are sorted, so that restoring the same files always writes the same records.
     expired.sort_unstable();
     expired

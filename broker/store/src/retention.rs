@@ -81,7 +81,7 @@ fn trim_backlog(
         };
         let limit = arrivals
             .clone()
-            .limit(retention.max_age, router.read_clock());
+            .into_age_limit(retention.max_age, router.read_clock());
         let oldest = match record.and_then(|record| record.backlog.as_deref()) {
             Some(_) if excess > 0 => RetentionVerdict::Outdated(excess),
             Some(backlog) => oldest(state, backlog, &limit, router.now().wall),
@@ -113,7 +113,7 @@ fn oldest(
     let mut tail = state.tail(backlog);
     let Some(page) = backlog.pages.front() else {
         let outdated = tail.take_while(|PageEntry { message, .. }| {
-            limit.excludes(message) || message.expires().is_some_and(|at| at <= now)
+            limit.is_too_old(message) || message.expires().is_some_and(|at| at <= now)
         });
         return match outdated.map(|entry| entry.memory_bytes()).sum() {
             0 => RetentionVerdict::Current,
@@ -123,14 +123,14 @@ fn oldest(
     if page.expires <= now {
         return RetentionVerdict::Outdated(0);
     }
-    if !limit.excludes_time(page.accepted_ms) {
+    if !limit.is_acceptance_time_too_old(page.accepted_ms) {
         return RetentionVerdict::Current;
     }
     let is_probable = match backlog.pages.get(1) {
-        Some(next) => limit.excludes_time(next.accepted_ms),
+        Some(next) => limit.is_acceptance_time_too_old(next.accepted_ms),
         None => tail
             .next()
-            .is_some_and(|next| limit.excludes(&next.message)),
+            .is_some_and(|next| limit.is_too_old(&next.message)),
     };
     RetentionVerdict::Page {
         page: page.clone(),
@@ -144,5 +144,5 @@ fn is_outdated(store: &DiskStore, page: &Page, limit: &AgeLimit) -> bool {
         return false;
     };
     let mut intact = entries.iter().flatten();
-    intact.all(|entry| limit.excludes(&entry.message))
+    intact.all(|entry| limit.is_too_old(&entry.message))
 }

@@ -20,7 +20,7 @@ use std::collections::BTreeSet;
 use std::io;
 
 use dunlin_journal::{Change, Page, RecordReader};
-use dunlin_log::{Disk, LogSalvage, OutdatedMark, Precedence, Salvaged};
+use dunlin_log::{Disk, LogSalvage, OutdatedMark, RepairedLogRank, Salvaged};
 
 use self::pages::Output;
 use self::rebuild::rebuild;
@@ -60,7 +60,7 @@ impl<'a> Salvage<'a> {
         report.damaged_files.extend(damaged);
         if report.has_lost_records {
             let unassigned = log
-                .intact_attachments()
+                .intact_attachment_segment_numbers()
                 .filter(|file| !files.contains(file));
             report.unassigned_files = unassigned.collect();
         }
@@ -81,12 +81,16 @@ impl<'a> Salvage<'a> {
     ///
     /// # Errors
     /// The disk has failed or is full.
-    pub fn apply(self, precedence: Precedence, segment_bytes: u64) -> io::Result<SalvageReport> {
+    pub fn apply(
+        self,
+        precedence: RepairedLogRank,
+        segment_bytes: u64,
+    ) -> io::Result<SalvageReport> {
         if self.report.has_lost_records {
             OutdatedMark(self.disk).set()?;
         }
-        let mut successor = self.log.successor(precedence, segment_bytes);
-        let mut output = Output::writing_to_new_log(&mut successor);
+        let mut replacement_log = self.log.replacement_log(precedence, segment_bytes);
+        let mut output = Output::writing_to_new_log(&mut replacement_log);
         rebuild(
             self.disk,
             &self.log,
@@ -94,7 +98,7 @@ impl<'a> Salvage<'a> {
             self.now_ms,
             &mut output,
         )?;
-        successor.commit()?;
+        replacement_log.commit()?;
         Ok(self.report)
     }
 }

@@ -2,7 +2,9 @@
 
 use std::io::{self, ErrorKind};
 
-use dunlin_log::{CheckedSegment, Log, LogEnd, evict_committed, is_segment_intact};
+use dunlin_log::{
+    CheckedSegment, Log, LogEnd, evict_synced_data_from_page_cache, is_segment_intact,
+};
 
 use crate::DiskStore;
 
@@ -43,7 +45,7 @@ pub fn scrub_file(store: &DiskStore, segment: u64) -> io::Result<Option<CheckedS
 fn restore_end_mark(log: &Log) -> io::Result<()> {
     // The end mark is a file that records where the log ends. A new log, or one written by release 0.3.0, has none
     // until its first commit, so a missing mark only means damage after a commit.
-    if log.stats().batches > 0 && !LogEnd::is_marked(&**log.disk())? {
+    if log.stats().batches > 0 && !LogEnd::has_end_mark_file(&**log.disk())? {
         log.start_segment();
         log.commit_now();
     }
@@ -55,7 +57,7 @@ fn verify(log: &Log, segment: u64, bytes: u64) -> io::Result<bool> {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(false),
         file => file?,
     };
-    let evict = || evict_committed(&**log.disk(), segment, &*file, bytes);
+    let evict = || evict_synced_data_from_page_cache(&**log.disk(), segment, &*file, bytes);
     evict()?;
     let is_intact = file.len()? >= bytes && is_segment_intact(&**log.disk(), segment)?;
     // The file is evicted again, because a scrub would otherwise displace cached data that clients need.

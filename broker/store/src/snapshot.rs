@@ -92,7 +92,7 @@ mod tests {
             will: None,
         };
         store.record(&[created], Urgency::Later);
-        let file = store.log.attach(b"pages");
+        let file = store.log.append_attachment(b"pages");
         for offset in 0..PAGES {
             let index = offset as usize;
             replace(&store, index..index, Some((file, offset)));

@@ -162,7 +162,7 @@ impl Bridges {
     ) -> Infallible {
         let placement = bridges.borrow().placement.clone();
         while bridges.borrow().may_have_orphans {
-            if placement.owns_sessions_permanently().await {
+            if placement.is_permanent_owner_of_local_sessions().await {
                 let router = bridges.borrow().router.clone();
                 let names = systems_with_sessions(&router).await;
                 bridges

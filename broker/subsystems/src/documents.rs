@@ -12,14 +12,14 @@ use crate::protected_file::ProtectedFile;
 /// Returns the files with the managed users and the bans in a data directory. The files may not exist.
 pub fn files(data_dir: &Path) -> [ProtectedFile; 2] {
     [
-        file::protected(&file::path(data_dir)),
-        bans::protected(&bans::path(data_dir)),
+        file::file_with_redundant_copy(&file::path(data_dir)),
+        bans::file_with_redundant_copy(&bans::path(data_dir)),
     ]
 }
 
 /// Verifies the files with the managed users and the bans. The result lists a damaged file as repaired if its copy can
 /// repair it, but the repair only happens if `heals` is set. Blocks on the disk.
-pub fn check(data_dir: &Path, heals: bool) -> ScrubPass {
+pub fn verify_access_and_ban_files(data_dir: &Path, heals: bool) -> ScrubPass {
     let name = |path: &Path| path.file_name().unwrap_or_default().display().to_string();
     let mut checked = ScrubPass::default();
     for file in files(data_dir) {

@@ -13,7 +13,7 @@ use dunlin_router::Dispatch;
 use tokio::time::sleep;
 
 pub use memory::{enable_large_pages, watch_memory};
-pub use sessions::{end_orphans, expire_retained, process_due_sessions};
+pub use sessions::{expire_retained, process_due_sessions, report_clients_offline_after_crash};
 pub use storage::watch_disk_space;
 
 /// Interval at which repeated incidents, such as refused connections, are summarized in the log.

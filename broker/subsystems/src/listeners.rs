@@ -200,7 +200,7 @@ impl Listeners {
     }
 
     /// Returns a value that tells when all changes of users and access rules so far have reached all sessions.
-    pub fn review_completion(&self) -> ReviewCompletion {
+    pub fn access_change_completion(&self) -> ReviewCompletion {
         self.review.completion()
     }
 

@@ -31,7 +31,7 @@ pub fn register(address: SocketAddr) -> io::Result<File> {
 }
 
 /// Returns the addresses of this user's running nodes that couldn't use the default address.
-pub fn others(default: SocketAddr) -> Vec<SocketAddr> {
+pub fn non_default_admin_addresses(default: SocketAddr) -> Vec<SocketAddr> {
     let Ok(directory) = runtime_directory() else {
         return Vec::new();
     };

@@ -5,7 +5,7 @@ use std::num::NonZeroU16;
 use dunlin_codec::{Packet, Publish, Qos, Version, encoded_len};
 use dunlin_config::Config;
 use dunlin_connection::{CONTROL_TOPIC_REFUSAL, PublishRefusal, is_control_topic};
-use dunlin_router::admission::{Shortage, ShortageCase, Verdict, decide};
+use dunlin_router::admission::{ResourceShortageDecisionInputs, Shortage, Verdict, decide};
 use dunlin_topic::{TopicError, TopicName, tenant};
 
 /// Reason why a message may not be published.
@@ -100,7 +100,10 @@ impl MessageLimits {
 
 /// Returns why a message is refused for lack of disk space, or `None` if it isn't.
 pub fn refusal_on_full_disk(is_storage_low: bool, qos: Qos, retain: bool) -> Option<&'static str> {
-    let case = ShortageCase::of_client(Shortage::DiskSpace, retain || qos != Qos::AtMostOnce);
+    let case = ResourceShortageDecisionInputs::of_client(
+        Shortage::DiskSpace,
+        retain || qos != Qos::AtMostOnce,
+    );
     let is_refused = is_storage_low && decide(case) == Verdict::Refuse;
     PublishRefusal::StorageFull.cause().filter(|_| is_refused)
 }

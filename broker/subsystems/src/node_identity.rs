@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use dunlin_config::Config;
-pub use dunlin_node::{name_of_node, with_node_names};
+pub use dunlin_node::{add_names_to_node_ids, name_of_node};
 
 use crate::process::machine;
 

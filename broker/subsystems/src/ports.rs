@@ -26,14 +26,14 @@ pub trait BridgePlacement: Send + Sync {
     fn claim_bridge<'a>(&'a self, client_id: &'a str) -> LocalFuture<'a, bool>;
 
     /// Lets other nodes run a bridge after the bridge's session on this node has ended.
-    fn release_bridge<'a>(&'a self, client_id: &'a str) -> LocalFuture<'a, ()>;
+    fn let_other_nodes_run_bridge<'a>(&'a self, client_id: &'a str) -> LocalFuture<'a, ()>;
 
     /// Waits until the session of a bridge that runs on this node is about to move to another node. The caller must
     /// then stop the bridge.
-    fn wait_until_bridge_is_wanted<'a>(&'a self, client_id: &'a str) -> LocalFuture<'a, ()>;
+    fn wait_until_bridge_must_move<'a>(&'a self, client_id: &'a str) -> LocalFuture<'a, ()>;
 
     /// Reports that a bridge doesn't run on this node any more, so that its session can move.
-    fn end_bridge(&self, client_id: &str);
+    fn unpin_bridge_session(&self, client_id: &str);
 
     /// Waits until the session of a stopped bridge has moved. Returns `false` if the bridge must continue here.
     fn wait_until_bridge_has_moved<'a>(&'a self, client_id: &'a str) -> LocalFuture<'a, bool>;
@@ -41,7 +41,7 @@ pub trait BridgePlacement: Send + Sync {
     /// Returns whether this process is ready, and keeps the sessions in its store for good. That is not yet the case
     /// for a failover instance while the failed node is still a member and could take the sessions back, or while other
     /// nodes could still take over the failed node's bridges with their sessions.
-    fn owns_sessions_permanently(&self) -> LocalFuture<'_, bool>;
+    fn is_permanent_owner_of_local_sessions(&self) -> LocalFuture<'_, bool>;
 }
 
 /// Files that a node keeps for its cluster, and that a scrub checks: replicas and metadata.
@@ -124,15 +124,15 @@ pub struct ServedStore {
 pub type Entries = BTreeMap<String, String>;
 
 /// Reads and changes the managed users and rules in the metadata log of a cluster.
-pub trait AccessLog: Send + Sync {
+pub trait ManagedAccessLog: Send + Sync {
     /// Returns the latest version that this node knows, or 0 if the cluster never had managed users or rules.
     fn version(&self) -> u64;
 
     /// Returns the latest version that this node knows, and its entries.
-    fn document(&self) -> (u64, Arc<Entries>);
+    fn version_and_entries(&self) -> (u64, Arc<Entries>);
 
     /// Waits for another version. Returns `false` if the node has stopped.
-    fn changed(&mut self) -> LocalFuture<'_, bool>;
+    fn wait_for_next_version(&mut self) -> LocalFuture<'_, bool>;
 
     /// Sets entries and deletes those with an empty value, if the cluster still has this version.
     ///
@@ -155,38 +155,39 @@ pub trait AccessLog: Send + Sync {
 
     /// Returns whether all nodes are new enough to store user generations in the metadata log. A generation is a number
     /// that distinguishes a user from a deleted user of the same name.
-    fn stores_generations(&self) -> LocalFuture<'_, bool>;
+    fn supports_user_generations(&self) -> LocalFuture<'_, bool>;
 
     /// Returns whether all nodes are new enough to store in the metadata log which tenants the managed users belong to.
-    fn stores_tenants(&self) -> LocalFuture<'_, bool>;
+    fn supports_user_tenants(&self) -> LocalFuture<'_, bool>;
 
     /// Returns whether entries may contain pending deletions of queues and streams.
-    fn stores_deletions(&self) -> LocalFuture<'_, bool>;
+    fn supports_pending_feed_deletions(&self) -> LocalFuture<'_, bool>;
 
     /// Checks that all nodes are new enough to store definitions of queues and streams in the metadata log.
     ///
     /// # Errors
     /// A node has an older release, or the cluster is unavailable.
-    fn require_feeds(&self) -> LocalFuture<'_, Result<(), CommitError>>;
+    fn ensure_cluster_supports_queues(&self) -> LocalFuture<'_, Result<(), CommitError>>;
 
     /// Checks that all nodes are new enough to store in the metadata log which tenants the managed users belong to.
     ///
     /// # Errors
     /// A node has an older release, or the cluster is unavailable.
-    fn require_tenants(&self) -> LocalFuture<'_, Result<(), CommitError>>;
+    fn ensure_cluster_supports_tenants(&self) -> LocalFuture<'_, Result<(), CommitError>>;
 
     /// Checks that all nodes are new enough to store pending deletions in the metadata log. A pending deletion marks a
     /// deleted queue or stream whose messages still have to be removed.
     ///
     /// # Errors
     /// A node has an older release, or the cluster is unavailable.
-    fn require_deletions(&self) -> LocalFuture<'_, Result<(), CommitError>>;
+    fn ensure_cluster_supports_pending_deletions(&self)
+    -> LocalFuture<'_, Result<(), CommitError>>;
 
-    /// Returns another handle of the log, for which [`changed`](Self::changed) waits independently.
-    fn boxed_clone(&self) -> Box<dyn AccessLog>;
+    /// Returns another handle of the log, for which [`wait_for_next_version`](Self::wait_for_next_version) waits independently.
+    fn boxed_clone(&self) -> Box<dyn ManagedAccessLog>;
 }
 
-impl Clone for Box<dyn AccessLog> {
+impl Clone for Box<dyn ManagedAccessLog> {
     fn clone(&self) -> Self {
         self.boxed_clone()
     }

@@ -139,7 +139,7 @@ impl Storage {
     pub fn downtime_not_yet_counted_for_expiry(&self) -> Option<Downtime> {
         match self {
             Storage::Memory => None,
-            Storage::Disk(disk) => dunlin_store::downtime::postponed(disk),
+            Storage::Disk(disk) => dunlin_store::downtime::downtime_not_yet_applied(disk),
         }
     }
 
@@ -186,7 +186,7 @@ impl Storage {
                 );
             }
             let limits = router.settings().retained;
-            let (messages, bytes) = router.total_retained();
+            let (messages, bytes) = router.retained_count_and_bytes();
             if messages > limits.messages || bytes > limits.bytes {
                 tracing::warn!(
                     messages,
@@ -234,12 +234,12 @@ impl Storage {
 
     /// Returns why messages that need storage are refused, or `None` if the store and its replicas have space.
     pub fn refusal_reason(&self) -> Option<String> {
-        let has_full_follower =
-            matches!(self, Storage::Disk(disk) if disk.log().has_full_follower());
+        let has_follower_with_full_disk =
+            matches!(self, Storage::Disk(disk) if disk.log().has_follower_with_full_disk());
         let reason =
             "too few other nodes have disk space for cluster.min_copies: free some space there";
         self.full_reason()
-            .or_else(|| has_full_follower.then(|| reason.into()))
+            .or_else(|| has_follower_with_full_disk.then(|| reason.into()))
     }
 
     /// Returns why the disk counts as full, or `None` if there is space.

@@ -84,7 +84,8 @@ impl Exporter {
                 if batch.is_empty() {
                     break;
                 }
-                let request = otlp::encode(&self.resource, &batch, self.clock.now_us().1);
+                let request =
+                    otlp::encode(&self.resource, &batch, self.clock.now_and_uptime_us().1);
                 let body = self.collector.encode(&request);
                 drop(request);
                 self.export(body, batch.len() as u64).await;

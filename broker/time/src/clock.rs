@@ -68,11 +68,11 @@ impl Clock {
 
     /// Returns the current time.
     pub fn now(&self) -> Now {
-        self.now_us().0
+        self.now_and_uptime_us().0
     }
 
     /// Returns the current time, and the microseconds since the clock started for measuring short intervals.
-    pub fn now_us(&self) -> (Now, u64) {
+    pub fn now_and_uptime_us(&self) -> (Now, u64) {
         match self.0 {
             Source::System(start, wall) => {
                 let elapsed = start.elapsed();

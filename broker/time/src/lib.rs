@@ -6,7 +6,7 @@
 //!
 //! **Wall-clock time only counts elapsed time.** It starts with the system clock and ignores later adjustments, so they
 //! neither expire anything early nor extend its life. Devices without a battery-backed clock adjust it after each boot.
-//! A restarted process continues where the last one stopped ([`Clock::resume`]), and adds the [`Pause`] between them if
+//! A restarted process continues where the last one stopped ([`Clock::resume`]), and adds the [`Downtime`] between them if
 //! it is short. A long one may be a step of the system clock. Wall-clock time may therefore differ from the date, and
 //! needs [`ClockReading::date_ms`] before it is shown. Time during which the machine is suspended doesn't count.
 //! Code that must notice a suspension, such as the lease of a cluster node, compares [`ClockSample`]s.
@@ -22,5 +22,5 @@ mod wheel;
 
 pub use clock::{Clock, ClockSample, ManualClock};
 pub use now::{Monotonic, Now, WallTime};
-pub use reading::{ClockReading, MAX_TRUSTED_PAUSE, Pause};
+pub use reading::{ClockReading, Downtime, MAX_TRUSTED_PAUSE};
 pub use wheel::{TimerKey, TimerWheel};

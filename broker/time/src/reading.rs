@@ -25,7 +25,7 @@ pub struct ClockReading {
 /// Time between the last saved clock reading of a broker process and the start of the next process, according to the
 /// system clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Pause {
+pub enum Downtime {
     /// Downtime of at most [`MAX_TRUSTED_PAUSE`], as in an ordinary restart or failover.
     Short(Duration),
     /// Apparent downtime of more than [`MAX_TRUSTED_PAUSE`]. Either the broker was really down for that long, or the
@@ -38,7 +38,7 @@ pub enum Pause {
 impl ClockReading {
     /// Returns for how long the broker was down, if this is the last clock reading of the previous process, and the
     /// system clock shows `system_ms` when the next process starts.
-    pub fn pause_until(self, system_ms: u64) -> Pause {
+    pub fn downtime_until_restart(self, system_ms: u64) -> Downtime {
         let now = WallTime(system_ms);
         let last = WallTime(self.system_ms);
         let mut pause = now - last;
@@ -51,15 +51,15 @@ impl ClockReading {
             // may itself lag by earlier long downtimes, which were already applied to expiry times. They can't be told
             // apart from this downtime, so its length is unknown.
             if pause > MAX_TRUSTED_PAUSE && self.wall - last > MAX_TRUSTED_PAUSE {
-                return Pause::Unknown;
+                return Downtime::Unknown;
             }
         }
         if last - now > MAX_TRUSTED_PAUSE || pause > MAX_DOWNTIME {
-            Pause::Unknown
+            Downtime::Unknown
         } else if pause > MAX_TRUSTED_PAUSE {
-            Pause::Long(pause)
+            Downtime::Long(pause)
         } else {
-            Pause::Short(pause)
+            Downtime::Short(pause)
         }
     }
 
@@ -67,22 +67,22 @@ impl ClockReading {
     /// clock shows `system_ms` at its start. This is the time of this reading plus a short downtime. Long gaps aren't
     /// added, because the system clock may have jumped.
     pub fn wall_at(self, system_ms: u64) -> WallTime {
-        match self.pause_until(system_ms) {
-            Pause::Short(pause) => self.wall + pause,
-            Pause::Long(_) | Pause::Unknown => self.wall,
+        match self.downtime_until_restart(system_ms) {
+            Downtime::Short(pause) => self.wall + pause,
+            Downtime::Long(_) | Downtime::Unknown => self.wall,
         }
     }
 
     /// Converts `at` from the broker's own time, which ignores jumps of the system clock, to the time of the system
     /// clock in milliseconds since 1970. Use it for display and for other systems.
     pub fn date_ms(self, at: WallTime) -> u64 {
-        at.shifted(self.date_shift_ms()).0
+        at.shifted(self.system_clock_offset_ms()).0
     }
 
     /// Returns the milliseconds by which the system clock is ahead of the broker's own time ([`WallTime`]), which
     /// ignores clock jumps and long downtimes. The result is truncated to whole seconds, so that successive readings
     /// give the same dates.
-    pub fn date_shift_ms(self) -> i64 {
+    pub fn system_clock_offset_ms(self) -> i64 {
         WallTime(self.system_ms).ms_since(self.wall) / 1000 * 1000
     }
 
@@ -104,13 +104,13 @@ mod tests {
 
     #[test]
     fn only_a_short_pause_counts_at_once() {
-        let minute = Pause::Short(Duration::from_millis(MINUTE));
-        let month = Pause::Long(Duration::from_millis(MONTH));
+        let minute = Downtime::Short(Duration::from_millis(MINUTE));
+        let month = Downtime::Long(Duration::from_millis(MONTH));
         for (system_ms, next_ms, pause) in [
             (NOW, NOW + MINUTE, minute),
             (NOW, NOW + MONTH, month),
-            (NOW, NOW - MONTH, Pause::Unknown),
-            (NOW, 2 * NOW, Pause::Unknown),
+            (NOW, NOW - MONTH, Downtime::Unknown),
+            (NOW, 2 * NOW, Downtime::Unknown),
             // The system clock stays wrong.
             (0, MINUTE, minute),
             (0, MONTH, month),
@@ -119,14 +119,18 @@ mod tests {
             (0, NOW + MINUTE, minute),
             (NOW - MONTH, NOW + MINUTE, minute),
             // The same after an earlier downtime of a month.
-            (0, NOW + MONTH, Pause::Unknown),
-            (NOW - MONTH, NOW + MONTH, Pause::Unknown),
+            (0, NOW + MONTH, Downtime::Unknown),
+            (NOW - MONTH, NOW + MONTH, Downtime::Unknown),
         ] {
             let last = ClockReading {
                 wall: WallTime(NOW),
                 system_ms,
             };
-            assert_eq!(last.pause_until(next_ms), pause, "{system_ms} to {next_ms}");
+            assert_eq!(
+                last.downtime_until_restart(next_ms),
+                pause,
+                "{system_ms} to {next_ms}"
+            );
             let counted = if pause == minute { MINUTE } else { 0 };
             assert_eq!(last.wall_at(next_ms), WallTime(NOW + counted));
         }

@@ -56,7 +56,7 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
     }
 
     /// Describes damage that keeps this node from serving the sessions of another one.
-    pub fn obstacle(&self) -> Option<String> {
+    pub fn takeover_obstacle(&self) -> Option<String> {
         self.obstacles.borrow().values().next().cloned()
     }
 
@@ -256,9 +256,9 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
         let truncations = self.node.replica_streams().truncations();
         let is_loaded = self.host.standby(store) != StandbyState::NotRunning;
         if let Err(error) = self.host.check_copy(&self.node, store, depth).await {
-            let obstacle =
+            let takeover_obstacle =
                 format!("the sessions of store {store} are unavailable, because {error}");
-            self.obstacles.borrow_mut().insert(store, obstacle);
+            self.obstacles.borrow_mut().insert(store, takeover_obstacle);
             return Err(error);
         }
         if is_loaded && truncations != self.node.replica_streams().truncations() {
@@ -355,14 +355,14 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
 
     /// Checks that this node is not stopping, and has enough memory for the sessions of the node that hands them over.
     fn check_capacity(&self) -> io::Result<()> {
-        let obstacle = if self.is_stopping() {
+        let takeover_obstacle = if self.is_stopping() {
             "the node with the replica is stopping too"
         } else if !self.host.has_spare_memory() {
             "the sessions of both nodes don't fit into limits.memory of the node with the replica"
         } else {
             return Ok(());
         };
-        Err(io::Error::other(obstacle))
+        Err(io::Error::other(takeover_obstacle))
     }
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dunlin_meta::StoreId;
 use dunlin_node::{ClusterView, Node, count_waiting};
-use dunlin_router::{ORIGINALS_QUEUE, Router};
+use dunlin_router::{Router, SHARED_MESSAGES_ON_DISK_QUEUE_ID};
 use tokio::time::{Instant, sleep, timeout};
 
 /// Interval at which a failover instance checks whether it is still needed.
@@ -77,7 +77,7 @@ pub(crate) async fn can_fail_back(view: &ClusterView, router: &Router) -> bool {
                 .sessions()
                 .any(|(_, session)| session.store == member.store)
                 || router.has_orphaned_backlogs()
-                || router.has_messages_for(ORIGINALS_QUEUE)
+                || router.has_messages_for(SHARED_MESSAGES_ON_DISK_QUEUE_ID)
             {
                 return false;
             }

@@ -180,7 +180,7 @@ impl OutgoingHandover {
             sleep(POLL_INTERVAL).await;
         }
         // Acknowledgements on listeners with a lower durability have not waited for the replica.
-        let committed = router.wait_for_commit(router.last_recorded());
+        let committed = router.wait_for_commit(router.last_recorded_log_position());
         let timed_out = |_| io::Error::other("the node with the replica did not respond in time");
         timeout(COMMIT_TIMEOUT, committed)
             .await

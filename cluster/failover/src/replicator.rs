@@ -144,7 +144,7 @@ impl Replicator {
         self.log_held_acknowledgements(&plan);
         self.sources
             .log
-            .set_full_follower(plan.needs_follower_with_full_disk);
+            .set_follower_disk_full(plan.needs_follower_with_full_disk);
 
         let incarnation = store.incarnation;
         let syncs = self.syncs;

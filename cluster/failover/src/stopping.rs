@@ -142,7 +142,9 @@ fn log_failure(error: &str) {
 async fn return_store_to_original_node(node: &Node, router: &Router) {
     let returned = async {
         let store = node.store_id().ok_or("this instance is not a member")?;
-        router.wait_for_commit(router.last_recorded()).await;
+        router
+            .wait_for_commit(router.last_recorded_log_position())
+            .await;
         node.propose(Command::FailBack { store })
             .await
             .map_err(|error| error.to_string())

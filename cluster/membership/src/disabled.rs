@@ -19,7 +19,7 @@ use dunlin_router::{Dispatch, Router};
 use dunlin_subsystems::internal_connections::ConnectorFactory;
 use dunlin_subsystems::listeners::AcceptError;
 use dunlin_subsystems::ports::{
-    AccessLog, BridgePlacement, ClusterFiles, ClusterStores, LocalFuture, LocalReplica,
+    BridgePlacement, ClusterFiles, ClusterStores, LocalFuture, LocalReplica, ManagedAccessLog,
     RepairedAndRemaining, ServedStore,
 };
 use dunlin_subsystems::storage::Storage;
@@ -28,7 +28,8 @@ use prometheus::proto::MetricFamily;
 
 use crate::error::{ClusterError, CommandError, NOT_BUILT};
 use crate::view::{
-    Alternatives, ClusterCommand, ClusterNodes, ClusterWait, OwnCondition, PreparedStore, Recovery,
+    ClusterCommand, ClusterNodes, LocalNodeHealth, OtherNodesCapacity, PreparedStore, Recovery,
+    StartupWaitReason,
 };
 use crate::wait_requests::CopierRequests;
 
@@ -58,11 +59,11 @@ impl Cluster {
         }
     }
 
-    pub async fn come_up(
+    pub async fn announce_node_as_up(
         &self,
         _: &LoadedConfig,
         _: &Storage,
-        _: impl Fn(ClusterWait),
+        _: impl Fn(StartupWaitReason),
     ) -> Result<(), ClusterError> {
         Ok(())
     }
@@ -79,14 +80,14 @@ impl Cluster {
     ) {
     }
 
-    pub async fn expedite_moves(&self) -> bool {
+    pub async fn expedite_session_moves(&self) -> bool {
         false
     }
 
     pub async fn wait_until_ready(
         &self,
         _: &LoadedConfig,
-        _: impl Fn(ClusterWait),
+        _: impl Fn(StartupWaitReason),
     ) -> Result<(), ClusterError> {
         Ok(())
     }
@@ -131,7 +132,7 @@ impl Cluster {
 
     pub fn publish_file_digests(&self, _: &Config) {}
 
-    pub fn report_condition(&self, _: OwnCondition) {}
+    pub fn report_condition(&self, _: LocalNodeHealth) {}
 
     pub fn disk_reporter(&self) -> impl Fn(DiskState) + Send + use<> {
         |_| ()
@@ -143,8 +144,8 @@ impl Cluster {
 
     pub fn report_memory(&self, _: &Config) {}
 
-    pub async fn alternatives(&self) -> Alternatives {
-        Alternatives::default()
+    pub async fn other_nodes_capacity(&self) -> OtherNodesCapacity {
+        OtherNodesCapacity::default()
     }
 
     pub async fn stop(&self) {}
@@ -179,21 +180,21 @@ impl BridgePlacement for Cluster {
         Box::pin(async move { true })
     }
 
-    fn release_bridge<'a>(&'a self, _: &'a str) -> LocalFuture<'a, ()> {
+    fn let_other_nodes_run_bridge<'a>(&'a self, _: &'a str) -> LocalFuture<'a, ()> {
         Box::pin(async move {})
     }
 
-    fn wait_until_bridge_is_wanted<'a>(&'a self, _: &'a str) -> LocalFuture<'a, ()> {
+    fn wait_until_bridge_must_move<'a>(&'a self, _: &'a str) -> LocalFuture<'a, ()> {
         Box::pin(async move { std::future::pending().await })
     }
 
-    fn end_bridge(&self, _: &str) {}
+    fn unpin_bridge_session(&self, _: &str) {}
 
     fn wait_until_bridge_has_moved<'a>(&'a self, _: &'a str) -> LocalFuture<'a, bool> {
         Box::pin(async move { false })
     }
 
-    fn owns_sessions_permanently(&self) -> LocalFuture<'_, bool> {
+    fn is_permanent_owner_of_local_sessions(&self) -> LocalFuture<'_, bool> {
         Box::pin(async move { true })
     }
 }
@@ -253,7 +254,7 @@ impl Failover {
         || ()
     }
 
-    pub fn obstacle(&self) -> Option<String> {
+    pub fn takeover_obstacle(&self) -> Option<String> {
         None
     }
 
@@ -275,16 +276,16 @@ impl Failover {
 pub async fn prepare_data_dir(
     _: &LoadedConfig,
     _: &CopierRequests,
-    _: impl Fn(ClusterWait),
+    _: impl Fn(StartupWaitReason),
 ) -> Result<PreparedStore, ClusterError> {
     Ok(PreparedStore::default())
 }
 
-pub fn is_copier() -> bool {
+pub fn is_store_copier_process() -> bool {
     false
 }
 
-pub fn run_copier(_: LoadedConfig) -> io::Result<()> {
+pub fn run_store_copier_process(_: LoadedConfig) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
@@ -300,7 +301,7 @@ impl Member {
 }
 
 impl Cluster {
-    pub fn access_log(&self) -> Option<Box<dyn AccessLog>> {
+    pub fn access_log(&self) -> Option<Box<dyn ManagedAccessLog>> {
         None
     }
 
@@ -310,7 +311,7 @@ impl Cluster {
 
     pub fn report_damage(&self, _: Option<String>) {}
 
-    pub fn repair_bytes(&self) -> u64 {
+    pub fn bytes_fetched_for_repairs(&self) -> u64 {
         0
     }
 

@@ -27,5 +27,7 @@ pub use disabled::*;
 #[cfg(feature = "cluster")]
 pub use enabled::*;
 pub use error::{ClusterError, CommandError};
-pub use view::{Alternatives, ClusterCommand, ClusterWait, OwnCondition, Recovery, leader_metric};
+pub use view::{
+    ClusterCommand, LocalNodeHealth, OtherNodesCapacity, Recovery, StartupWaitReason, leader_metric,
+};
 pub use wait_requests::{CopierCall, CopierRequests, WaitAnswer, WaitRequest};

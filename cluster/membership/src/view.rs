@@ -63,7 +63,7 @@ pub struct Recovery {
 
 /// Condition of this broker, which it reports to the other nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct OwnCondition {
+pub struct LocalNodeHealth {
     /// Value of `cluster.machine`, or else the kernel's boot ID. Empty if neither is known.
     pub machine: String,
     /// Reason why `/readyz` fails.
@@ -76,7 +76,7 @@ pub struct OwnCondition {
 
 /// Capacity of the other nodes for clients that this node sends away.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Alternatives {
+pub struct OtherNodesCapacity {
     /// Whether this is a node of a cluster in which no other node accepts clients and has free disk space.
     pub is_last_resort: bool,
     /// Whether another node accepts clients and has enough memory for new sessions.
@@ -85,7 +85,7 @@ pub struct Alternatives {
 
 /// Reason why a starting node can't serve clients yet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ClusterWait {
+pub struct StartupWaitReason {
     /// What the node waits for, such as `waiting for two and three: ...`.
     pub text: String,
     pub has_leader: bool,

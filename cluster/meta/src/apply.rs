@@ -84,7 +84,7 @@ impl ClusterState {
     /// # Errors
     /// The command doesn't remove or replace a member that is down, or the cluster version is too old for
     /// `RemoveLost` entries.
-    pub fn check_lost_removal(&self, command: &Command) -> Result<(), Refusal> {
+    pub fn check_removal_of_lost_node(&self, command: &Command) -> Result<(), Refusal> {
         if self.version < MIN_CLUSTER_VERSION_FOR_REMOVING_LOST_NODES {
             let version = self.version;
             return Err(Refusal::RequiresNewerVersion { version });
@@ -142,7 +142,7 @@ impl Transition<'_> {
 
     fn remove_lost_node(&mut self, from: NodeId, command: Command) -> Result<(), Refusal> {
         self.state.member(from)?;
-        self.state.check_lost_removal(&command)?;
+        self.state.check_removal_of_lost_node(&command)?;
         self.command(from, command)
     }
 

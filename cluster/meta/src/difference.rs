@@ -132,8 +132,8 @@ impl SessionStore {
                 .filter(|_| !has_incarnation_ended),
             persistent: older.persistent_routes.get(filter),
         };
-        let current = self.interests().map(|(filter, _)| filter);
-        let former = older.interests().map(|(filter, _)| filter);
+        let current = self.topic_filter_interests().map(|(filter, _)| filter);
+        let former = older.topic_filter_interests().map(|(filter, _)| filter);
         let former = former.filter(|filter| self.interest(filter) == Interest::default());
         for filter in current.chain(former) {
             let interest = self.interest(filter);

@@ -139,5 +139,5 @@ pub use state::members::{Member, MemberStatus, NodeInfo, RaftRole, Versions};
 pub use state::routes::{Interest, Routes};
 pub use state::sessions::PersistentSession;
 pub use state::stores::{OutdatedReplica, RetainedState, SessionStore};
-pub use state::{ClusterState, UNANNOUNCED_LEASE};
+pub use state::{ClusterState, DEFAULT_MEMBER_LEASE_DURATION};
 pub use wire::DecodeError;

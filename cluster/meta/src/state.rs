@@ -38,7 +38,7 @@ const PLANNED_REMOVALS_VERSION: u16 = 5;
 const MAX_STREAM_NAMES: usize = 65_536;
 
 /// Duration of the leases of a member that has announced none. Before cluster version 4, this applies to all members.
-pub const UNANNOUNCED_LEASE: Duration = Duration::from_secs(10);
+pub const DEFAULT_MEMBER_LEASE_DURATION: Duration = Duration::from_secs(10);
 
 /// Replicated state of the cluster. Nodes that have applied the same entries have equal states,
 /// whether they applied every entry or started from a [snapshot](ClusterState::snapshot).
@@ -133,7 +133,7 @@ impl ClusterState {
     /// stays valid when the member restarts.
     pub fn lease(&self, node: NodeId) -> Duration {
         let announced = self.members.leases_ms.get(&node).copied();
-        announced.map_or(UNANNOUNCED_LEASE, Duration::from_millis)
+        announced.map_or(DEFAULT_MEMBER_LEASE_DURATION, Duration::from_millis)
     }
 
     /// Returns the node that runs this failover instance, or `None` for a regular member.

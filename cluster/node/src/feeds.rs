@@ -37,7 +37,7 @@ pub struct ClusterPlacement(pub Arc<Node>);
 impl Placement for ClusterPlacement {
     type Stream = LinkStream;
 
-    async fn request_support(&self) {
+    async fn enable_queues_and_streams_in_cluster(&self) {
         let (version, view) = (FEEDS_VERSION, self.0.view().await);
         if view.is_some_and(|it| {
             it.state
@@ -58,7 +58,7 @@ impl Placement for ClusterPlacement {
         view.is_none_or(|view| view.state.knows_stream(name.0))
     }
 
-    async fn remember_stream(&self, StreamName(name): StreamName) {
+    async fn record_stream_name_in_metadata(&self, StreamName(name): StreamName) {
         while let Some(view) = self.0.view().await {
             if view.state.knows_stream(name) {
                 return;
@@ -73,30 +73,34 @@ impl Placement for ClusterPlacement {
     }
 
     fn unclaim(&self, client_id: &str) {
-        self.0.moves().end_bridge(client_id);
+        self.0.moves().unpin_bridge_session(client_id);
     }
 
     async fn release(&self, client_id: &str) {
-        self.0.release_bridge(client_id).await;
+        self.0.let_other_nodes_run_bridge(client_id).await;
     }
 
-    async fn wait_until_wanted(&self, client_id: &str) {
-        self.0.moves().wait_until_bridge_is_wanted(client_id).await;
+    async fn wait_until_other_node_requests_session(&self, client_id: &str) {
+        self.0.moves().wait_until_bridge_must_move(client_id).await;
     }
 
-    async fn wait_until_moved(&self, client_id: &str) {
-        wait_until_moved(&self.0, client_id).await;
+    async fn wait_until_session_moved_away(&self, client_id: &str) {
+        wait_until_session_moved_away(&self.0, client_id).await;
     }
 
-    async fn is_permanent(&self) -> bool {
-        owns_sessions_permanently(&self.0).await
+    async fn is_permanent_session_owner(&self) -> bool {
+        is_permanent_owner_of_local_sessions(&self.0).await
     }
 
-    fn is_elsewhere(&self, client_id: &str) -> bool {
+    fn is_session_on_other_node(&self, client_id: &str) -> bool {
         self.0.is_session_local(client_id) == Some(false)
     }
 
-    async fn is_routed(&self, client_id: &str, topics: &[SubscriptionBuf]) -> bool {
+    async fn has_persistent_routes_to_session(
+        &self,
+        client_id: &str,
+        topics: &[SubscriptionBuf],
+    ) -> bool {
         let (Some(view), Some(client)) = (
             self.0.view().await,
             self.0.directory().client_hash(client_id),
@@ -125,7 +129,7 @@ impl Placement for ClusterPlacement {
 
 /// Waits until the session of a bridge, queue or stream that was stopped for a move has left this node. Returns `false`
 /// after a timeout, in which case the session must continue here.
-pub async fn wait_until_moved(node: &Node, client_id: &str) -> bool {
+pub async fn wait_until_session_moved_away(node: &Node, client_id: &str) -> bool {
     let moved = async {
         while node.is_session_local(client_id) == Some(true) {
             sleep(MOVE_CHECK_INTERVAL).await;
@@ -137,7 +141,7 @@ pub async fn wait_until_moved(node: &Node, client_id: &str) -> bool {
 /// Returns whether this process is ready, and the sessions in its store will stay here. Sessions can only leave a
 /// failover instance: they return to the failed node while that is still a member, and for a short time after its
 /// removal, other nodes can take over the sessions of bridges that are configured on them.
-pub async fn owns_sessions_permanently(node: &Node) -> bool {
+pub async fn is_permanent_owner_of_local_sessions(node: &Node) -> bool {
     let (Some(view), Some(store)) = (node.view().await, node.store_id()) else {
         return false;
     };

@@ -84,13 +84,17 @@ pub use dunlin_meta::{
     AccessDocument, ClusterState, Command, MemberStatus, NodeId, Refusal, StoreId, Versions,
 };
 pub use dunlin_peer::{JoinToken, TokenError, exit_notice};
-pub use feeds::{ClusterPlacement, owns_sessions_permanently, wait_until_moved};
+pub use feeds::{
+    ClusterPlacement, is_permanent_owner_of_local_sessions, wait_until_session_moved_away,
+};
 pub use frames::control::{NodeCondition, NodeMemory};
 pub use joining::authority::{AuthorityError, NodeCredentials};
-pub use joining::bootstrap::{InitialData, join_or_bootstrap};
+pub use joining::bootstrap::{DataBeforeJoining, join_or_bootstrap};
 pub use joining::join::{bootstrap, is_member, join};
 pub use joining::recover::saved_state;
-pub use joining::retired::{archive_retired, is_other_instance, record_instance, retire};
+pub use joining::retired::{
+    archive_removed_node_data, has_instance_setting_changed, record_instance, retire,
+};
 pub use joining::tokens::{MAX_TOKEN_NODES, TOKEN_LIFETIME};
 pub use metadata::deleted_stores::DeletedStore;
 pub use metadata::error::{MetadataError, Unreadable};
@@ -99,24 +103,24 @@ pub use metadata::handle::ProposeError;
 pub use metadata::saved_log::SavedLog;
 pub use metadata::view::ClusterView;
 pub use mirrored_file::{MirroredFile, PORT_FILE};
-pub use moving::planning::{BRIDGE_DELAY, expedite_moves, move_sessions_here};
+pub use moving::planning::{BRIDGE_DELAY, expedite_session_moves, move_sessions_here};
 pub use moving::requests::{MOVE_LISTENER, serve_move};
-pub use names::{name_of_node, with_node_names};
+pub use names::{add_names_to_node_ids, name_of_node};
 pub use node::Node;
 pub use node::builder::{NodeBuilder, NodeParts};
 pub use node::enrolment::enrol_instance;
-pub use node::inbox::{TransportInbox, process_number};
+pub use node::inbox::{TransportInbox, process_id_from_exit_secret};
 pub use node::scrub::{MetadataScrub, MetadataScrubber};
 pub use problems::MISSING_FILE_DIGEST;
 pub use problems::health::{ClusterHealth, MemberState, UnavailableStore};
 pub use problems::problem::{ClusterProblem, ClusterProblemKind};
 pub use serving::evictions::run_evictions;
 pub use serving::exchange::{NODE_LISTENER, exchange_queues};
-pub use serving::holding::HoldingSessionLocator;
+pub use serving::holding::WaitingSessionLocator;
 pub use serving::queued_clients::count_waiting;
 pub use serving::queues::PEER_RECEIVE_MAXIMUM;
 pub use serving::relay::{ClusterSessionLocator, open_relay, send_description};
-pub use serving::streams::{accept_relayed_clients, divert_streams};
+pub use serving::streams::{accept_relayed_clients, route_peer_streams_of_listener};
 pub use serving::tasks::serve_peers;
 pub use settings::Settings;
 pub use storage::directories::{FailoverDirectories, replica_directory};

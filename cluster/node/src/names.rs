@@ -34,7 +34,7 @@ pub fn name_of_node(id: &str) -> Option<String> {
 }
 
 /// Adds the name to each known node that a text mentions as `node ID`.
-pub fn with_node_names(text: &str) -> Cow<'_, str> {
+pub fn add_names_to_node_ids(text: &str) -> Cow<'_, str> {
     let mut named = Cow::Borrowed(text);
     for (at, word) in text.rmatch_indices("node ") {
         let id = at + word.len()..at + word.len() + ID_LENGTH;
@@ -63,7 +63,7 @@ mod tests {
             versions: Versions::SUPPORTED,
         });
         assert_eq!(
-            with_node_names(
+            add_names_to_node_ids(
                 "found node 0000000000000abc instead of node 0000000000000def, a node "
             ),
             "found node east (0000000000000abc) instead of node 0000000000000def, a node "

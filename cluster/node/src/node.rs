@@ -105,7 +105,7 @@ impl Node {
     }
 
     /// Lets a node with [`checks_store`](crate::Settings::checks_store) propose that it is up.
-    pub fn come_up(&self) {
+    pub fn announce_node_as_up(&self) {
         self.metadata.send(MetadataEvent::ComeUp);
     }
 
@@ -307,14 +307,14 @@ impl Node {
 
     /// Returns whether this node runs the bridge or webhook with this client ID. If several nodes have the same bridge
     /// or webhook configured, it runs on the first [ready](Self::wait_until_ready) node that asks, until that node
-    /// calls [`release_bridge`](Self::release_bridge).
+    /// calls [`let_other_nodes_run_bridge`](Self::let_other_nodes_run_bridge).
     pub async fn claim_bridge(&self, client_id: &str) -> bool {
         self.placer.claim_bridge(client_id).await
     }
 
     /// Lets another node run a bridge or webhook, after its session here has ended.
-    pub async fn release_bridge(&self, client_id: &str) {
-        self.placer.release_bridge(client_id).await;
+    pub async fn let_other_nodes_run_bridge(&self, client_id: &str) {
+        self.placer.let_other_nodes_run_bridge(client_id).await;
     }
 
     /// Returns whether this node's session store has the client's persistent session, or `None` if
@@ -426,7 +426,7 @@ impl Node {
     }
 
     /// Publishes SHA-256 digests, by name, of files that should be the same on all nodes.
-    pub fn set_digests(&self, digests: BTreeMap<String, [u8; 32]>) {
+    pub fn publish_shared_file_digests(&self, digests: BTreeMap<String, [u8; 32]>) {
         self.metadata.send(MetadataEvent::SetDigests(digests));
     }
 
@@ -470,8 +470,10 @@ impl Node {
 
     /// Returns the time until which the previous certificate authority is still trusted, or `None`
     /// if it is no longer trusted.
-    pub fn overlap_ends(&self) -> Option<SystemTime> {
-        self.credentials.trusted_authorities().overlap_end()
+    pub fn previous_authority_trusted_until(&self) -> Option<SystemTime> {
+        self.credentials
+            .trusted_authorities()
+            .previous_authority_trusted_until()
     }
 
     /// Prepares a scrub of the metadata log and the other files in this node's directory.

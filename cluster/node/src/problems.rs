@@ -12,7 +12,7 @@ use dunlin_meta::{ClusterState, MemberStatus, NodeId};
 use dunlin_peer::PeerStatus;
 
 use crate::metadata::view::ClusterView;
-use crate::names::with_node_names;
+use crate::names::add_names_to_node_ids;
 use crate::problems::health::ClusterHealth;
 use crate::problems::problem::{ClusterProblem, ClusterProblemKind};
 
@@ -57,7 +57,10 @@ pub(crate) fn unreachable_members(state: &ClusterState, peers: &[PeerStatus]) ->
         let name = &state.member(peer.node).ok()?.node.name;
         let duration = format_rounded_duration(peer.disconnected_for?);
         let why = peer.last_error.as_deref().unwrap_or("not connected yet");
-        Some(format!("{name} for {duration}: {}", with_node_names(why)))
+        Some(format!(
+            "{name} for {duration}: {}",
+            add_names_to_node_ids(why)
+        ))
     });
     unreachable.collect()
 }

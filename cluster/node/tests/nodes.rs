@@ -451,7 +451,7 @@ async fn the_only_voter_gets_its_log_back_and_comes_up_after_its_check() {
     let view = one.node.view().await.unwrap();
     assert_eq!((view.me, view.is_up), (id, false));
     assert_eq!(view.state.members().count(), 2);
-    one.node.come_up();
+    one.node.announce_node_as_up();
     for broker in [&two, &one] {
         broker.wait_until_ready().await;
         broker.node.stop().await;

@@ -126,7 +126,7 @@ impl Identity {
     /// Returns the time that the node uses to verify and issue certificates. This is normally `clock`. If the node's
     /// own certificate is not valid at that time, the clock may be wrong, so the time at which that certificate was
     /// issued is returned.
-    pub fn plausible_time(&self, clock: SystemTime) -> SystemTime {
+    pub fn time_for_certificate_checks(&self, clock: SystemTime) -> SystemTime {
         if self.is_valid_at(clock) {
             clock
         } else {
@@ -143,7 +143,7 @@ impl Identity {
         clock: SystemTime,
     ) -> Result<CertifiedNode, CertificateRefusal> {
         let now = self
-            .plausible_time(clock)
+            .time_for_certificate_checks(clock)
             .duration_since(SystemTime::UNIX_EPOCH);
         let now = UnixTime::since_unix_epoch(now.unwrap_or_default());
         verify_certificate(

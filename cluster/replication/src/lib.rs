@@ -29,4 +29,4 @@ pub use progress::Replication;
 pub use receive::{REPLICATION_LISTENER, RepairCounts, ReplicaStreams};
 pub use repair::{REPAIR_LISTENER, RemoteCopy, Repair, serve_copy};
 pub use send::ReplicaSender;
-pub use space::ReserveShare;
+pub use space::FullDiskSpaceShare;

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use crate::frame::{
     Extent, LogBytes, PIECE_BYTES, ReplicationRequest, ReplicationResponse, read_frame, write_frame,
 };
-use crate::space::{Allowance, ReserveShare, ReserveUse};
+use crate::space::{Allowance, FullDiskSpaceShare, ReserveUse};
 
 /// Listener name of streams over which another node replicates its log to this one.
 pub const REPLICATION_LISTENER: &str = "$copy";
@@ -111,7 +111,7 @@ impl ReplicaStreams {
         &self,
         mut stream: impl AsyncRead + AsyncWrite + Unpin,
         reserve: u64,
-        share: impl AsyncFn(StoreId) -> ReserveShare,
+        share: impl AsyncFn(StoreId) -> FullDiskSpaceShare,
         latest: impl AsyncFnOnce(StoreId) -> Option<Incarnation>,
         open: impl AsyncFnOnce(StoreId) -> io::Result<D>,
     ) -> io::Result<()> {
@@ -168,7 +168,7 @@ impl ReplicaStreams {
         store: StoreId,
         disk: Arc<impl Disk>,
         reserve: u64,
-        share: impl AsyncFn(StoreId) -> ReserveShare,
+        share: impl AsyncFn(StoreId) -> FullDiskSpaceShare,
         syncs: bool,
     ) -> io::Result<()> {
         // An outdated mark is left over if the promotion of this replica was cancelled because the owner returned.
@@ -196,7 +196,7 @@ impl ReplicaStreams {
                     self.reserve_use.reset();
                 } else if !allowance.as_ref().is_some_and(take) {
                     // The cached limits may be stale, so they are determined again before a write is refused.
-                    let current = Allowance::new(share(store).await, disk.held_back_bytes());
+                    let current = Allowance::new(share(store).await, disk.disk_reserve_bytes());
                     if !take(allowance.insert(current)) {
                         respond(&mut stream, &ReplicationResponse::NoRoom {}).await;
                         return Err(io::Error::other(

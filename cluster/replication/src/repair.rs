@@ -91,7 +91,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Repair<'a, S> {
     /// Extends the local log with data from outdated copies, which lack recent changes but can still be longer than a
     /// local log that damage has shortened. This is the last resort, after all nodes with an up-to-date copy have
     /// answered.
-    pub async fn fetch_outdated_end(&mut self) -> io::Result<()> {
+    pub async fn fetch_end_from_outdated_copies(&mut self) -> io::Result<()> {
         let is_usable = |source: &&mut RemoteCopy<S>| !source.is_current && !source.has_gap();
         for source in self.sources.values_mut().filter(is_usable) {
             self.local.extend(source).await?;
@@ -112,7 +112,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Repair<'a, S> {
     /// Marks the local log as complete if it is at least as long as another copy that is known to contain every
     /// acknowledged change. Local damage beyond the end of that copy affects nothing that was acknowledged, so it is
     /// cut off, and its segments are removed from `damaged`. The log must not be in use.
-    pub fn confirm_end(&mut self, damaged: &mut Vec<u64>) -> io::Result<()> {
+    pub fn mark_log_complete_if_confirmed(&mut self, damaged: &mut Vec<u64>) -> io::Result<()> {
         let complete = self
             .sources
             .values()
@@ -135,7 +135,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Repair<'a, S> {
             damaged.retain(|segment| *segment < first);
         }
         if !longest.is_ahead_of(&LogEnd::examine(disk)?) {
-            LogEnd::accept(disk)?;
+            LogEnd::declare_current_end_complete(disk)?;
         }
         Ok(())
     }
@@ -145,7 +145,10 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Repair<'a, S> {
     /// No acknowledged change is lost: every up-to-date copy must store a change before it is acknowledged, and durably
     /// records the start of each segment in its end mark file. So if none of the other up-to-date copies has started a
     /// segment, nothing in that segment was acknowledged. All nodes must have answered, and the log must not be in use.
-    pub async fn give_up_unshared_segments(&mut self, damaged: &mut Vec<u64>) -> io::Result<()> {
+    pub async fn cut_off_unreplicated_damaged_segments(
+        &mut self,
+        damaged: &mut Vec<u64>,
+    ) -> io::Result<()> {
         let disk = self.local.disk;
         let own = LogEnd::examine(disk)?;
         let current = self.sources.values().filter(|source| source.is_current);
@@ -175,7 +178,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Repair<'a, S> {
              are only acknowledged after they are replicated, and no other node has received this file or a later one"
         );
         self.local.changed.insert(first.unwrap_or(last + 1));
-        LogEnd::accept(disk)
+        LogEnd::declare_current_end_complete(disk)
     }
 
     /// Discards unreadable sectors at the end of the local log, if no other up-to-date copy reaches that far, so that
@@ -197,7 +200,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Repair<'a, S> {
         if own.state == EndState::Lost || !self.has_remote_copy_without_data_loss().await {
             return Ok(());
         }
-        if LogPatcher(disk).give_up_unreadable(end.segment)? {
+        if LogPatcher(disk).overwrite_unreadable_sectors_if_any(end.segment)? {
             self.local.changed.insert(end.segment);
             if is_segment_intact(disk, end.segment)? {
                 damaged.pop();
@@ -345,7 +348,7 @@ impl LocalCopy<'_> {
             }
             if own.has_header_of(&other) {
                 common.newest = segment;
-                common.is_newest_whole = own.is_attachment();
+                common.is_newest_whole = own.is_attachment_segment();
                 break;
             }
             common.has_fork |= own.contradicts_header_of(&other);

@@ -10,7 +10,9 @@ use std::convert::Infallible;
 use std::io;
 use std::time::Duration;
 
-use dunlin_log::{DiskFile, Log, LogOffset, RepairState, is_segment_intact, read_readable};
+use dunlin_log::{
+    DiskFile, Log, LogOffset, RepairState, is_segment_intact, read_zeroing_unreadable_sectors,
+};
 use dunlin_meta::NodeId;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::time::{sleep, timeout};
@@ -45,8 +47,8 @@ pub struct ReplicaSender<'a, S> {
     sent: LogOffset,
     /// Numbers of the log segments that the follower may have.
     segments: BTreeSet<u64>,
-    /// Value of [`Log::removals`] when the follower was last told to delete segments.
-    removals: Option<u64>,
+    /// Value of [`Log::removed_segment_count`] when the follower was last told to delete segments.
+    removed_segment_count: Option<u64>,
     /// End of the log data that the follower has stored.
     stored: LogOffset,
     /// Log segment that is being read, with its number.
@@ -75,7 +77,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
             stream,
             sent: LogOffset::default(),
             segments: BTreeSet::new(),
-            removals: None,
+            removed_segment_count: None,
             stored: LogOffset::default(),
             file: None,
             is_following: false,
@@ -191,13 +193,18 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
     /// Sends the next bytes of one log segment to the follower, at most up to `end`.
     async fn send_piece(&mut self, end: LogOffset) -> io::Result<()> {
         if !self.is_following
-            && let Some((segment, _)) = self.log.extent_from(self.sent.segment)
+            && let Some((segment, _)) = self
+                .log
+                .first_segment_number_and_length_from(self.sent.segment)
             && self.file.as_ref().is_none_or(|(open, _)| *open != segment)
         {
             // If no node can repair the file now, it is sent as it is, because its other data needs a replica too.
             self.verify(segment).await?;
         }
-        let Some((segment, bytes)) = self.log.extent_from(self.sent.segment) else {
+        let Some((segment, bytes)) = self
+            .log
+            .first_segment_number_and_length_from(self.sent.segment)
+        else {
             return Err(io::Error::other("the next segment was already deleted"));
         };
         let offset = if segment == self.sent.segment {
@@ -224,7 +231,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
         let is_following = self.is_following;
         let file = self.open(segment)?;
         if !is_following {
-            read_readable(file, offset, &mut piece)?;
+            read_zeroing_unreadable_sectors(file, offset, &mut piece)?;
         } else if file.read_at(offset, &mut piece)? < piece.len() {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
@@ -251,8 +258,10 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> ReplicaSender<'a, S> {
 
     /// Tells the follower to delete the segments that the local log has removed.
     async fn drop_removed_segments(&mut self) -> io::Result<()> {
-        let removals = Some(self.log.removals());
-        if std::mem::replace(&mut self.removals, removals) == removals {
+        let removed_segment_count = Some(self.log.removed_segment_count());
+        if std::mem::replace(&mut self.removed_segment_count, removed_segment_count)
+            == removed_segment_count
+        {
             return Ok(());
         }
         let own = self.log.extents();

@@ -18,7 +18,7 @@ const WRITTEN_BYTES_BETWEEN_DISK_CHECKS: u64 = MIN_FREE_BYTES / 4;
 /// `limits.disk_reserve`. It depends on how much the node that owns the replicated store needs this replica. All
 /// replicas together get at most half.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ReserveShare {
+pub enum FullDiskSpaceShare {
     /// The replica gets none of the remaining disk space, because the store's owner can commit without it.
     Nothing,
     /// The replica is needed, but is still catching up. All such replicas share an eighth of the remaining disk space,
@@ -31,17 +31,17 @@ pub enum ReserveShare {
 
 /// Cached disk limits of a replication stream, which are too expensive to determine for each write.
 pub(crate) struct Allowance {
-    share: ReserveShare,
-    held_back_bytes: u64,
+    share: FullDiskSpaceShare,
+    disk_reserve_bytes: u64,
     written_bytes: u64,
     since: Instant,
 }
 
 impl Allowance {
-    pub fn new(share: ReserveShare, held_back_bytes: u64) -> Self {
+    pub fn new(share: FullDiskSpaceShare, disk_reserve_bytes: u64) -> Self {
         Allowance {
             share,
-            held_back_bytes,
+            disk_reserve_bytes,
             written_bytes: 0,
             since: Instant::now(),
         }
@@ -80,20 +80,20 @@ impl ReserveUse {
         allowance: &Allowance,
     ) -> bool {
         let mut taken = self.0.lock();
-        let available_bytes = free_bytes.saturating_add(allowance.held_back_bytes);
+        let available_bytes = free_bytes.saturating_add(allowance.disk_reserve_bytes);
         let total = available_bytes.saturating_add(taken.all);
         if taken.all + bytes > total / 2 || available_bytes < bytes + MIN_FREE_BYTES {
             return false;
         }
         match allowance.share {
-            ReserveShare::Nothing => return false,
-            ReserveShare::Eighth => {
+            FullDiskSpaceShare::Nothing => return false,
+            FullDiskSpaceShare::Eighth => {
                 if taken.catching_up.values().sum::<u64>() + bytes > total / 8 {
                     return false;
                 }
                 *taken.catching_up.entry(store).or_default() += bytes;
             }
-            ReserveShare::Half => {
+            FullDiskSpaceShare::Half => {
                 taken.catching_up.remove(&store);
             }
         }
@@ -133,12 +133,12 @@ mod tests {
         let reserve = ReserveUse::default();
         let mut free_mib = 80u64;
         for (store, mib, share, fits) in [
-            (1, 20u64, ReserveShare::Half, true),
-            (2, 10, ReserveShare::Eighth, true),
-            (3, 1, ReserveShare::Eighth, false),
-            (2, 5, ReserveShare::Half, true),
-            (3, 6, ReserveShare::Eighth, false),
-            (3, 5, ReserveShare::Eighth, true),
+            (1, 20u64, FullDiskSpaceShare::Half, true),
+            (2, 10, FullDiskSpaceShare::Eighth, true),
+            (3, 1, FullDiskSpaceShare::Eighth, false),
+            (2, 5, FullDiskSpaceShare::Half, true),
+            (3, 6, FullDiskSpaceShare::Eighth, false),
+            (3, 5, FullDiskSpaceShare::Eighth, true),
         ] {
             let store = StoreId::new(store).expect("not 0");
             let allowance = Allowance::new(share, 0);
@@ -156,7 +156,7 @@ mod tests {
     fn a_deleted_replica_leaves_its_share_to_another_one() {
         let reserve = ReserveUse::default();
         let [deleted, other] = [1, 2].map(|store| StoreId::new(store).expect("not 0"));
-        let allowance = Allowance::new(ReserveShare::Eighth, 0);
+        let allowance = Allowance::new(FullDiskSpaceShare::Eighth, 0);
         assert!(reserve.try_use_reserved_space(deleted, 10 << 20, 80 << 20, &allowance));
         assert!(!reserve.try_use_reserved_space(other, 10 << 20, 70 << 20, &allowance));
         reserve.release_deleted(deleted);
@@ -165,7 +165,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_allowance_covers_small_writes_for_a_short_time() {
-        let [mut busy, mut idle] = [0; 2].map(|bytes| Allowance::new(ReserveShare::Half, bytes));
+        let [mut busy, mut idle] =
+            [0; 2].map(|bytes| Allowance::new(FullDiskSpaceShare::Half, bytes));
         assert!((0..1000).all(|_| busy.count_write_and_check_validity(100)));
         assert!(!busy.count_write_and_check_validity(WRITTEN_BYTES_BETWEEN_DISK_CHECKS));
         tokio::time::advance(ALLOWANCE_LIFETIME).await;

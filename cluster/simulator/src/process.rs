@@ -289,7 +289,7 @@ impl Process {
 
     /// Returns whether this is the helper process that serves no clients, and only repairs its node's session store or
     /// fetches it from the failover instance on another machine.
-    pub fn is_copier(&self) -> bool {
+    pub fn is_store_copier_process(&self) -> bool {
         matches!(self.broker.role, Role::Copier(_))
     }
 
@@ -421,7 +421,7 @@ impl Process {
 
     /// Makes the node refuse messages while the disk of its machine is full.
     fn check_disk(&self) -> io::Result<()> {
-        if !self.is_copier() {
+        if !self.is_store_copier_process() {
             let machine = &self.broker.machine;
             let is_full = machine.data.borrow().own.store.free_bytes()? < DISK_RESERVE_BYTES;
             let is_ignored = self.broker.has_bug(Bug::DiskReserveIgnored);

@@ -406,7 +406,7 @@ impl Run {
         let nodes = world.cluster.regular_nodes();
         let members = nodes[..world.max_members].iter();
         let nodes_down = members
-            .filter(|it| it.running().is_none_or(Process::is_copier))
+            .filter(|it| it.running().is_none_or(Process::is_store_copier_process))
             .count();
         // In a cluster of up to three nodes, a single remaining node has no majority and doesn't serve clients.
         if world.max_members > 3 && nodes_down * 2 >= world.max_members {

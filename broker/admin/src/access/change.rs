@@ -93,7 +93,7 @@ pub async fn commit(
         };
         reply::error(status, &error.to_string())
     })?;
-    let review = call.admin.listeners.borrow().review_completion();
+    let review = call.admin.listeners.borrow().access_change_completion();
     review.wait().await;
     let request = NodeRequest::from_this_node(&format!("/api/v1/access?version={version}"));
     let (replies, mut missing) = request.send_to_all(&call.admin.cluster).await;

@@ -10,7 +10,7 @@ use dunlin_api::Nothing;
 use dunlin_api::bans::{BanSet, Bans, Request, Told};
 use dunlin_auth::network_of;
 use dunlin_codec::ReasonCode;
-use dunlin_connection::{Ban, BanGate, BanTarget, MAX_BANS, MissingBans};
+use dunlin_connection::{Ban, BanGate, BanTarget, MAX_BANS, MissingBanListReason};
 use dunlin_router::{Session, is_feed_client_id};
 use dunlin_subsystems::clients::bans::{from_record, to_record};
 use dunlin_subsystems::clients::sessions;
@@ -65,8 +65,8 @@ async fn list(call: &Call) -> Answer<Bans> {
     let bans = call.admin.admissions.bans();
     // Don't send an incomplete ban list to another node, which would treat it as complete.
     match bans.gate().missing().filter(|_| call.caller.is_node) {
-        Some(MissingBans::NeverStored) => return Err(reply::not_found(BanGate::REASON)),
-        Some(MissingBans::Lost) => return Err(reply::conflict(BanGate::REASON)),
+        Some(MissingBanListReason::NeverStored) => return Err(reply::not_found(BanGate::REASON)),
+        Some(MissingBanListReason::Lost) => return Err(reply::conflict(BanGate::REASON)),
         None => {}
     }
     let mut bans = match call.flag(INCLUDE_LIFTED_BANS_PARAMETER) {
@@ -91,7 +91,7 @@ async fn list(call: &Call) -> Answer<Bans> {
 /// system clock, to dates of the system clock.
 fn describe(who: &BanTarget, ban: &Ban, clock: ClockReading) -> dunlin_api::bans::Ban {
     let mut ban = ban.clone();
-    ban.shift(clock.date_shift_ms());
+    ban.shift(clock.system_clock_offset_ms());
     to_record(who, &ban)
 }
 
@@ -136,7 +136,7 @@ pub async fn sync_from_nodes(admin: Rc<Admin>) {
             let mut clock = admin.router.read_clock();
             clock.system_ms = part.now_at.unwrap_or(clock.system_ms);
             for (who, mut ban) in known.filter(|(_, ban)| ban.operator.is_some()) {
-                ban.shift(-clock.date_shift_ms());
+                ban.shift(-clock.system_clock_offset_ms());
                 let (bans, now) = (admin.admissions.bans(), admin.router.now().wall);
                 if bans.merge(&who, &ban, now) {
                     disconnect(&admin, &who).await;
@@ -145,13 +145,13 @@ pub async fn sync_from_nodes(admin: Rc<Admin>) {
         }
         let is_complete = match gate.missing() {
             None => true,
-            Some(MissingBans::Lost) => has_list,
-            Some(MissingBans::NeverStored) => {
+            Some(MissingBanListReason::Lost) => has_list,
+            Some(MissingBanListReason::NeverStored) => {
                 has_list || cluster_never_stored_bans(&admin, &answers).await
             }
         };
         if is_complete {
-            gate.open();
+            gate.open_for_clients();
             sleep(SYNC_INTERVAL).await;
         } else {
             sleep(RETRY_INTERVAL).await;

@@ -196,7 +196,7 @@ async fn list(call: &Call) -> Answer<Clients> {
         let mut client: Client =
             serde_json::from_value(client).expect("`field` returns the type of the field");
         client.state = state(is_connected).into();
-        client.completed()
+        client.with_connected_derived_from_state()
     });
     Ok(Clients {
         clients: clients.collect(),

@@ -35,7 +35,7 @@ pub fn merge_pages(answers: NodeReplies) -> Clients {
         is_cut |= part.next.is_some();
         for client in part.clients {
             let key = order.key(&json!(client)[order.field], &client.client_id);
-            entries.push((key, client.completed()));
+            entries.push((key, client.with_connected_derived_from_state()));
         }
     }
     (whole.clients, whole.next) = sort_and_take_page(entries, answers.limit, is_cut);

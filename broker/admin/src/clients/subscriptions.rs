@@ -60,7 +60,7 @@ async fn subscriptions_from_index(
     count: usize,
 ) -> Option<Vec<(Arc<Session>, SubscriptionBuf)>> {
     let listing = Listing::of(router);
-    while listing.index_subscriptions() {
+    while listing.continue_building_subscription_index() {
         yield_now().await;
     }
     listing.subscriptions(after.unwrap_or_default(), filter, count)

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use dunlin_membership::{Failover, OwnCondition};
+use dunlin_membership::{Failover, LocalNodeHealth};
 use dunlin_subsystems::process::machine;
 use tokio::time::sleep;
 
@@ -15,20 +15,24 @@ const CONDITION_INTERVAL: Duration = Duration::from_millis(200);
 const PROBLEM_COLLECTION_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Reports each change of this broker's condition and its memory use, and updates [`Admin::cluster_problems`] and
-/// [`Admin::alternatives`]. Never returns in a cluster, and returns at once on a single broker.
+/// [`Admin::other_nodes_capacity`]. Never returns in a cluster, and returns at once on a single broker.
 pub async fn exchange_conditions(admin: Rc<Admin>, failover: Option<Rc<Failover>>) {
     if admin.cluster.sessions().is_none() {
         return;
     }
     let collect = async {
         loop {
-            let obstacle = failover.as_ref().and_then(|failover| failover.obstacle());
+            let takeover_obstacle = failover
+                .as_ref()
+                .and_then(|failover| failover.takeover_obstacle());
             admin
                 .cluster
-                .report_damage(obstacle.or_else(|| crate::damage::describe(&admin)));
+                .report_damage(takeover_obstacle.or_else(|| crate::damage::describe(&admin)));
             let titles = admin.cluster.problem_titles().await;
             admin.cluster_problems.replace(titles);
-            admin.alternatives.set(admin.cluster.alternatives().await);
+            admin
+                .other_nodes_capacity
+                .set(admin.cluster.other_nodes_capacity().await);
             admin
                 .cluster
                 .report_memory(&admin.config.running().current.config);
@@ -50,7 +54,7 @@ async fn report(admin: &Admin) {
     let machine = configured.or_else(machine::boot_id).unwrap_or_default();
     let mut reported = None;
     loop {
-        let condition = OwnCondition {
+        let condition = LocalNodeHealth {
             machine: machine.clone(),
             unready_reason: admin.unready_reason(),
             is_disk_full: admin.storage.full_reason().is_some(),

@@ -105,7 +105,7 @@ fn add_own_state_and_load(admin: &Admin, known: Node) -> Node {
         relayed: Some(total(Counter::RelaysOpened).saturating_sub(total(Counter::RelaysClosed))),
         sessions: Some(Listing::of(router).sessions()),
         subscriptions: Some(router.total_subscriptions()),
-        retained: Some(router.total_retained().0),
+        retained: Some(router.retained_count_and_bytes().0),
         queued_messages: Some(census::current(admin).queued().for_clients),
         ..known
     }
@@ -167,7 +167,7 @@ async fn shed(call: &Call) -> Answer<Shed> {
     if !admin.cluster.has_live_peers() {
         return Err(reply::conflict(NO_OTHER_NODE));
     }
-    let can_move = admin.cluster.expedite_moves().await;
+    let can_move = admin.cluster.expedite_session_moves().await;
     let mut clients = drain::drainable_sessions(&admin.router);
     // Skip clients whose persistent session cannot move, because their new node would only relay them back here.
     clients.retain(|session| !session.is_persistent() || can_move && session.is_stored());

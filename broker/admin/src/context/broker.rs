@@ -9,7 +9,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use dunlin_config::{Config, LoadedConfig};
 use dunlin_connection::{Admissions, BanGate, Traces, stored_tenants};
-use dunlin_membership::{Alternatives, Cluster};
+use dunlin_membership::{Cluster, OtherNodesCapacity};
 use dunlin_router::{Dispatch, MemoryPressure, Router, ServiceState};
 use dunlin_subsystems::bridges::Bridges;
 use dunlin_subsystems::clients::bans::BanFile;
@@ -82,7 +82,7 @@ pub struct Admin {
     pub cluster_problems: RefCell<Vec<String>>,
     /// Whether other nodes could accept the clients that this node would turn away by reporting itself unready. Updated
     /// every second.
-    pub alternatives: Cell<Alternatives>,
+    pub other_nodes_capacity: Cell<OtherNodesCapacity>,
 }
 
 impl Admin {
@@ -154,7 +154,8 @@ impl Admin {
                 && let Some((_, passwords)) = policy.password_file()
             {
                 for user in passwords.file().users() {
-                    self.admissions.check_short_name(&policy, tenant, user, now);
+                    self.admissions
+                        .warn_if_rule_or_ban_omits_tenant(&policy, tenant, user, now);
                 }
             }
         }
@@ -211,14 +212,14 @@ impl Admin {
     /// Returns why this node is not ready, so that clients should connect to other nodes; `None` if it is ready.
     pub fn unready_reason(&self) -> Option<&'static str> {
         // If no other node can accept clients, this one stays ready, so that clients can connect and empty queues.
-        let alternatives = self.alternatives.get();
-        let has_alternative = !alternatives.is_last_resort;
+        let other_nodes_capacity = self.other_nodes_capacity.get();
+        let has_alternative = !other_nodes_capacity.is_last_resort;
         let pressure = self.router.memory_pressure();
         let is_short_of_memory = match pressure {
             MemoryPressure::Exhausted => has_alternative,
             // Above its memory limit, this node only reports itself unready if another node has memory left. That node
             // can then serve all clients: it accepts new sessions, and relays the clients whose session is here.
-            MemoryPressure::Over => alternatives.has_node_with_memory,
+            MemoryPressure::Over => other_nodes_capacity.has_node_with_memory,
             _ => false,
         };
         // A failover instance needs no ban list, because its clients come through another node, which checks the bans.

@@ -89,7 +89,7 @@ impl ActiveConfig {
     }
 
     /// Records that the broker has started with its last accepted configuration because of these errors.
-    pub fn set_fallback(&self, errors: &str) {
+    pub fn record_start_with_fallback_config(&self, errors: &str) {
         self.is_fallback.set(true);
         self.set_rejection(Some(errors));
     }

@@ -109,7 +109,7 @@ pub fn hypothetical_client(
     let tenancy = access.tenancy();
     let named = tenant::of(client_id);
     let is_stored = |name: &str| admin.unconfigured_tenants().contains(name);
-    let configured = tenancy.require_configured(user, named, is_stored);
+    let configured = tenancy.check_client_tenant_is_configured(user, named, is_stored);
     let client_id = match configured.and_then(|()| tenancy.choose(Login::Unknown, user, named)) {
         Ok(Some(name)) => tenant::client_id(name, tenant::local(client_id)),
         Ok(None) => client_id.into(),
@@ -122,13 +122,13 @@ pub fn hypothetical_client(
         }
     };
     let mut principal = Principal::new(client_id, user.map(Into::into));
-    if access.wants_details() {
-        principal = principal.with_details(PrincipalDetails {
+    if access.needs_principal_details() {
+        principal = principal.with_client_details(PrincipalDetails {
             listener: listener.name.clone(),
             ..PrincipalDetails::default()
         });
     }
-    if access.wants_details() || access.has_plugins() {
+    if access.needs_principal_details() || access.has_plugins() {
         text += " Attributes and rules that plugins grant at login are not included.";
     }
     let client = Client {

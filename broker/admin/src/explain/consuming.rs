@@ -26,7 +26,7 @@ pub fn undeclared(id: &FeedId) -> Step {
     let text = format!(
         "No {kind} is called {name}, so this is an ordinary topic. Declare it with `dunlin {kind}s add {name} --topic FILTER`."
     );
-    Step::obstacle(&capitalize(kind), true, text)
+    Step::with_delivery_problem(&capitalize(kind), true, text)
 }
 
 /// Returns a warning if the client subscribes to a queue or stream that doesn't exist.
@@ -110,7 +110,7 @@ pub async fn explain_address(
                 "The client gets messages once it subscribes to {}.",
                 id.topic()
             );
-            Step::obstacle(SUBSCRIPTIONS, true, text)
+            Step::with_delivery_problem(SUBSCRIPTIONS, true, text)
         }
     });
     steps
@@ -188,7 +188,7 @@ fn subscription_step(client: &Client, subscription: &SubscriptionBuf, id: &FeedI
         Step::new(SUBSCRIPTIONS, true, text)
     } else {
         let text = format!("{text} The client gets messages only while it is connected.");
-        Step::obstacle(SUBSCRIPTIONS, true, text)
+        Step::with_delivery_problem(SUBSCRIPTIONS, true, text)
     }
 }
 

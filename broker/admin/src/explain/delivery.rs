@@ -53,7 +53,7 @@ pub fn steps(
              down, or raise limits.disk.",
             refusing.join(", ")
         );
-        steps.push(Step::obstacle("Other nodes", false, text));
+        steps.push(Step::with_delivery_problem("Other nodes", false, text));
         return steps;
     }
     let feeds: Vec<_> = nodes.iter().flat_map(|it| &it.queues_and_streams).collect();
@@ -108,7 +108,11 @@ fn bridges_step(bridges: &[&BridgeDelivery], reaches_others: bool) -> Option<Ste
             obstacle => obstacle.is_none(),
         });
     let passes = (reaches_others || is_forwarded) && !is_refused;
-    Some(Step::obstacle(BRIDGES_TITLE, passes, texts.join(" ")))
+    Some(Step::with_delivery_problem(
+        BRIDGES_TITLE,
+        passes,
+        texts.join(" "),
+    ))
 }
 
 /// Lists the subscribers that get a message. The nodes in `down` don't get it, and the subscribers of those in
@@ -187,7 +191,7 @@ fn subscribers(
     if down.is_empty() && unchecked.is_empty() && bridges.all(|it| it.obstacle.is_none()) {
         Step::new(TITLE, !names.is_empty(), sentences.join(" "))
     } else {
-        Step::obstacle(TITLE, !names.is_empty(), sentences.join(" "))
+        Step::with_delivery_problem(TITLE, !names.is_empty(), sentences.join(" "))
     }
 }
 
@@ -231,7 +235,7 @@ fn explain_subscriber_queues(
                 format_thousands(all as u64 - 1)
             ),
         };
-        return Some(Step::obstacle(
+        return Some(Step::with_delivery_problem(
             TITLE,
             passes,
             format!("{who} ({}).", limit(queue)),
@@ -239,27 +243,27 @@ fn explain_subscriber_queues(
     }
     if let Some((slow, _)) = having(Verdict::Wait).next() {
         let text = format!("The queue of {slow} is full. {BACK_PRESSURE_TEXT}");
-        return Some(Step::obstacle(TITLE, true, text));
+        return Some(Step::with_delivery_problem(TITLE, true, text));
     }
     if let Some((first, queue)) = having(Verdict::DropOldest).next() {
         let text = format!(
             "The queue of {first} is full, and drops its oldest message for this one ({}).",
             limit(queue)
         );
-        return Some(Step::obstacle(TITLE, true, text));
+        return Some(Step::with_delivery_problem(TITLE, true, text));
     }
     if let Some((slow, queue)) = clients().find(|(_, it)| it.queue_dropping) {
         let text = format!(
             "{slow} loses messages because its queue keeps filling up ({}).",
             limit(queue)
         );
-        return Some(Step::obstacle(TITLE, true, text));
+        return Some(Step::with_delivery_problem(TITLE, true, text));
     }
     if let Some((offline, _)) = clients().find(|(_, it)| !it.connected) {
         let text = format!(
             "{offline} is offline and gets the message after reconnecting, unless it has QoS 0."
         );
-        return Some(Step::obstacle(TITLE, true, text));
+        return Some(Step::with_delivery_problem(TITLE, true, text));
     }
     let text = match queue.queued_messages {
         0 if has_bridges => "Delivered immediately to clients.".to_owned(),
@@ -325,25 +329,25 @@ fn queue_of_client(queue: &ClientQueueState, is_connected: bool) -> Step {
     if queue.verdict == Some(Verdict::Wait) {
         let text =
             format!("The queue is full with {waiting} messages ({setting}). {BACK_PRESSURE_TEXT}");
-        Step::obstacle(TITLE, true, text)
+        Step::with_delivery_problem(TITLE, true, text)
     } else if let Some(verdict) = queue.verdict {
         let effect = verdicts::effect(verdict);
         let text = format!("The queue is full with {waiting} messages, and {effect} ({setting}).");
-        Step::obstacle(TITLE, verdicts::is_queued(verdict), text)
+        Step::with_delivery_problem(TITLE, verdicts::is_queued(verdict), text)
     } else if queue.is_dropping() {
         let text = format!(
             "The queue keeps filling up, and then drops new messages ({setting}). Queued: {waiting}. Dropped so far: {}.",
             format_thousands(queue.dropped())
         );
-        Step::obstacle(TITLE, true, text)
+        Step::with_delivery_problem(TITLE, true, text)
     } else if !is_connected {
         let text =
             "The client is offline and gets the message after reconnecting, unless it has QoS 0.";
-        Step::obstacle(TITLE, true, text)
+        Step::with_delivery_problem(TITLE, true, text)
     } else if queue.is_nearly_full() {
         let text =
             format!("The queue is nearly full: {waiting} messages use {percent} % of {setting}.");
-        Step::obstacle(TITLE, true, text)
+        Step::with_delivery_problem(TITLE, true, text)
     } else if queue.messages > 0 {
         let text = format!("Delayed: {waiting} messages are queued before it.");
         Step::new(TITLE, true, text)

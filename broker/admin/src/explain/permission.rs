@@ -8,7 +8,7 @@ use dunlin_auth::{AccessRequest, Action, Decision, Explanation};
 use dunlin_codec::{Publish, Qos};
 use dunlin_connection::{PermittedPublish, PublishRefusal, check_publish};
 use dunlin_router::Router;
-use dunlin_router::admission::{Shortage, ShortageCase, Verdict, decide};
+use dunlin_router::admission::{ResourceShortageDecisionInputs, Shortage, Verdict, decide};
 use dunlin_subsystems::message_limits::refusal_on_full_disk;
 use dunlin_text::display::{capitalize, format_bytes};
 use dunlin_topic::{TopicName, tenant};
@@ -61,7 +61,7 @@ pub async fn explain_publish_permission(
 pub fn explain_tenant_quota_refusal(router: &Router, client: &Client, qos: Qos) -> Option<Step> {
     let name = tenant::of(client.principal.client_id())?;
     let account = router.tenants().account(name);
-    let case = ShortageCase::of_client(Shortage::Tenant, qos != Qos::AtMostOnce);
+    let case = ResourceShortageDecisionInputs::of_client(Shortage::Tenant, qos != Qos::AtMostOnce);
     if !account.is_full() || decide(case) != Verdict::Refuse {
         return None;
     }

@@ -77,7 +77,11 @@ pub fn explain_queues_and_streams(feeds: &[&Storing], reaches_others: bool) -> O
     }
     let is_taken = reaches_others || feeds.iter().any(|it| it.stores);
     let is_refused = feeds.iter().any(|it| it.refuses);
-    Some(Step::obstacle(TITLE, is_taken && !is_refused, text))
+    Some(Step::with_delivery_problem(
+        TITLE,
+        is_taken && !is_refused,
+        text,
+    ))
 }
 
 /// Returns whether a full queue drops its oldest messages to make room for new ones.

@@ -47,7 +47,7 @@ async fn delete(call: &Call, kind: FeedKind) -> Answer<Deleted> {
     let mut stored = None;
     if is_managed {
         stored = stored_messages(call, &id).await;
-        is_recorded = admin.access.stores_deletions().await;
+        is_recorded = admin.access.supports_pending_feed_deletions().await;
         if stored.is_none() && !is_recorded {
             // The messages are unreachable and the deletion can't be recorded for later, so keep the definition.
             return Err(failure(&id, ManageError::Unavailable));

@@ -36,7 +36,7 @@ pub async fn publish_as_operator(
     let Ok(published) = published else {
         return unavailable("too many changes are waiting to be written to disk: try again later");
     };
-    let published = published.complete().await;
+    let published = published.wait_until_queued_for_all().await;
     let mut batch = SampleBatch::default();
     batch.push(TopicSample {
         topic: topic.as_str(),

@@ -30,7 +30,7 @@ pub fn gauges(admin: &Admin) -> Vec<MetricSample> {
     let total = |counter| router.metrics().total(counter);
     let opened = total(Counter::ConnectionsOpened);
     let connected = opened.saturating_sub(total(Counter::ConnectionsClosed));
-    let (retained, retained_bytes) = router.total_retained();
+    let (retained, retained_bytes) = router.retained_count_and_bytes();
     let queued = census::current(admin).queued();
     let uptime = router.now().monotonic.0 / 1000;
     let mut gauges = vec![

@@ -12,7 +12,7 @@ use crate::context::Admin;
 pub fn families(admin: &Admin) -> Vec<MetricFamily> {
     let router = &admin.router;
     let share = wiring::effective_limits(&admin.config.running().current.config);
-    let (retained, retained_bytes) = router.total_retained();
+    let (retained, retained_bytes) = router.retained_count_and_bytes();
     let limits = [
         (
             "connections",

@@ -29,7 +29,7 @@ pub fn counters(admin: &Admin) -> [MetricSample; 5] {
         MetricSample::new(
             "repair_fetched_bytes_total",
             "Bytes that were fetched from other nodes to repair files.",
-            admin.cluster.repair_bytes(),
+            admin.cluster.bytes_fetched_for_repairs(),
         ),
     ]
 }

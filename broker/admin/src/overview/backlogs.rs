@@ -34,7 +34,11 @@ pub fn find(admin: &Admin) -> Option<Problem> {
         MIN_PERCENT
     };
     // Tenant quotas reserve part of `limits.disk`, so other queues become full before the whole budget is used.
-    let quotas = admin.router.tenants().quotas().into_iter();
+    let quotas = admin
+        .router
+        .tenants()
+        .max_stored_bytes_of_all_tenants()
+        .into_iter();
     let unpromised = space.limit - promised_to_tenants(quotas, space.limit);
     let is_early = space.used < space.limit / 100 * min_percent;
     if is_early && space.used < unpromised / 100 * MIN_PERCENT {
@@ -49,7 +53,7 @@ pub fn find(admin: &Admin) -> Option<Problem> {
     let session = over_budget.or_else(|| router.session(&census::current(admin).largest()?))?;
     let client_id = &*session.client_id;
     let stalled = verdicts::when_stalled(router.queue_limits(&session).when_full);
-    let verdict = router.verdict(&session, Qos::AtLeastOnce);
+    let verdict = router.outcome_if_queue_is_full(&session, Qos::AtLeastOnce);
     let effect = verdicts::effect(verdict.map_or(stalled, |(verdict, _)| verdict));
     if is_early && !matches!(verdict, Some((_, Shortage::DiskBudget))) {
         return None;
@@ -60,12 +64,14 @@ pub fn find(admin: &Admin) -> Option<Problem> {
         _ if is_over_budget => {
             format!("It is full. The queue of {client_id} exceeds its share, so {effect} there.")
         }
-        _ if space.used < space.full_at() && matches!(verdict, Some((_, Shortage::DiskBudget))) => {
+        _ if space.used < space.full_threshold_bytes()
+            && matches!(verdict, Some((_, Shortage::DiskBudget))) =>
+        {
             format!(
                 "The rest is promised to tenants. The queue of {client_id} has reached its share, so {effect} there."
             )
         }
-        _ if space.used >= space.full_at() => format!("{largest} It is full."),
+        _ if space.used >= space.full_threshold_bytes() => format!("{largest} It is full."),
         Some(seconds) => format!(
             "{largest} It will be full in about {}. If this queue then exceeds its share, {effect}.",
             forecast::describe(seconds)

@@ -44,8 +44,11 @@ fn problems_of_queue_or_stream(
     match definition.map(|it| &it.settings) {
         Some(Settings::Queue(settings)) => {
             let session = admin.router.session(&status.id.client_id());
-            let verdict =
-                session.and_then(|session| admin.router.verdict(&session, Qos::AtLeastOnce));
+            let verdict = session.and_then(|session| {
+                admin
+                    .router
+                    .outcome_if_queue_is_full(&session, Qos::AtLeastOnce)
+            });
             queue_problems(status, settings, verdict)
         }
         Some(Settings::Stream(_)) => Vec::new(),

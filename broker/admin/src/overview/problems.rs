@@ -146,7 +146,7 @@ fn postponed_expiry(admin: &Admin) -> Option<Problem> {
     let downtime = admin
         .storage
         .downtime_not_yet_counted_for_expiry()?
-        .corrected(now);
+        .adjusted_for_clock_set_back(now);
     let text = format!(
         "According to the system clock, the broker was down for {} min. In {} min (clock_grace), this time expires \
          sessions, messages and bans. If the clock is wrong, correct it before then.",

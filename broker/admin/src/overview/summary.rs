@@ -43,7 +43,7 @@ pub async fn collect(admin: &Admin) -> Summary {
     let status = admin.cluster.status().await;
     let busiest_clients = busiest::collect(admin, &sessions).await;
     let in_bridges: usize = bridge_state::all(admin).iter().map(|it| it.taken).sum();
-    let (retained, retained_system) = router.retained_counts();
+    let (retained, retained_system) = router.normal_and_dollar_topic_retained_counts();
     let name = admin.name.clone();
     Summary {
         version: version::NUMBER.into(),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use dunlin_config::{AdminRole, AdminToken, Config, StoreKind};
 use dunlin_membership::{
-    Cluster, ClusterWait, CopierRequests, WaitAnswer, WaitRequest, leader_metric,
+    Cluster, CopierRequests, StartupWaitReason, WaitAnswer, WaitRequest, leader_metric,
 };
 use dunlin_router::Router;
 use dunlin_subsystems::local_token;
@@ -31,7 +31,7 @@ pub struct Startup {
     member: OnceCell<(Cluster, Arc<Router>)>,
     /// Requests to the child process that acts as the cluster member while this node's store is restored from a
     /// replica.
-    copier: CopierRequests,
+    store_copier_requests: CopierRequests,
     /// Tokens that are valid for metrics during the startup. If the list is empty, requests need no token.
     tokens: Vec<AdminToken>,
     waiting_tokens: RefCell<WaitingTokens>,
@@ -48,7 +48,7 @@ pub enum StartupStage {
     Connecting,
     /// Loading plugins, users and access rules, and starting bridges.
     Configuring,
-    Waiting(ClusterWait),
+    Waiting(StartupWaitReason),
 }
 
 impl Startup {
@@ -71,7 +71,7 @@ impl Startup {
             progress: Arc::default(),
             stage: RefCell::new(StartupStage::ReadingStore),
             member: OnceCell::new(),
-            copier: CopierRequests::default(),
+            store_copier_requests: CopierRequests::default(),
             tokens,
             waiting_tokens: RefCell::new(WaitingTokens::new(config)),
             address: Cell::default(),
@@ -92,8 +92,8 @@ impl Startup {
 
     /// Returns the channel through which this process sends requests to its child process that restores
     /// this node's store from a replica, and acts as the cluster member meanwhile.
-    pub fn copier(&self) -> &CopierRequests {
-        &self.copier
+    pub fn store_copier_requests(&self) -> &CopierRequests {
+        &self.store_copier_requests
     }
 
     /// Sets the activity that health checks and other requests report.
@@ -157,7 +157,7 @@ impl Startup {
     /// restores the store. Returns `None` if neither does.
     pub(super) async fn ask_member(&self, request: WaitRequest) -> Option<WaitAnswer> {
         let Some((cluster, _)) = self.member.get() else {
-            return self.copier.ask(request).await;
+            return self.store_copier_requests.ask(request).await;
         };
         let status = cluster.status().await;
         Some(

@@ -29,7 +29,7 @@ impl AccessPolicy {
     /// Lets [`with_managed`](Self::with_managed) add users. If `users_disable_anonymous_access` is set, adding users
     /// also turns off anonymous access.
     #[must_use]
-    pub fn accepting_managed_users(mut self, users_disable_anonymous_access: bool) -> Self {
+    pub fn with_managed_users_enabled(mut self, users_disable_anonymous_access: bool) -> Self {
         self.sources.uses_managed_users = true;
         self.sources.managed_users_end_anonymous = users_disable_anonymous_access;
         self
@@ -131,7 +131,7 @@ impl AccessPolicy {
         let configured = self.sources.configured.as_deref().unwrap_or(self);
         configured.authenticators.len() == usize::from(self.sources.password_file.is_some())
             && configured.authorizers.len() == usize::from(self.sources.acl_file.is_some())
-            && !self.wants_details
+            && !self.needs_principal_details
     }
 
     /// Returns whether managed users can log in with this policy.
@@ -225,10 +225,19 @@ mod tests {
         }
         let client = Principal::new("phone", Some("ada".into()));
         let filter = TopicFilter::new("a/#").unwrap();
-        assert_eq!(policy.coverage(&client, filter), Coverage::Mixed);
+        assert_eq!(
+            policy.topic_filter_coverage(&client, filter),
+            Coverage::Mixed
+        );
         let without = policy.with_managed(&managed(2, &[]));
-        assert_eq!(without.coverage(&client, filter), Coverage::All);
-        assert_ne!(without.epoch(), policy.epoch());
+        assert_eq!(
+            without.topic_filter_coverage(&client, filter),
+            Coverage::All
+        );
+        assert_ne!(
+            without.decision_cache_epoch(),
+            policy.decision_cache_epoch()
+        );
     }
 
     #[test]
@@ -292,7 +301,7 @@ mod tests {
                 .iter()
                 .map(|(name, hash)| (*name, *hash, Default::default()));
             let managed = ManagedAccess::new(1).with_users(users, Arc::default());
-            let configured = AccessPolicy::allow_all().accepting_managed_users(false);
+            let configured = AccessPolicy::allow_all().with_managed_users_enabled(false);
             configured.with_managed(&managed.expect("valid hashes"))
         };
         let earlier = policy(&[("ada", &first)]);

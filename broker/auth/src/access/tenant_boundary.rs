@@ -225,7 +225,7 @@ fn with_masked_names(client: &Principal) -> Principal {
     let attributes = details.attributes.iter();
     let attributes = attributes
         .map(|(name, value)| (name.clone(), replace_name_if_tenant_like(value).to_owned()));
-    masked.with_details(PrincipalDetails {
+    masked.with_client_details(PrincipalDetails {
         attributes: attributes.collect(),
         rules: None,
         address: details.address,

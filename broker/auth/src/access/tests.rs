@@ -82,8 +82,8 @@ impl Authenticator for ChallengeAuthenticator {
 #[derive(Default)]
 pub(crate) struct ConstantAuthorizer {
     pub(crate) response: Option<AccessResponse>,
-    pub(crate) coverage: Option<Coverage>,
-    pub(crate) epoch: AtomicU64,
+    pub(crate) topic_filter_coverage: Option<Coverage>,
+    pub(crate) decision_cache_epoch: AtomicU64,
     pub(crate) calls: AtomicU64,
 }
 
@@ -97,12 +97,13 @@ impl Authorizer for ConstantAuthorizer {
         self.response.as_ref().expect("an answer").decision
     }
 
-    fn coverage(&self, _: &Principal, _: TopicFilter<'_>) -> Coverage {
-        self.coverage.expect("a result for topic filters")
+    fn topic_filter_coverage(&self, _: &Principal, _: TopicFilter<'_>) -> Coverage {
+        self.topic_filter_coverage
+            .expect("a result for topic filters")
     }
 
-    fn epoch(&self) -> u64 {
-        self.epoch.load(Ordering::Relaxed)
+    fn decision_cache_epoch(&self) -> u64 {
+        self.decision_cache_epoch.load(Ordering::Relaxed)
     }
 }
 

@@ -71,7 +71,9 @@ impl SubscribeRule {
     fn applies(&self, principal: &Principal, filter: &str) -> bool {
         match &self.subscriptions {
             Subscriptions::Within(rule) => match TopicFilter::new_bounded(filter, usize::MAX) {
-                Ok(filter) => rule.coverage(principal.names(), filter) == Coverage::All,
+                Ok(filter) => {
+                    rule.topic_filter_coverage(principal.names(), filter) == Coverage::All
+                }
                 // The filter is too long with its `$share/GROUP/` prefix and can't be compared. To be safe, only
                 // denying lines apply to it.
                 Err(_) => !self.allows,

@@ -182,7 +182,11 @@ fn denial_names_the_inapplicable_pattern() {
 #[test]
 fn finds_users_excluded_from_patterns() {
     let users = ["ann", "a/b", "c#"];
-    let without = |text| acl(text).users_without_patterns(users.into_iter()).len();
+    let without = |text| {
+        acl(text)
+            .users_with_names_invalid_in_patterns(users.into_iter())
+            .len()
+    };
     assert_eq!(without("pattern read home/%u/#"), 2);
     assert_eq!(without("pattern read home/x%u/#"), 2);
     for text in [
@@ -206,7 +210,10 @@ fn empty_file_allows_only_subscribing() {
         properties: dunlin_codec::Properties::EMPTY,
     };
     assert_eq!(acl.subscribe(&principal, &subscription), Decision::Allow);
-    assert_eq!(acl.coverage(&principal, filter("#")), Coverage::None);
+    assert_eq!(
+        acl.topic_filter_coverage(&principal, filter("#")),
+        Coverage::None
+    );
 }
 
 #[test]
@@ -239,12 +246,15 @@ fn invalid_level_name_grants_nothing() {
                 "{name:?} receives {topic}"
             );
             assert_eq!(
-                acl.coverage(&principal, filter(topic)),
+                acl.topic_filter_coverage(&principal, filter(topic)),
                 Coverage::None,
                 "{name:?} {topic}"
             );
         }
-        assert_eq!(acl.coverage(&principal, filter("#")), Coverage::None);
+        assert_eq!(
+            acl.topic_filter_coverage(&principal, filter("#")),
+            Coverage::None
+        );
     }
     let principal = client("bob", Some("bob"));
     assert!(acl.allows(&principal, Action::Receive, "home/bob/1"));
@@ -256,7 +266,10 @@ fn substituted_name_excludes_system_topics() {
     let acl = acl("pattern %c/#\npattern a/%c\n");
     let principal = client("$SYS", None);
     assert!(!acl.allows(&principal, Action::Receive, "$SYS/broker"));
-    assert_eq!(acl.coverage(&principal, filter("$SYS/#")), Coverage::None);
+    assert_eq!(
+        acl.topic_filter_coverage(&principal, filter("$SYS/#")),
+        Coverage::None
+    );
     assert!(acl.allows(&principal, Action::Receive, "a/$SYS"));
 }
 
@@ -264,8 +277,14 @@ fn substituted_name_excludes_system_topics() {
 fn empty_name_is_an_empty_level() {
     let acl = acl("pattern %c\npattern a/%c/b\n");
     let principal = client("", None);
-    assert_eq!(acl.coverage(&principal, filter("a")), Coverage::None);
-    assert_eq!(acl.coverage(&principal, filter("a//b")), Coverage::All);
+    assert_eq!(
+        acl.topic_filter_coverage(&principal, filter("a")),
+        Coverage::None
+    );
+    assert_eq!(
+        acl.topic_filter_coverage(&principal, filter("a//b")),
+        Coverage::All
+    );
     assert!(acl.allows(&principal, Action::Receive, "a//b"));
     assert!(!acl.allows(&principal, Action::Receive, "a/x/b"));
 }
@@ -282,7 +301,7 @@ fn invalid_level_name_keeps_denials() {
             "{name}"
         );
         assert_eq!(
-            acl.coverage(&principal, filter("home/x/secret")),
+            acl.topic_filter_coverage(&principal, filter("home/x/secret")),
             Coverage::None
         );
     }
@@ -296,8 +315,9 @@ fn special_names_get_no_more_than_in_mosquitto() {
     assert!(allows("site/pump", "dev/site/pump/state"));
     assert!(!allows("site/pump", "dev/site/pump/config"));
     assert!(!allows("a+b", "dev/x"));
-    let coverage = acl.coverage(&client("site/pump", None), filter("dev/site/pump/+"));
-    assert_eq!(coverage, Coverage::Mixed);
+    let topic_filter_coverage =
+        acl.topic_filter_coverage(&client("site/pump", None), filter("dev/site/pump/+"));
+    assert_eq!(topic_filter_coverage, Coverage::Mixed);
     let request = AccessRequest::new(Action::Publish, TopicName::new("dev/x").expect("a name"));
     let explained = acl.explain(&client("a+b", None), &request).to_string();
     assert!(
@@ -399,7 +419,7 @@ fn coverage_is_exact_or_mixed() {
     ] {
         let principal = client("cid", username);
         assert_eq!(
-            acl.coverage(&principal, filter(text)),
+            acl.topic_filter_coverage(&principal, filter(text)),
             expected,
             "{username:?} {text}"
         );
@@ -410,7 +430,10 @@ fn coverage_is_exact_or_mixed() {
 fn denying_pattern_keeps_user_grants() {
     let acl = acl("user bob\ntopic read a/x\npattern deny a/#\n");
     let bob = client("c", Some("bob"));
-    assert_eq!(acl.coverage(&bob, filter("a/#")), Coverage::Mixed);
+    assert_eq!(
+        acl.topic_filter_coverage(&bob, filter("a/#")),
+        Coverage::Mixed
+    );
     assert!(acl.allows(&bob, Action::Receive, "a/x"));
     assert!(!acl.allows(&bob, Action::Receive, "a/y"));
 }

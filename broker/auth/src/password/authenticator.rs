@@ -54,7 +54,7 @@ impl PasswordAuthenticator {
     /// With `had_users`, [`has_users`](Authenticator::has_users) returns `true` even if the file is empty. Set it if
     /// the file contained users before a reload: it may be empty because it was saved on a full disk.
     #[must_use]
-    pub fn with_earlier_users(self, had_users: bool) -> Self {
+    pub fn with_had_users_before_reload(self, had_users: bool) -> Self {
         Self { had_users, ..self }
     }
 

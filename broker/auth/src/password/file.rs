@@ -249,7 +249,7 @@ impl PasswordFile {
 
     /// Returns whether the file looks truncated, as after a failed save, and has fewer users than its last complete
     /// version.
-    pub fn has_lost_users(&self) -> bool {
+    pub fn looks_truncated_with_users_missing(&self) -> bool {
         let complete = self.complete.as_ref();
         complete.is_some_and(|it| it.users.len() > self.users.len())
     }

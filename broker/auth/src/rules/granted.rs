@@ -78,7 +78,11 @@ impl GrantedRules {
     }
 
     /// Returns whether `client` may receive all, some or none of the topics that match `filter`.
-    pub(crate) fn coverage(&self, client: &ClientNames, filter: TopicFilter<'_>) -> Coverage {
+    pub(crate) fn topic_filter_coverage(
+        &self,
+        client: &ClientNames,
+        filter: TopicFilter<'_>,
+    ) -> Coverage {
         read_access_coverage_of_filter(&[&[Some(&self.0.rules)]], client, filter)
     }
 }
@@ -115,7 +119,13 @@ mod tests {
                 assert_eq!(decision, expected, "{action:?} {topic}");
             }
         }
-        assert_eq!(rules.coverage(&client, filter("home/#")), Coverage::Mixed);
-        assert_eq!(rules.coverage(&client, filter("up/#")), Coverage::None);
+        assert_eq!(
+            rules.topic_filter_coverage(&client, filter("home/#")),
+            Coverage::Mixed
+        );
+        assert_eq!(
+            rules.topic_filter_coverage(&client, filter("up/#")),
+            Coverage::None
+        );
     }
 }

@@ -85,7 +85,7 @@ impl RuleIndex {
     /// Returns how many of the topics that match `filter` are matched by rules of the given `kind`: [`Coverage::All`]
     /// if a single rule matches all of them, [`Coverage::Mixed`] if rules may match some, and otherwise
     /// [`Coverage::None`].
-    pub fn coverage(
+    pub fn topic_filter_coverage(
         &self,
         rules: &[Rule],
         kind: RuleKind,
@@ -96,11 +96,13 @@ impl RuleIndex {
             let candidates = self.search(kind, client, filter.as_str(), expands_wildcards);
             candidates
                 .flatten()
-                .map(|at| rules[at].coverage(client, filter))
+                .map(|at| rules[at].topic_filter_coverage(client, filter))
         };
-        if coverages(false).any(|coverage| coverage == Coverage::All) {
+        if coverages(false).any(|topic_filter_coverage| topic_filter_coverage == Coverage::All) {
             Coverage::All
-        } else if coverages(true).any(|coverage| coverage != Coverage::None) {
+        } else if coverages(true)
+            .any(|topic_filter_coverage| topic_filter_coverage != Coverage::None)
+        {
             Coverage::Mixed
         } else {
             Coverage::None
@@ -152,10 +154,14 @@ impl RuleIndex {
         text: &'a str,
         expands_wildcards: bool,
     ) -> impl Iterator<Item = Candidates<'a>> {
-        let username = client.username().filter(|_| client.username_is_level());
+        let username = client
+            .username()
+            .filter(|_| client.username_is_valid_topic_level());
         let query = Query {
             text,
-            client_id: client.client_id_is_level().then(|| client.client_id()),
+            client_id: client
+                .client_id_is_valid_topic_level()
+                .then(|| client.client_id()),
             username,
             expands_wildcards,
             skips_system_names: !kind.denies(),

@@ -60,8 +60,10 @@ impl InvalidNames {
 
     /// Returns which of client ID and user name are not valid topic levels, or `None` if neither is invalid.
     pub(super) fn of(client: &ClientNames) -> Option<Self> {
-        let username = client.username().map(|_| client.username_is_level());
-        match (client.client_id_is_level(), username) {
+        let username = client
+            .username()
+            .map(|_| client.username_is_valid_topic_level());
+        match (client.client_id_is_valid_topic_level(), username) {
             (true, None | Some(true)) => None,
             (true, Some(false)) => Some(Self::Username),
             (false, None) => Some(Self::AnonymousClientId),

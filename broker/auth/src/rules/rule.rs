@@ -219,9 +219,12 @@ impl Rule {
                 Part::Text(text) => (Cow::Borrowed(&**text), true),
                 Part::SingleLevel => ("+".into(), true),
                 Part::MultiLevel => ("#".into(), true),
-                Part::ClientId => (client.client_id().into(), client.client_id_is_level()),
+                Part::ClientId => (
+                    client.client_id().into(),
+                    client.client_id_is_valid_topic_level(),
+                ),
                 Part::Username => match client.username() {
-                    Some(name) => (name.into(), client.username_is_level()),
+                    Some(name) => (name.into(), client.username_is_valid_topic_level()),
                     None => return false,
                 },
                 Part::Mixed(text) => match expand_level(text, client) {
@@ -248,7 +251,11 @@ impl Rule {
 
     /// Returns whether the rule matches all, some or none of the topics that match `filter`. `Mixed` can also mean
     /// unknown.
-    pub(crate) fn coverage(&self, client: &ClientNames, filter: TopicFilter<'_>) -> Coverage {
+    pub(crate) fn topic_filter_coverage(
+        &self,
+        client: &ClientNames,
+        filter: TopicFilter<'_>,
+    ) -> Coverage {
         let Some(text) = self.expand(client) else {
             return Coverage::None;
         };
@@ -292,11 +299,13 @@ impl Rule {
             Part::ClientId => self.insert(
                 index,
                 client.client_id().into(),
-                client.client_id_is_level(),
+                client.client_id_is_valid_topic_level(),
             ),
-            Part::Username => {
-                self.insert(index, client.username()?.into(), client.username_is_level())
-            }
+            Part::Username => self.insert(
+                index,
+                client.username()?.into(),
+                client.username_is_valid_topic_level(),
+            ),
             Part::Mixed(text) => {
                 let (level, is_level) = expand_level(text, client)?;
                 self.insert(index, level.into(), is_level)
@@ -340,8 +349,8 @@ fn expand_level(text: &str, client: &ClientNames) -> Option<(String, bool)> {
     while let Some((before, after)) = rest.split_once('%') {
         level.push_str(before);
         let (name, fits) = match after.as_bytes().first() {
-            Some(b'c') => (client.client_id(), client.client_id_is_level()),
-            Some(b'u') => (client.username()?, client.username_is_level()),
+            Some(b'c') => (client.client_id(), client.client_id_is_valid_topic_level()),
+            Some(b'u') => (client.username()?, client.username_is_valid_topic_level()),
             _ => {
                 level.push('%');
                 rest = after;

@@ -120,13 +120,13 @@ impl RuleSet {
         filter: TopicFilter<'_>,
     ) -> Coverage {
         match &self.index {
-            Some(index) => index.coverage(&self.rules, kind, client, filter),
+            Some(index) => index.topic_filter_coverage(&self.rules, kind, client, filter),
             None => {
                 let rules = self
                     .deny_or_allow_rules(kind)
                     .iter()
                     .filter(|rule| rule.is(kind));
-                widest_coverage(rules.map(|rule| rule.coverage(client, filter)))
+                widest_coverage(rules.map(|rule| rule.topic_filter_coverage(client, filter)))
             }
         }
     }
@@ -209,8 +209,8 @@ pub(crate) fn read_access_coverage_of_filter(
 /// together match all topics, the result is `Mixed`.
 fn widest_coverage(coverages: impl Iterator<Item = Coverage>) -> Coverage {
     let mut total = Coverage::None;
-    for coverage in coverages {
-        match coverage {
+    for topic_filter_coverage in coverages {
+        match topic_filter_coverage {
             Coverage::All => return Coverage::All,
             Coverage::Mixed => total = Coverage::Mixed,
             Coverage::None => {}

@@ -80,10 +80,11 @@ impl<'a> PageFiles<'a> {
         state: &mut StoreState,
         outline: impl Fn(&Message) -> Message,
     ) -> Result<Vec<LoadedPage>, MergeError> {
-        let unread = state.unread_pages();
+        let unread = state.pages_to_read_for_recovery();
         for loaded in &unread {
             let content = self.read(&loaded.page)?.into_iter();
-            self.damaged += state.fill_page(loaded, content.map(|it| Some(outline(&it?.message))));
+            self.damaged += state
+                .restore_messages_from_page(loaded, content.map(|it| Some(outline(&it?.message))));
         }
         Ok(unread)
     }

@@ -57,7 +57,7 @@ impl Output {
     /// Writes a file of backlogs, and returns its pages.
     pub fn add_file(&self, file: PageFileWriter) -> Result<Vec<Page>, MergeError> {
         let log = self.log.as_ref();
-        let pages = file.finish(|content| log.map_or(0, |log| log.attach(content)));
+        let pages = file.finish(|content| log.map_or(0, |log| log.append_attachment(content)));
         log.map_or(Ok(()), commit).map(|()| pages)
     }
 

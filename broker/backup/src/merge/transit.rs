@@ -5,7 +5,7 @@ use std::num::NonZeroU32;
 
 use dunlin_codec::{PacketId, Qos};
 use dunlin_journal::{Change, DeliveryState, PageEntry, QueueEntry, SubscriptionState};
-use dunlin_router::{ORIGINALS_QUEUE, Recipients, group_identifier};
+use dunlin_router::{Recipients, SHARED_MESSAGES_ON_DISK_QUEUE_ID, group_identifier};
 use dunlin_session::{Message, MessageId, Provenance, SessionId};
 use dunlin_topic::{
     CacheLimits, LEVELS_CEILING, MatchCache, Subscription, SubscriptionIndex, Target, TopicName,
@@ -187,7 +187,7 @@ pub(super) fn deliver(
             // arrival.
             let is_unreleased = matches!(transit.entry.state, DeliveryState::Sent(packet_id)
                 if unreleased.contains(&(scan.store, transit.target, packet_id)));
-            let is_original = transit.target == ORIGINALS_QUEUE;
+            let is_original = transit.target == SHARED_MESSAGES_ON_DISK_QUEUE_ID;
             let has_arrived = |position: &usize| {
                 let session = &sessions.list[*position];
                 let is_in_target =

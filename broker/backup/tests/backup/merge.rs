@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::num::{NonZeroU16, NonZeroU32};
 
-use dunlin_backup::{Locations, Part};
+use dunlin_backup::{BackupPart, Locations};
 use dunlin_codec::Qos;
 use dunlin_journal::{
     Change, DeliveryState, ProgressChange, QueueEntry, QueuedDelivery, RetainedChange,
@@ -177,7 +177,7 @@ fn messages_for_a_missing_store_are_counted() {
     let mut store = Store::new(1);
     let queue = store.session("$node.2", &[]);
     store.queue(queue, 1);
-    let (state, summary) = restore_part(&[&store], &Locations::default(), Part::WHOLE);
+    let (state, summary) = restore_part(&[&store], &Locations::default(), BackupPart::WHOLE);
     assert_eq!((state.sessions.len(), summary.undeliverable), (0, 1));
 }
 
@@ -215,7 +215,7 @@ fn the_metadata_log_decides_between_two_copies_of_a_session() {
             key,
             stores: [(client, store)].into(),
         };
-        let (state, _) = restore_part(&stores.each_ref(), &locations, Part::WHOLE);
+        let (state, _) = restore_part(&stores.each_ref(), &locations, BackupPart::WHOLE);
         assert_eq!(queue_of(&state, "client"), [u64::from(store)]);
     }
 }
@@ -237,7 +237,7 @@ fn a_backlog_that_moves_during_the_backup_is_restored() {
         let key = [7; 16];
         let hash = Sha256::digest([&key[..], client_id.as_bytes()].concat());
         let stores = [(*hash.first_chunk().expect("32 bytes"), 1)].into();
-        let (state, _) = restore_part(&[&from, &to], &Locations { key, stores }, Part::WHOLE);
+        let (state, _) = restore_part(&[&from, &to], &Locations { key, stores }, BackupPart::WHOLE);
         let restored = state.sessions.values().next().expect("a session");
         assert_eq!(restored.queued_messages(), 5, "{client_id}");
     }
@@ -257,7 +257,8 @@ fn a_stream_has_gaps_for_damaged_messages_and_before_those_between_nodes() {
     let state = restore(&[&from, &to]);
     let stream = state.sessions.values().next().expect("a session");
     let gaps = &stream.progress.as_ref().expect("offsets").gaps;
-    let offsets = (0..stream.queued_messages() as u64).map(|number| gaps.offset_of(number));
+    let offsets =
+        (0..stream.queued_messages() as u64).map(|number| gaps.reader_offset_of_message(number));
     assert_eq!(Vec::from_iter(offsets), [0, 1, 3, NOW_MS * 1000]);
 }
 
@@ -349,7 +350,7 @@ fn each_session_is_in_one_part_and_each_part_has_the_retained_messages() {
     assert_eq!(clients.len(), 501);
     assert_eq!(std::collections::BTreeSet::from_iter(clients).len(), 501);
     for invalid in ["0/3", "4/3", "1", "1/0", "a/b"] {
-        assert!(invalid.parse::<Part>().is_err(), "{invalid}");
+        assert!(invalid.parse::<BackupPart>().is_err(), "{invalid}");
     }
 }
 

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use dunlin_backup::{Staging, complete_staging};
+use dunlin_backup::{Staging, complete_interrupted_restore};
 
 const FIRST: &str = "0000000000000001.log";
 const SECOND: &str = "0000000000000002.log";
@@ -77,7 +77,7 @@ fn an_interrupted_commit_is_completed() {
         let (moved, left) = [FIRST, "bans.json"].split_at(moved_new);
         write(data, moved, "new");
         write(&data.join(format!("restore.{new}")), left, "new");
-        complete_staging(data).expect("it is not in use");
+        complete_interrupted_restore(data).expect("it is not in use");
         expect_replaced(data);
     }
 }

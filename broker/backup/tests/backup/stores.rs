@@ -7,7 +7,7 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use dunlin_backup::{
-    Archive, CHUNK_BYTES, Encoder, Locations, Manifest, Merge, MergeSummary, Part, SavedStore,
+    Archive, BackupPart, CHUNK_BYTES, Encoder, Locations, Manifest, Merge, MergeSummary, SavedStore,
 };
 use dunlin_codec::Qos;
 use dunlin_journal::{
@@ -146,7 +146,7 @@ impl Store {
         let mut writer = PageFileWriter::default();
         writer.add(&entries);
         let page = writer
-            .finish(|content| self.disk.log().attach(&damage(content)))
+            .finish(|content| self.disk.log().append_attachment(&damage(content)))
             .pop();
         self.record(Change::PageStored {
             session,
@@ -216,7 +216,7 @@ pub fn file_with(bytes: &[u8]) -> File {
 pub fn restore_part(
     stores: &[&Store],
     locations: &Locations,
-    part: Part,
+    part: BackupPart,
 ) -> (StoreState, MergeSummary) {
     let (mut entries, mut contents) = (Vec::new(), Vec::new());
     for store in stores {
@@ -256,7 +256,7 @@ pub fn restore_part(
 }
 
 pub fn restore(stores: &[&Store]) -> StoreState {
-    restore_part(stores, &Locations::default(), Part::WHOLE).0
+    restore_part(stores, &Locations::default(), BackupPart::WHOLE).0
 }
 
 /// Returns the numbers of the messages in a client's queue.

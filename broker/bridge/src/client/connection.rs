@@ -220,7 +220,7 @@ impl Connection {
         let mut properties = PropertiesBuf::new();
         // Can't fail: the property is valid and short.
         let _ = properties.push(Property::SubscriptionIdentifier(
-            timestamp::REQUEST_IDENTIFIER.get(),
+            timestamp::SUBSCRIPTION_ID_REQUESTING_TIMESTAMPS.get(),
         ));
         self.subscribe_with(now, topics, BrokerSide::Local, retained, &properties);
     }

@@ -193,7 +193,7 @@ impl Link {
         };
         let output = &mut connection.wire.output;
         let before = output.len();
-        match connection.client.timeout(now, output) {
+        match connection.client.handle_keep_alive_timer(now, output) {
             Ok(()) if output.len() > before => connection.count_sent_keep_alive_ping(),
             Ok(()) => {}
             Err(failure) => self.failure = Some(ConnectionError::KeepAliveTimeout(failure)),

@@ -164,7 +164,7 @@ pub(super) fn packet_bytes(message: &Message, to: &Connection) -> usize {
         qos: message.qos(),
         topic: message.topic_bytes(),
         packet_id: (message.qos() != Qos::AtMostOnce).then_some(PacketId::MIN),
-        forwarded: message.forwarded(),
+        forwarded: message.encoded_forwarded_properties(),
         message_expiry_interval: message.expires().map(|_| 0),
         payload: message.payload(),
         ..PublishParts::default()

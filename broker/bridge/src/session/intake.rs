@@ -104,7 +104,9 @@ impl Intake {
         };
         let (own, other_properties) = self
             .clock
-            .and_then(|_| ProvenanceProperties::split(incoming.publish.properties))
+            .and_then(|_| {
+                ProvenanceProperties::split_from_other_properties(incoming.publish.properties)
+            })
             .unzip();
         let provenance = own.and_then(|own| own.provenance);
         let publish = &Publish {

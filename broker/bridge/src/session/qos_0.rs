@@ -50,7 +50,7 @@ impl Qos0Admission {
             return 0;
         }
         self.accepts = accepts;
-        let refused = self.broker.accept_qos_0(accepts);
+        let refused = self.broker.set_accepts_qos_0_and_count_refused(accepts);
         traffic.count_refused(refused);
         refused
     }
@@ -86,7 +86,7 @@ mod tests {
 
     use super::*;
 
-    /// Local broker that counts the calls of [`LocalBroker::accept_qos_0`].
+    /// Local broker that counts the calls of [`LocalBroker::set_accepts_qos_0_and_count_refused`].
     #[derive(Default)]
     struct CountingBroker(AtomicUsize);
 
@@ -95,7 +95,7 @@ mod tests {
             Err(io::ErrorKind::Unsupported.into())
         }
 
-        fn accept_qos_0(&self, _: bool) -> u32 {
+        fn set_accepts_qos_0_and_count_refused(&self, _: bool) -> u32 {
             self.0.fetch_add(1, Ordering::Relaxed);
             3
         }

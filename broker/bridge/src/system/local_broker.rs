@@ -29,7 +29,7 @@ pub trait LocalBroker: Send + Sync {
     /// Sets whether the local broker queues new QoS 0 messages for the session or refuses them. Returns the number of
     /// QoS 0 messages that the broker has refused since the last call. The default implementation does nothing, so
     /// undeliverable QoS 0 messages then take up queue space that QoS 1 and 2 messages need.
-    fn accept_qos_0(&self, _accepts: bool) -> u32 {
+    fn set_accepts_qos_0_and_count_refused(&self, _accepts: bool) -> u32 {
         0
     }
 

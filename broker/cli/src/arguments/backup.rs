@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use dunlin_backup::Part;
+use dunlin_backup::BackupPart;
 
 use super::api::ApiOptions;
 use super::serve::ServeOptions;
@@ -33,7 +33,7 @@ pub struct RestoreOptions {
     pub replace: bool,
     /// Restore only the sessions of part K, to spread a backup over the N nodes of a new cluster
     #[arg(long, value_name = "K/N")]
-    pub part: Option<Part>,
+    pub part: Option<BackupPart>,
     #[command(flatten)]
     pub options: ServeOptions,
 }

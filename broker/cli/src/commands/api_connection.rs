@@ -150,11 +150,13 @@ impl Write for ProbedSocket {
 
 /// Returns `default`, unless no broker answers there and another node on this machine does answer.
 pub fn find_responsive_local_admin_address(default: SocketAddr) -> SocketAddr {
-    let others = local_nodes::others(default);
-    if others.is_empty() || is_broker_responding(default) {
+    let non_default_admin_addresses = local_nodes::non_default_admin_addresses(default);
+    if non_default_admin_addresses.is_empty() || is_broker_responding(default) {
         return default;
     }
-    let other = others.into_iter().find(|it| is_broker_responding(*it));
+    let other = non_default_admin_addresses
+        .into_iter()
+        .find(|it| is_broker_responding(*it));
     other
         .inspect(|other| eprintln!("No answer from {default}, asking the node at {other}."))
         .unwrap_or(default)

@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Instant, SystemTime};
 
 use dunlin_backup::{
-    CHUNK_BYTES, Encoder, Entry, FileError, Manifest, SavedStore, chunks, complete_staging, verify,
+    CHUNK_BYTES, Encoder, Entry, FileError, Manifest, SavedStore, chunks,
+    complete_interrupted_restore, verify,
 };
 use dunlin_log::{Directory, Disk, LogEnd, inspect, is_segment};
 use dunlin_subsystems::storage::repair::{describe_lost_end, explain};
@@ -80,7 +81,7 @@ fn download(api: &ApiOptions, output: &mut dyn Write) -> Result<Manifest> {
 
 fn save_directory(data: &Path, output: &mut dyn Write) -> Result<Manifest> {
     expect_store(data)?;
-    complete_staging(data)?;
+    complete_interrupted_restore(data)?;
     let directory = Directory::open(data)
         .map_err(|error| format_err!("{error}. To save a running broker, leave out --data-dir"))?;
     // Refuses to back up a damaged log, because `dunlin restore` could not read it.

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use dunlin_backup::{ACCESS_ENTRY, Archive, BANS_ENTRY, Merge, PART_FILE, Part, Staging};
+use dunlin_backup::{ACCESS_ENTRY, Archive, BANS_ENTRY, BackupPart, Merge, PART_FILE, Staging};
 use dunlin_config::StoreKind;
 use dunlin_log::{Directory, Disk, replace_file};
 use dunlin_subsystems::managed_access::file as access_file;
@@ -31,7 +31,7 @@ use crate::error::{Context, Error, Result, bail};
 /// # Errors
 /// The backup is not intact, or the data directory cannot be used. The directory then has its previous content.
 pub fn restore(options: RestoreOptions) -> Result<()> {
-    let (path, part) = (&options.file, options.part.unwrap_or(Part::WHOLE));
+    let (path, part) = (&options.file, options.part.unwrap_or(BackupPart::WHOLE));
     let input = if path == Path::new("-") {
         io::stdin().as_fd().try_clone_to_owned().map(File::from)
     } else {
@@ -109,7 +109,7 @@ fn is_file(input: &File) -> bool {
 fn unpack(
     archive: &Archive,
     path: &Path,
-    part: Part,
+    part: BackupPart,
     target: Option<&Path>,
 ) -> Result<(String, Tenants)> {
     // The files with users and bans are replaced even if the backup lacks them, so that no previous users or bans
@@ -146,7 +146,7 @@ fn unpack(
         for (name, content) in documents {
             protected_file::write(&target.join(name), &content).context(target.display())?;
         }
-        if part != Part::WHOLE {
+        if part != BackupPart::WHOLE {
             replace_file(&target.join(PART_FILE), format!("{part}\n").as_bytes())
                 .context(target.display())?;
         }
@@ -181,9 +181,9 @@ fn describe_backup_origin(archive: &Archive) -> String {
     )
 }
 
-fn next_steps(part: Part, start: &str) -> String {
+fn next_steps(part: BackupPart, start: &str) -> String {
     let (all, others) = (part.count(), part.count() - 1);
-    if part == Part::WHOLE {
+    if part == BackupPart::WHOLE {
         format!(
             "Start the broker with `{start}`. To make it the first node of a cluster without cluster.secret, run \
              `dunlin cluster init` before.\n"

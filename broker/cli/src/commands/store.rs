@@ -84,7 +84,7 @@ fn read(path: &Path, checks_all: bool) -> Result<(StoreContents, EndState)> {
         contents.map_err(|error| format_err!("{shown}: {}", explain(&error, &directory)))?;
     let end = LogEnd::examine(&directory).context(&shown)?;
     if checks_all {
-        let documents = documents::check(path, false);
+        let documents = documents::verify_access_and_ban_files(path, false);
         if let Some(error) = documents.errors.first() {
             bail!("{shown}: {error}");
         }

@@ -76,7 +76,7 @@ impl BridgeSession {
 
     /// Returns whether `client_id` is this bridge session's client ID except for the host name. Mosquitto puts the host
     /// name into the default client IDs of bridges, and its database may come from another machine.
-    pub fn matches_on_another_host(&self, client_id: &str) -> bool {
+    pub fn matches_client_id_ignoring_host_name(&self, client_id: &str) -> bool {
         let rest = client_id.strip_prefix(LOCAL_PREFIX);
         rest.zip(self.after_host.as_deref())
             .is_some_and(|(rest, end)| rest.ends_with(end))
@@ -130,12 +130,12 @@ mod tests {
             first.client_id,
             format!("local.{}", default_client_id("a/b"))
         );
-        assert!(first.matches_on_another_host("local.pi.example.a/b"));
-        assert!(!first.matches_on_another_host("pi.a/b"));
+        assert!(first.matches_client_id_ignoring_host_name("local.pi.example.a/b"));
+        assert!(!first.matches_client_id_ignoring_host_name("pi.a/b"));
         assert_eq!(
             (&*second.client_id, &*third.client_id),
             ("local.far", "near")
         );
-        assert!(!second.matches_on_another_host("local.pi.c"));
+        assert!(!second.matches_client_id_ignoring_host_name("local.pi.c"));
     }
 }

@@ -5,7 +5,7 @@ use tokio::sync::Notify;
 
 /// Reason why this node has no ban list of its own, and must get the list from another node before it accepts clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MissingBans {
+pub enum MissingBanListReason {
     /// This node has never stored a ban list. That need not mean data loss, because its cluster may never have had
     /// bans.
     NeverStored,
@@ -16,7 +16,7 @@ pub enum MissingBans {
 /// Keeps clients from connecting while this node has no ban list and waits to get it from another node.
 #[derive(Debug, Default)]
 pub struct BanGate {
-    missing: Mutex<Option<MissingBans>>,
+    missing: Mutex<Option<MissingBanListReason>>,
     opened: Notify,
 }
 
@@ -25,15 +25,15 @@ impl BanGate {
     pub const REASON: &str = "waiting for the bans of another node";
 
     /// Returns why this node has no ban list, which keeps clients from connecting, or `None` if it has the list.
-    pub fn missing(&self) -> Option<MissingBans> {
+    pub fn missing(&self) -> Option<MissingBanListReason> {
         *self.missing.lock()
     }
 
-    pub fn close(&self, missing: MissingBans) {
+    pub fn close(&self, missing: MissingBanListReason) {
         *self.missing.lock() = Some(missing);
     }
 
-    pub fn open(&self) {
+    pub fn open_for_clients(&self) {
         *self.missing.lock() = None;
         self.opened.notify_waiters();
     }

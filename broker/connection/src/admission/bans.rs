@@ -274,7 +274,12 @@ impl BanList {
 
     /// Moves the times of a ban back by `downtime`, so that the downtime counts towards its duration. Does nothing if the
     /// ban no longer equals `stored`, its state before the downtime.
-    pub fn add_downtime(&self, target: &BanTarget, stored: &Ban, downtime: Duration) {
+    pub fn count_broker_downtime_towards_ban(
+        &self,
+        target: &BanTarget,
+        stored: &Ban,
+        downtime: Duration,
+    ) {
         let mut bans = self.bans.lock();
         if let Some(ban) = bans.get_mut(target).filter(|ban| **ban == *stored) {
             ban.shift(ban.updated_at.before(downtime).ms_since(ban.updated_at));

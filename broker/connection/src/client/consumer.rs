@@ -6,7 +6,8 @@ use std::task::{Context, Poll};
 use dunlin_codec::{Qos, ReasonCode};
 use dunlin_journal::StreamPosition;
 use dunlin_queues::{
-    Address, Answer, BATCHES_AHEAD, Cursor, Feeds, Item, Link, Offer, Opened, Outcome, Request,
+    Address, Answer, Cursor, Feeds, FrameToConsumer, Item, Link, MAX_PREFETCHED_BATCHES, Opened,
+    Outcome, Request,
 };
 use dunlin_session::{Failure, Identifiers};
 use dunlin_time::Monotonic;
@@ -168,26 +169,26 @@ impl Consumer {
         context: &mut Context<'_>,
         new_number: impl Fn() -> u64,
     ) -> Result<(), Failure> {
-        while let Poll::Ready(offer) = self.link.poll_offer(context) {
+        while let Poll::Ready(offer) = self.link.poll_next_frame(context) {
             match (offer, &mut self.role) {
-                (Some(Offer::Messages { items, .. }), Role::QueueConsumer(_)) => {
+                (Some(FrameToConsumer::Messages { items, .. }), Role::QueueConsumer(_)) => {
                     self.pending.extend(items)
                 }
-                (Some(Offer::Messages { items, next }), Role::Reader(reader)) => {
+                (Some(FrameToConsumer::Messages { items, next }), Role::Reader(reader)) => {
                     reader.read = reader.read.map(|(opened, _)| (opened, next));
                     reader.batch_ends.push_back(next);
                     self.pending.extend(items);
                 }
-                (Some(Offer::Opened(opened)), Role::Reader(reader)) => {
+                (Some(FrameToConsumer::Opened(opened)), Role::Reader(reader)) => {
                     (reader.read, reader.suback_deadline) = (Some((opened, opened.from)), None);
                 }
-                (Some(Offer::Recall), Role::Reader(reader)) => {
+                (Some(FrameToConsumer::Recall), Role::Reader(reader)) => {
                     if let Some(offset) = reader.drop_unsent(&mut self.pending) {
                         reader.is_recalled = true;
                         self.link.answer(Answer::Rewind(offset));
                     }
                 }
-                (Some(Offer::Evicted), _) => {
+                (Some(FrameToConsumer::Evicted), _) => {
                     let message = format!(
                         "the client acknowledges no messages of the {} (ack_timeout)",
                         self.address.id
@@ -237,7 +238,7 @@ impl Consumer {
         if let Role::Reader(reader) = &mut self.role
             && std::mem::take(&mut reader.is_recalled)
         {
-            (0..BATCHES_AHEAD).for_each(|_| self.link.answer(Answer::Next));
+            (0..MAX_PREFETCHED_BATCHES).for_each(|_| self.link.answer(Answer::Next));
         }
     }
 

@@ -38,7 +38,7 @@ pub(crate) struct UnackedDelivery {
     /// Offset of the message in its stream, or the number by which its queue identifies it when the outcome of the
     /// delivery is reported.
     pub number: u64,
-    /// Bytes that the message counts against the send quota, as returned by [`Server::replace_last_with_stub`].
+    /// Bytes that the message counts against the send quota, as returned by [`Server::free_last_sent_message_and_count_bytes`].
     pub bytes: u32,
 }
 

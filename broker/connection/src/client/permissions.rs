@@ -30,7 +30,7 @@ pub(crate) struct Permissions {
 impl Permissions {
     pub fn new(access: Arc<AccessPolicy>, principal: Principal) -> Self {
         Permissions {
-            checked_epoch: access.epoch(),
+            checked_epoch: access.decision_cache_epoch(),
             access,
             principal,
             memo: DecisionCache::default(),
@@ -40,19 +40,19 @@ impl Permissions {
     /// Returns whether the access rules have changed since the last call, so that subscriptions and queued messages may
     /// have been checked under other rules.
     pub fn take_rules_changed(&mut self) -> bool {
-        let epoch = self.access.epoch();
-        std::mem::replace(&mut self.checked_epoch, epoch) != epoch
+        let decision_cache_epoch = self.access.decision_cache_epoch();
+        std::mem::replace(&mut self.checked_epoch, decision_cache_epoch) != decision_cache_epoch
     }
 
     /// Forces the messages that are queued for the client to be checked against the access rules again, by making the
     /// next call of [`Permissions::take_rules_changed`] return `true`.
     pub fn recheck_deliveries(&mut self) {
-        self.checked_epoch = !self.access.epoch();
+        self.checked_epoch = !self.access.decision_cache_epoch();
     }
 
     /// Sets the details about the client, such as attributes for plugins.
     pub fn set_details(&mut self, details: PrincipalDetails) {
-        self.principal = self.principal.clone().with_details(details);
+        self.principal = self.principal.clone().with_client_details(details);
         self.memo = DecisionCache::default();
     }
 
@@ -216,8 +216,11 @@ impl Permissions {
     /// permission can be checked at delivery. Empty if that check is off, or if there are no rules for it and none can
     /// be added through the admin API.
     pub fn encode_publisher_properties(&self) -> Vec<u8> {
-        if self.access.records_retain_source() {
-            let (client, is_checked) = (&self.principal, self.access.checks_retain_source());
+        if self.access.stores_publisher_of_retained_messages() {
+            let (client, is_checked) = (
+                &self.principal,
+                self.access.checks_publisher_of_retained_messages(),
+            );
             Message::encode_source(client.client_id(), client.username(), is_checked)
         } else {
             Vec::new()
@@ -226,6 +229,6 @@ impl Permissions {
 }
 
 /// Returns whether access rules or plugins need details about the client.
-pub(crate) fn wants_details(access: &AccessPolicy, details: &PrincipalDetails) -> bool {
-    access.wants_details() || details.rules.is_some() || !details.attributes.is_empty()
+pub(crate) fn needs_principal_details(access: &AccessPolicy, details: &PrincipalDetails) -> bool {
+    access.needs_principal_details() || details.rules.is_some() || !details.attributes.is_empty()
 }

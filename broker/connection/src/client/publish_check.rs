@@ -16,7 +16,7 @@ use dunlin_auth::{
     PublishFilter,
 };
 use dunlin_codec::{Publish, Qos};
-use dunlin_router::admission::{Shortage, ShortageCase, Verdict, decide};
+use dunlin_router::admission::{ResourceShortageDecisionInputs, Shortage, Verdict, decide};
 use dunlin_session::{MessageLimit, ServerOptions};
 use dunlin_topic::{TopicName, tenant};
 
@@ -56,9 +56,9 @@ impl PublishTerms<'_> {
         // acknowledgement. Some disk space is reserved for them.
         if self.is_storage_low {
             let is_promised = publish.retain || publish.qos != Qos::AtMostOnce;
-            let case = ShortageCase {
+            let case = ResourceShortageDecisionInputs {
                 can_be_refused: self.kind != ClientKind::Node,
-                ..ShortageCase::of_client(Shortage::DiskSpace, is_promised)
+                ..ResourceShortageDecisionInputs::of_client(Shortage::DiskSpace, is_promised)
             };
             if decide(case) == Verdict::Refuse {
                 return Err(PublishRefusal::StorageFull);
@@ -221,7 +221,7 @@ pub(super) fn clone_with_separate_plugin_time_counter(principal: &Principal) -> 
         principal.shared_username().cloned(),
     );
     match principal.details() {
-        Some(details) => copy.with_details(PrincipalDetails {
+        Some(details) => copy.with_client_details(PrincipalDetails {
             attributes: details.attributes.clone(),
             rules: details.rules.clone(),
             address: details.address,

@@ -54,7 +54,7 @@ pub(crate) fn record_processed(
         parent,
         operation: SpanOperation::Process { recipients },
         start_us: worker.counters.turn_start_us(),
-        end_us: worker.clock.now_us().1,
+        end_us: worker.clock.now_and_uptime_us().1,
         client_id: client.session.client_id.clone(),
         topic: topic.into(),
         qos: publish.qos,
@@ -73,7 +73,7 @@ pub(crate) fn start_sending(
 ) -> Option<Box<Span>> {
     let message = &delivery.message;
     let parent = parent_for(client, message.properties())?;
-    let end_us = worker.clock.now_us().1;
+    let end_us = worker.clock.now_and_uptime_us().1;
     // Ignore the arrival time of a retained message, because it may be days old.
     let arrival = message.arrival().filter(|_| !delivery.retain);
     Some(Box::new(Span {

@@ -93,7 +93,7 @@ impl ConnectingClient {
             // The other node may still remember QoS 2 packet IDs that this node has forgotten: after a crash, the store
             // may have lost the queue of messages for that node, and any record of the loss. So always release each
             // packet ID with PUBREL before using it.
-            client.mqtt.assume_unknown_ids();
+            client.mqtt.assume_peer_holds_stale_packet_ids();
         }
         client.resume_rates(self.admission.recent_rates(), has_assigned_id);
         // The metrics don't count connections of other cluster nodes as clients.
@@ -134,7 +134,7 @@ impl ConnectingClient {
         publisher.save_will(&mut client, turn);
         if !may_acknowledge {
             let never = Arc::<PendingAcks>::default();
-            never.add();
+            never.expect_one_more_ack();
             turn.conditions
                 .withhold_output_until_nodes_acknowledge(Some(never));
         }

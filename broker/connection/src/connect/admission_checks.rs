@@ -24,7 +24,7 @@ impl ConnectingClient {
             let now = self.worker.now().wall;
             self.admission
                 .shared()
-                .check_short_name(&access, tenant, user, now);
+                .warn_if_rule_or_ban_omits_tenant(&access, tenant, user, now);
         }
         let user = user.map(|user| access.tenancy().full_name(tenant, user));
         self.check_bans_of(negotiated, &negotiated.client_id, user.as_deref())

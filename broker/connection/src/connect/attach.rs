@@ -131,7 +131,11 @@ impl ConnectingClient {
             session.client_info().listener.as_ref() == Some(&self.listener.name)
         };
         if let Some(session) = &previous
-            && (has_tenant || !limits.mount_points.has_others() || is_same_listener(session))
+            && (has_tenant
+                || !limits
+                    .mount_points
+                    .other_listener_has_different_mount_point()
+                || is_same_listener(session))
         {
             end_session_of_deleted_user(&worker.router, session, principal, login);
         }
@@ -221,15 +225,16 @@ impl ConnectingClient {
         is_moving: bool,
     ) -> bool {
         let worker = &self.worker;
-        let is_reported = is_moving && Presence(&worker.router).resume(session);
+        let is_reported =
+            is_moving && Presence(&worker.router).track_connection_again_if_online(session);
         let presence = limits.presence.as_ref().filter(|_| !is_reported);
         if presence.is_some() {
             worker
                 .dispatch
                 .borrow_mut()
-                .report_orphan_offline(&session.client_id, true);
+                .report_offline_if_connection_node_failed(&session.client_id, true);
         }
-        wait_for_earlier_connections(&worker.router, session).await;
+        pending_acks_of_earlier_connections(&worker.router, session).await;
         let Some(source) = presence else {
             return true;
         };
@@ -313,9 +318,10 @@ fn end_session_of_deleted_user(
 
 /// Waits until the cluster has the wills and messages of the client's earlier connections, so that the packets that follow
 /// CONNECT don't overtake them. A control message ends the wait, because the connection may have to close.
-async fn wait_for_earlier_connections(router: &Router, session: &Session) {
+async fn pending_acks_of_earlier_connections(router: &Router, session: &Session) {
     let cluster = router.cluster();
-    let Some(earlier) = cluster.and_then(|it| it.wait_for_earlier_connections(&session.client_id))
+    let Some(earlier) =
+        cluster.and_then(|it| it.pending_acks_of_earlier_connections(&session.client_id))
     else {
         return;
     };

@@ -17,7 +17,7 @@ use dunlin_topic::tenant;
 use tokio::time::{Instant, timeout_at};
 
 use crate::ConnectionLimits;
-use crate::client::permissions::wants_details;
+use crate::client::permissions::needs_principal_details;
 use crate::close_reason::add_setting_name;
 use crate::connect::connecting::{ConnectingClient, Login, Refusal};
 use crate::connect::deadline::Deadline;
@@ -151,8 +151,8 @@ impl ConnectingClient {
             address: self.peer.address,
             listener: self.listener.name.clone(),
         };
-        if wants_details(&self.listener.access.load(), &details) {
-            principal = principal.with_details(details);
+        if needs_principal_details(&self.listener.access.load(), &details) {
+            principal = principal.with_client_details(details);
         }
         Authenticated {
             negotiated,
@@ -171,9 +171,9 @@ impl ConnectingClient {
         let options = self.listener.options.load_full();
         // A relayed connection gets its number when its stream arrives. The client may give up and reconnect while its
         // CONNECT is still on the way, and the newer connection must get the greater number.
-        let relayed_at = self.is_relayed.then(|| self.worker.router.next_number());
+        let relayed_at = self.is_relayed.then(|| self.worker.router.next_unique_id());
         self.read().await?;
-        self.number = relayed_at.unwrap_or_else(|| self.worker.router.next_number());
+        self.number = relayed_at.unwrap_or_else(|| self.worker.router.next_unique_id());
         if let Some(hint) = detect_wrong_protocol(ExpectedProtocol::Mqtt, &self.input) {
             return Err(Refusal::without_connack(ReasonCode::ProtocolError, hint));
         }
@@ -334,7 +334,7 @@ impl ConnectingClient {
         self.write(&out).await?;
         self.receive(negotiated.version, negotiated.options(), |packet, _| {
             negotiated
-                .response(&packet)
+                .auth_data_from_response(&packet)
                 .map(Bytes::copy_from_slice)
                 .map_err(|failure| Refusal::without_connack(failure.reason, failure.message))
         })

@@ -215,7 +215,7 @@ impl ConnectingClient {
         let incidents = self.worker.counters.incidents();
         let network = address.map(network_of);
         let (what, client) = ((user, &failure.message), (client_id, address));
-        incidents.record_variant(network, what, client, || Incident {
+        incidents.record_with_separate_history_entry(network, what, client, || Incident {
             event: "client refused",
             client_id: Some(client_id.clone()).filter(|id| !id.is_empty()),
             user: login

@@ -11,7 +11,7 @@ use dunlin_session::Negotiated;
 use tokio::time::timeout;
 
 use crate::connect::connecting::ConnectingClient;
-use crate::listener::PresenceSource;
+use crate::listener::ConnectEventNodeAndPort;
 
 /// Interval at which a connection that waits checks whether it must close.
 const CLOSE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
@@ -20,7 +20,7 @@ const CLOSE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// published. Returns `false` if the connection is told to close before the state and the event are stored durably.
 pub(super) async fn report_connect(
     connecting: &ConnectingClient,
-    source: &PresenceSource,
+    source: &ConnectEventNodeAndPort,
     client: &Negotiated,
     principal: &Principal,
     session: &Session,
@@ -28,7 +28,7 @@ pub(super) async fn report_connect(
     let router = &connecting.worker.router;
     let dispatch = &connecting.worker.dispatch;
     let mut record = presence_record(connecting, source, client, principal);
-    let saved = Presence(router).prepare(session, &mut record);
+    let saved = Presence(router).prepare_connect_record(session, &mut record);
     if !wait_for_commit_and_acks(connecting, session, saved, Commit::default()).await {
         Presence(router).withdraw(session);
         return false;
@@ -74,7 +74,7 @@ async fn wait_for_commit_and_acks(
         }
     });
     while timeout(CLOSE_CHECK_INTERVAL, &mut both).await.is_err() {
-        if session.must_close(connecting.number) {
+        if session.is_connection_asked_to_close(connecting.number) {
             return false;
         }
     }
@@ -83,11 +83,11 @@ async fn wait_for_commit_and_acks(
 
 fn presence_record(
     connecting: &ConnectingClient,
-    source: &PresenceSource,
+    source: &ConnectEventNodeAndPort,
     client: &Negotiated,
     principal: &Principal,
 ) -> PresenceRecord {
-    let (client_id, user) = principal.local_names();
+    let (client_id, user) = principal.client_id_and_user_without_tenant();
     PresenceRecord {
         clientid: client_id.into(),
         username: user.map(Into::into),

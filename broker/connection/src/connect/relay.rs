@@ -88,13 +88,20 @@ impl ConnectingClient {
             is_persistent: negotiated.session_expiry > 0,
             is_relayed: self.is_relayed,
             may_be_foreign: pre_authenticated.tenant.is_none()
-                && self.listener.limits.load().mount_points.has_others(),
+                && self
+                    .listener
+                    .limits
+                    .load()
+                    .mount_points
+                    .other_listener_has_different_mount_point(),
             client: &pre_authenticated,
         };
         let connect_packet = std::mem::take(&mut self.connect_packet);
         let to_relay = if self.is_relayed {
             Err(LocateError::Moved)
-        } else if pre_authenticated.tenant.is_some() && !self.worker.router.keeps_provenance() {
+        } else if pre_authenticated.tenant.is_some()
+            && !self.worker.router.all_nodes_support_message_provenance()
+        {
             // A node with a release that doesn't support tenants would serve the client outside its tenant.
             Err(LocateError::TenantsUnsupported)
         } else {

@@ -48,7 +48,8 @@ pub(super) fn assign(
     let tenancy = access.tenancy();
     let is_stored = |name: &str| stored_tenants(&worker.router, &worker.feeds).contains(name);
     let attribute = grant.attribute(TENANT_ATTRIBUTE);
-    let configured = tenancy.require_configured(grant.username.as_deref(), attribute, is_stored);
+    let configured =
+        tenancy.check_client_tenant_is_configured(grant.username.as_deref(), attribute, is_stored);
     match configured.and_then(|()| tenancy.of_grant(grant)) {
         Ok(None) if negotiated.client_id.starts_with(tenant::PREFIX) => Err(invalid_id(
             "client IDs that begin with $tenant/ are reserved for tenants",

@@ -100,7 +100,8 @@ impl RelayEnd {
                     Poll::Ready(Err(_)) => {
                         running.with(|it| {
                             it.client.mqtt.reset_keep_alive(it.worker.now());
-                            Presence(&it.worker.router).resume(&it.client.session);
+                            Presence(&it.worker.router)
+                                .track_connection_again_if_online(&it.client.session);
                         });
                         Phase::Idle
                     }

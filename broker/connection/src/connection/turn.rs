@@ -51,7 +51,13 @@ impl Connection {
         }
         let outcome = self.run_turn(context, writer);
         let started_us = self.worker.counters.turn_start_us();
-        budget.spend(self.worker.clock.now_us().1.saturating_sub(started_us) as usize);
+        budget.spend(
+            self.worker
+                .clock
+                .now_and_uptime_us()
+                .1
+                .saturating_sub(started_us) as usize,
+        );
         outcome
     }
 

@@ -285,7 +285,7 @@ mod tests {
     fn output_keeps_its_order_while_it_waits() {
         let (router, mut pending) = (router(), PendingOutput::default());
         let pending_acks = Arc::new(PendingAcks::default());
-        pending_acks.add();
+        pending_acks.expect_one_more_ack();
         let conditions = OutputSendConditions {
             pending_acks: Some(pending_acks.clone()),
             ..OutputSendConditions::default()

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use dunlin_codec::{Packet, PacketType, packet_length};
 use dunlin_metrics::{Counter, WorkerCounters};
-use dunlin_router::{FullQueue, Obstacle, Published, Session, WaitLevel};
+use dunlin_router::{FullQueue, Obstacle, Published, QueueFillLevel, Session};
 use dunlin_time::Monotonic;
 
 use crate::client::Client;
@@ -171,14 +171,17 @@ impl BackPressure {
     /// Returns how full a subscriber's queue must be before this client's messages wait for space in it. Returns `None`
     /// if the connection is closing, in which case they never wait for a queue.
     #[inline]
-    pub fn queue_fill_level_that_blocks_publishing(&self, client: &Client) -> Option<WaitLevel> {
+    pub fn queue_fill_level_that_blocks_publishing(
+        &self,
+        client: &Client,
+    ) -> Option<QueueFillLevel> {
         // While reading from a client is paused, its acknowledgements aren't read either. If it sends messages to
         // itself, or two clients send messages to each other, their queues could never drain.
         let delays_acks = self.is_full() && client.mqtt.unacknowledged() > 0;
         let level = if delays_acks || client.is_node() {
-            WaitLevel::Overflowing
+            QueueFillLevel::Overflowing
         } else {
-            WaitLevel::Full
+            QueueFillLevel::Full
         };
         (!self.is_disabled).then_some(level)
     }
@@ -407,7 +410,7 @@ impl BackPressure {
         reason: &mut WaitReason,
         client: &mut Client,
         turn: &mut Turn<'_, '_>,
-        level: Option<WaitLevel>,
+        level: Option<QueueFillLevel>,
     ) -> Option<WaitReason> {
         match reason {
             WaitReason::Delayed(delayed) => match delayed.poll(client, turn, level) {
@@ -470,7 +473,11 @@ impl BackPressure {
         let session = published.slow_consumer?;
         let queue = FullQueue::Local(session.clone());
         let router = &turn.worker.router;
-        if is_acknowledged && queue.wait_until(router, WaitLevel::Full, None).is_some() {
+        if is_acknowledged
+            && queue
+                .wait_until(router, QueueFillLevel::Full, None)
+                .is_some()
+        {
             let delayed = DelayedPublish::without_message(Obstacle::Queue(queue));
             return Some(WaitReason::Delayed(Box::new(delayed)));
         }

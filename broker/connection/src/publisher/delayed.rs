@@ -3,7 +3,7 @@
 use std::task::Poll;
 
 use dunlin_metrics::Counter;
-use dunlin_router::{Delayed, Obstacle, Origin, Published, WaitLevel};
+use dunlin_router::{Delayed, Obstacle, Origin, Published, QueueFillLevel};
 use dunlin_session::{DeferredAck, Message};
 
 use crate::client::Client;
@@ -73,7 +73,7 @@ impl DelayedPublish {
 
     /// Returns whether the next [`DelayedPublish::poll`] will drop a QoS 1 or 2 message without acknowledging it. That
     /// happens if the connection is closing (`level` is `None`) while the message waits for the store.
-    pub fn would_drop_message(&self, level: Option<WaitLevel>) -> bool {
+    pub fn would_drop_message(&self, level: Option<QueueFillLevel>) -> bool {
         level.is_none()
             && self.waits_for_store()
             && self.message.is_some()
@@ -97,7 +97,7 @@ impl DelayedPublish {
         &mut self,
         client: &mut Client,
         turn: &mut Turn<'_, '_>,
-        level: Option<WaitLevel>,
+        level: Option<QueueFillLevel>,
     ) -> Poll<Option<RemainingWork>> {
         let (router, counters) = (&turn.worker.router, &turn.worker.counters);
         loop {

@@ -4,7 +4,7 @@ use std::vec;
 
 use dunlin_auth::{CachedDecision, Decision, DerivedMessage};
 use dunlin_codec::{Properties, PropertiesBuf, Property, Publish, Qos};
-use dunlin_router::{Delayed, Origin, Publication, Published, Sender, WaitLevel};
+use dunlin_router::{Delayed, Origin, Publication, Published, QueueFillLevel, Sender};
 use dunlin_session::{BRIDGE_PROPERTY, Message, MessageLimit, MessageParts};
 use dunlin_time::WallTime;
 use dunlin_topic::TopicName;
@@ -63,7 +63,7 @@ impl DerivedMessages {
         &mut self,
         client: &mut Client,
         worker: &Worker,
-        waits_at: Option<WaitLevel>,
+        waits_at: Option<QueueFillLevel>,
     ) -> Option<Result<Published, Delayed>> {
         for message in &mut self.remaining {
             let name = client.mqtt.options().mount_point.add_prefix(&message.topic);
@@ -91,7 +91,7 @@ impl DerivedMessages {
             let result = worker
                 .dispatch
                 .borrow_mut()
-                .publish_for(&publication, &sender);
+                .publish_from_sender(&publication, &sender);
             return Some(result.inspect(|it| report_if_refused(client, worker, it, &name)));
         }
         None
@@ -103,7 +103,10 @@ impl DerivedMessages {
         while let Some(result) = self.publish_next(client, worker, None) {
             let mut published =
                 result.unwrap_or_else(|it| publish_even_if_store_busy(worker, &it.message));
-            worker.dispatch.borrow_mut().complete_now(&mut published);
+            worker
+                .dispatch
+                .borrow_mut()
+                .finish_fan_out_blocking(&mut published);
         }
     }
 }

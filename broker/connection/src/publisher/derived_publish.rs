@@ -6,7 +6,7 @@ use std::task::Poll;
 
 use dunlin_codec::{Qos, ReasonCode};
 use dunlin_router::ports::{Commit, PendingAcks};
-use dunlin_router::{Delayed, Origin, Published, Session, WaitLevel};
+use dunlin_router::{Delayed, Origin, Published, QueueFillLevel, Session};
 use dunlin_session::{DeferredAck, Message};
 
 use crate::client::Client;
@@ -79,7 +79,7 @@ impl DerivedPublish {
         &mut self,
         client: &mut Client,
         turn: &mut Turn<'_, '_>,
-        level: Option<WaitLevel>,
+        level: Option<QueueFillLevel>,
     ) -> bool {
         while let Step::Routed(published) = &mut self.current
             && published.is_complete()
@@ -117,7 +117,7 @@ impl DerivedPublish {
         &mut self,
         client: &mut Client,
         turn: &mut Turn<'_, '_>,
-        level: Option<WaitLevel>,
+        level: Option<QueueFillLevel>,
     ) -> Poll<()> {
         loop {
             let mut node_acks = self.node_acks.iter();
@@ -140,7 +140,10 @@ impl DerivedPublish {
             Step::Routed(published) => mem::take(published),
             Step::Delayed(message, _) => publish_even_if_store_busy(worker, message),
         };
-        worker.dispatch.borrow_mut().complete_now(&mut published);
+        worker
+            .dispatch
+            .borrow_mut()
+            .finish_fan_out_blocking(&mut published);
         let reason = self.add_result(client, published);
         if !reason.is_error() {
             self.derived.publish_now(client, worker);
@@ -159,7 +162,7 @@ impl DerivedPublish {
         &mut self,
         client: &Client,
         turn: &mut Turn<'_, '_>,
-        level: Option<WaitLevel>,
+        level: Option<QueueFillLevel>,
     ) -> Poll<()> {
         let worker = turn.worker;
         loop {

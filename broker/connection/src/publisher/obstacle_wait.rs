@@ -4,7 +4,7 @@ use std::task::Waker;
 
 use dunlin_metrics::Counter;
 use dunlin_router::ports::Commit;
-use dunlin_router::{FullQueue, Obstacle, Router, WaitLevel};
+use dunlin_router::{FullQueue, Obstacle, QueueFillLevel, Router};
 use dunlin_time::Monotonic;
 
 /// State of a message that can't be published yet because the store is busy or a subscriber's queue is full: what it
@@ -52,7 +52,7 @@ impl StoreOrQueueWait {
     pub fn must_keep_waiting(
         &mut self,
         router: &Router,
-        level: Option<WaitLevel>,
+        level: Option<QueueFillLevel>,
         waker: &Waker,
     ) -> bool {
         if let Obstacle::Queue(queue) = &self.obstacle {

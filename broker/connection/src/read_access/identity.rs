@@ -60,7 +60,7 @@ pub(crate) fn add_stored_details_to_principal(
         Some(None) => return principal,
         rules => rules.flatten(),
     };
-    principal.with_details(PrincipalDetails {
+    principal.with_client_details(PrincipalDetails {
         attributes: stored.attributes,
         rules,
         address: stored.address,

@@ -3,7 +3,7 @@
 use dunlin_auth::Decision;
 use dunlin_codec::Qos;
 use dunlin_metrics::Counter;
-use dunlin_queues::{FeedId, FeedKind, Item, Outcome, Start, packet_id_of_lease};
+use dunlin_queues::{FeedId, FeedKind, Item, Outcome, Start, packet_id_of_delivery};
 use dunlin_router::MemoryPressure;
 use dunlin_router::ports::Urgency;
 use dunlin_session::{Delivery, Failure, SendOutcome};
@@ -47,8 +47,9 @@ pub(crate) fn deliver(
         if consumer.suback_deadline().is_none()
             && only.is_none_or(|kind| kind == consumer.address.id.kind())
         {
-            result = result
-                .and(consumer.receive(&worker.feeds, turn.context, || worker.router.next_number()));
+            result = result.and(consumer.receive(&worker.feeds, turn.context, || {
+                worker.router.next_unique_id()
+            }));
             send_pending(client, output, turn, &mut consumers, index);
         }
     }
@@ -104,7 +105,7 @@ fn send_pending(
             match kind {
                 _ if !client.mqtt.version().has_properties() => item.message.clone(),
                 FeedKind::Queue => annotator.for_consumer(&item.message, item.deliveries),
-                FeedKind::Stream => annotator.for_reader(&item.message, item.number),
+                FeedKind::Stream => annotator.annotate_stream_message(&item.message, item.number),
             },
         );
         let (identifiers, qos) = (consumer.identifiers.clone(), consumer.qos);
@@ -128,7 +129,7 @@ fn send_pending(
             Decision::Allow
         };
         if kind == FeedKind::Queue && qos == Qos::AtLeastOnce {
-            client.mqtt.prefer_packet_id(packet_id_of_lease(number));
+            client.mqtt.prefer_packet_id(packet_id_of_delivery(number));
         }
         let sent = match decision {
             Decision::Allow if is_inside => Some(write(client, output, turn, delivery)),
@@ -149,7 +150,9 @@ fn send_pending(
             }
             Some(SendOutcome::Sent) => {
                 // If the connection ends, the queue or stream delivers the message again, so the session needs no copy.
-                let bytes = client.mqtt.replace_last_with_stub(annotator.stub());
+                let bytes = client
+                    .mqtt
+                    .free_last_sent_message_and_count_bytes(annotator.empty_placeholder_message());
                 inflight.push_back(UnackedDelivery {
                     packet_id: client.mqtt.last_packet_id(),
                     consumer: consumer.number,

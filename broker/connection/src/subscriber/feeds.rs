@@ -158,7 +158,7 @@ pub(super) fn are_streams_open(
         .iter_mut()
         .filter(|it| it.suback_deadline().is_some())
     {
-        consumer.receive(feeds, turn.context, || router.next_number())?;
+        consumer.receive(feeds, turn.context, || router.next_unique_id())?;
         if let Role::Reader(reader) = &mut consumer.role
             && reader
                 .suback_deadline
@@ -206,8 +206,8 @@ pub(crate) fn sync_consumers_with_subscriptions(
         let role = match address.id.kind() {
             FeedKind::Queue => Role::queue_consumer(client.mqtt.window()),
             FeedKind::Stream => {
-                let positions =
-                    positions.get_or_insert_with(|| router.progress(&client.session).positions);
+                let positions = positions
+                    .get_or_insert_with(|| router.stored_read_state(&client.session).positions);
                 let start = address.start.as_deref().unwrap_or_default();
                 let cursor = start
                     .parse()
@@ -289,7 +289,7 @@ fn open(
     role: Role,
     first_cursor: Option<Cursor>,
 ) {
-    let identity = (worker.router.next_number(), &*client.session.client_id);
+    let identity = (worker.router.next_unique_id(), &*client.session.client_id);
     let consumer = Consumer::open(&worker.feeds, identity, target, role, first_cursor);
     client.consumers.get_or_insert_default().list.push(consumer);
     update_options(client, worker);

@@ -151,11 +151,11 @@ fn subscribe_to(
         return Ok(reason);
     }
     options.qos = options.qos.min(client.mqtt.options().maximum_qos);
-    let coverage = access.coverage(principal, filter);
+    let topic_filter_coverage = access.topic_filter_coverage(principal, filter);
     if consumption.as_ref().is_some_and(|it| !it.address.is_shared) {
         // A message may go to another consumer after a failure, which QoS 2 forbids.
         options.qos = options.qos.min(Qos::AtLeastOnce);
-    } else if coverage == Coverage::None {
+    } else if topic_filter_coverage == Coverage::None {
         client.report_unreadable_subscription(turn, filter.as_str());
         if share.is_some() {
             // Refused, because the client may not receive any of these messages. As a member of the shared
@@ -169,7 +169,7 @@ fn subscribe_to(
         subscription,
         options,
         identifier,
-        unchecked: coverage != Coverage::All,
+        unchecked: topic_filter_coverage != Coverage::All,
     };
     let router = &turn.worker.router;
     match router.subscribe(&client.session, request, counters) {

@@ -14,13 +14,19 @@ const MAX_CONNECTIONS_WITHOUT_PUBCOMP: u8 = 3;
 /// Returns whether QoS 2 messages are currently held back until the client answers a PUBREL for a packet ID that it may
 /// not know, which some clients never do. Always `false` for cluster nodes, because they do answer.
 pub(super) fn may_never_get_pubcomp(client: &Client) -> bool {
-    client.mqtt.unanswered_releases().is_some() && !client.is_node()
+    client
+        .mqtt
+        .connections_with_unanswered_pubrel_probe()
+        .is_some()
+        && !client.is_node()
 }
 
 /// Stops waiting for PUBCOMP if several connections of the client have ended without sending it. Call this before a
 /// session is resumed.
 pub(crate) fn give_up_on_pubcomp_after_client_reconnects(client: &mut Client, worker: &Worker) {
-    if client.mqtt.unanswered_releases() > Some(MAX_CONNECTIONS_WITHOUT_PUBCOMP) {
+    if client.mqtt.connections_with_unanswered_pubrel_probe()
+        > Some(MAX_CONNECTIONS_WITHOUT_PUBCOMP)
+    {
         stop_waiting_for_pubcomp(client, worker);
     }
 }
@@ -30,7 +36,7 @@ pub(crate) fn give_up_on_pubcomp_after_client_reconnects(client: &mut Client, wo
 #[cold]
 pub(super) fn stop_waiting_for_pubcomp(client: &mut Client, worker: &Worker) {
     if may_never_get_pubcomp(client) {
-        client.mqtt.give_up_releases();
+        client.mqtt.stop_clearing_stale_packet_ids();
         client.report_unanswered_release(&worker.counters);
     }
 }

@@ -135,7 +135,7 @@ fn apply(
     let has_rules = client.permissions.is_restricted();
     let clock = turn.worker.clock;
     while !changes.is_complete() && turn.may_work(BUDGET_COST_PER_TOPIC_FILTER) {
-        let started_us = has_rules.then(|| clock.now_us().1);
+        let started_us = has_rules.then(|| clock.now_and_uptime_us().1);
         let reason = match &mut changes.remaining {
             RemainingFilters::Subscribe(subscribe) => {
                 let filter = subscribe.filters.next();
@@ -146,7 +146,9 @@ fn apply(
                 .next()
                 .map(|subscription| remove_filter(client, turn, subscription)),
         };
-        let measured_us = started_us.map_or(0, |started| clock.now_us().1.saturating_sub(started));
+        let measured_us = started_us.map_or(0, |started| {
+            clock.now_and_uptime_us().1.saturating_sub(started)
+        });
         turn.spend(BUDGET_COST_PER_TOPIC_FILTER.max(measured_us as usize));
         if let Some(reason) = reason {
             changes.reasons.push(reason);
@@ -169,7 +171,7 @@ pub(crate) fn budget_cost_of_topic_filters(packet: &Packet<'_>) -> usize {
 /// Withholds the turn's output until the client's subscriptions are durable, if its session is stored.
 fn withhold_output_until_subscriptions_are_durable(client: &Client, turn: &mut Turn<'_, '_>) {
     if client.session.is_stored() {
-        let recorded = turn.worker.router.last_recorded();
+        let recorded = turn.worker.router.last_recorded_log_position();
         turn.conditions.hold_for_commit(recorded);
     }
 }

@@ -149,7 +149,10 @@ impl<'t, 'c> Turn<'t, 'c> {
     pub fn withhold_output_until_all_nodes_acknowledge(&self) {
         // Ask other nodes to acknowledge all messages forwarded so far. `finish` makes the output wait for these
         // acknowledgements, after later messages of this poll have added theirs.
-        self.worker.dispatch.borrow_mut().expect_all_acks();
+        self.worker
+            .dispatch
+            .borrow_mut()
+            .request_acks_for_all_forwarded_messages();
     }
 
     /// Adds the message counts to the metrics, and wakes the workers of the subscribers. In a cluster, the output waits

@@ -42,7 +42,7 @@ impl Authorizer for Rules {
         }
     }
 
-    fn coverage(&self, _: &Principal, _: TopicFilter<'_>) -> Coverage {
+    fn topic_filter_coverage(&self, _: &Principal, _: TopicFilter<'_>) -> Coverage {
         Coverage::Mixed
     }
 }
@@ -103,7 +103,7 @@ impl Authorizer for OnlyT {
         }
     }
 
-    fn coverage(&self, _: &Principal, _: TopicFilter<'_>) -> Coverage {
+    fn topic_filter_coverage(&self, _: &Principal, _: TopicFilter<'_>) -> Coverage {
         Coverage::Mixed
     }
 }
@@ -184,7 +184,7 @@ impl Authorizer for CountingFile {
         Decision::Allow.into()
     }
 
-    fn coverage(&self, _: &Principal, _: TopicFilter<'_>) -> Coverage {
+    fn topic_filter_coverage(&self, _: &Principal, _: TopicFilter<'_>) -> Coverage {
         Coverage::Mixed
     }
 

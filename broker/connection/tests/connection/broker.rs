@@ -77,14 +77,14 @@ impl Store for ManualStore {
         Commit(self.recorded.fetch_add(1, Ordering::SeqCst) + 1)
     }
 
-    fn last_recorded(&self) -> Commit {
+    fn last_recorded_log_position(&self) -> Commit {
         Commit(self.recorded.load(Ordering::SeqCst))
     }
 
     fn last_committed(&self, durability: Durability) -> Commit {
         match durability {
             // `Durability::Os` needs no commit, because the operating system has the data immediately.
-            Durability::Os => self.last_recorded(),
+            Durability::Os => self.last_recorded_log_position(),
             _ => Commit(self.committed.load(Ordering::SeqCst)),
         }
     }

@@ -50,7 +50,7 @@ async fn retain(broker: &Broker, count: usize) -> TcpStream {
     let message = |n| packet(0x31, format!("\0\x05{n:05}x").as_bytes());
     let all: Vec<_> = (0..count).flat_map(message).collect();
     publisher.write_all(&all).await.unwrap();
-    yield_until(|| broker.router.total_retained().0 == count).await;
+    yield_until(|| broker.router.retained_count_and_bytes().0 == count).await;
     publisher
 }
 
@@ -159,7 +159,7 @@ async fn retained_messages_leave_room_for_publishers() {
         let message = |n| packet(0x33, &[0, 1, b'0' + n, 0, n, b'x']);
         let all: Vec<_> = (1..=70).flat_map(message).collect();
         publisher.write_all(&all).await.unwrap();
-        yield_until(|| broker.router.total_retained().0 == 70).await;
+        yield_until(|| broker.router.retained_count_and_bytes().0 == 70).await;
         // The subscriber never acknowledges its first message, so its queue stays filled.
         let mut subscriber = broker.client(&connect(b's')).await;
         let subscribe = [0x82, 6, 0, 1, 0, 1, b'#', 1];
@@ -189,7 +189,7 @@ impl Authorizer for SlowRules {
         Decision::Allow.into()
     }
 
-    fn coverage(&self, _: &Principal, _: TopicFilter<'_>) -> Coverage {
+    fn topic_filter_coverage(&self, _: &Principal, _: TopicFilter<'_>) -> Coverage {
         self.0.advance(Duration::from_millis(1));
         Coverage::All
     }

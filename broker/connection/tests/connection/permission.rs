@@ -25,13 +25,13 @@ use crate::broker::{Broker, RESPONSE_TIMEOUT, read};
 use crate::turns::yield_until;
 
 /// Authorizer that denies topics that begin with "no", and can't decide about topics that begin with "?". Other topics
-/// are allowed until `epoch` changes.
+/// are allowed until `decision_cache_epoch` changes.
 struct Rules {
     validity: Mutex<Validity>,
     /// Time that each request adds to the client's plugin time.
     plugin_time: Duration,
     requests: AtomicU64,
-    epoch: AtomicU64,
+    decision_cache_epoch: AtomicU64,
 }
 
 impl Rules {
@@ -40,7 +40,7 @@ impl Rules {
             validity: Mutex::new(validity),
             plugin_time,
             requests: AtomicU64::new(0),
-            epoch: AtomicU64::new(0),
+            decision_cache_epoch: AtomicU64::new(0),
         })
     }
 }
@@ -49,7 +49,7 @@ impl Authorizer for Rules {
     fn authorize(&self, principal: &Principal, request: &AccessRequest<'_>) -> AccessResponse {
         self.requests.fetch_add(1, Ordering::Relaxed);
         principal.add_plugin_time(self.plugin_time);
-        let allowed_before = self.epoch.load(Ordering::Relaxed) == 0;
+        let allowed_before = self.decision_cache_epoch.load(Ordering::Relaxed) == 0;
         let decision = match request.topic.as_str() {
             topic if topic.starts_with("no") => Decision::Deny,
             topic if topic.starts_with('?') => Decision::Unavailable,
@@ -70,12 +70,12 @@ impl Authorizer for Rules {
         Decision::Allow
     }
 
-    fn coverage(&self, _: &Principal, _: TopicFilter<'_>) -> Coverage {
+    fn topic_filter_coverage(&self, _: &Principal, _: TopicFilter<'_>) -> Coverage {
         Coverage::Mixed
     }
 
-    fn epoch(&self) -> u64 {
-        self.epoch.load(Ordering::Relaxed)
+    fn decision_cache_epoch(&self) -> u64 {
+        self.decision_cache_epoch.load(Ordering::Relaxed)
     }
 }
 
@@ -258,7 +258,7 @@ async fn a_new_epoch_stops_a_live_subscription() {
         publish(b"1");
         let first = packet(&mut subscriber).await;
         assert_eq!(first.last(), Some(&b'1'));
-        rules.epoch.fetch_add(1, Ordering::Relaxed);
+        rules.decision_cache_epoch.fetch_add(1, Ordering::Relaxed);
         publish(b"2");
         timeout(RESPONSE_TIMEOUT, async {
             while broker.metrics.total(Counter::DeliveriesDenied) == 0 {
@@ -388,7 +388,7 @@ async fn a_client_above_its_plugin_time_continues_beside_idle_and_light_clients(
 fn with_slow_plugin() -> Broker {
     let rules = Rules::new(Validity::Once, Duration::from_millis(60));
     let access = AccessPolicy::allow_all().with_authorizer(rules);
-    Broker::with_access_and_clock(access.with_details()).0
+    Broker::with_access_and_clock(access.with_client_details()).0
 }
 
 #[tokio::test]

@@ -182,7 +182,7 @@ async fn no_retained_messages_are_queued_after_unsuback() {
         let retained = (0..60).flat_map(|n| [0x31, 4, 0, 1, b'A' + n, b'x']);
         let retained: Vec<_> = retained.collect();
         publisher.write_all(&retained).await.unwrap();
-        yield_until(|| broker.router.total_retained().0 == 60).await;
+        yield_until(|| broker.router.retained_count_and_bytes().0 == 60).await;
         let mut subscriber = broker.client(&connect(b's')).await;
         // SUBSCRIBE and UNSUBSCRIBE arrive together. Before the client is unsubscribed, 25 retained messages are
         // queued, a quarter of the queue's limit.

@@ -36,7 +36,7 @@ fn restore(broker: &Broker) {
         stored: false,
     };
     let (mut state, now) = (SessionState::default(), broker.router.now());
-    state.outbound.assume_unknown_ids();
+    state.outbound.assume_peer_holds_stale_packet_ids();
     let session = RestoredSession {
         id: SessionId::new(0, 1),
         client_id: "s".into(),

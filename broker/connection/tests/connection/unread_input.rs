@@ -203,7 +203,7 @@ async fn a_message_received_before_the_keep_alive_timeout_is_published() {
         clock.advance(Duration::from_secs(16));
         wake(&broker, "k").await;
         broker.store.set_busy(false);
-        yield_until(|| broker.router.total_retained().0 == 1).await;
+        yield_until(|| broker.router.retained_count_and_bytes().0 == 1).await;
     };
     LocalSet::new().run_until(run).await;
 }

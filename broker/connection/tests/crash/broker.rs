@@ -150,7 +150,7 @@ impl Broker {
     /// Returns whether all published messages are recorded, and all recorded changes are committed.
     pub fn is_committed(&self) -> bool {
         !self.router.has_large_fan_outs()
-            && self.router.last_committed() >= self.router.last_recorded()
+            && self.router.last_committed() >= self.router.last_recorded_log_position()
     }
 }
 

@@ -32,7 +32,7 @@ impl FormatVersion {
     pub const NEWEST: FormatVersion = FormatVersion(5);
     /// The oldest format version in which the header of a log segment may state that a single writer has written the
     /// whole segment. This mark lets a repair reuse more of an outdated copy of the log.
-    pub const ONE_WRITER_SEGMENTS: FormatVersion = FormatVersion(5);
+    pub const FIRST_WITH_SINGLE_WRITER_SEGMENT_MARK: FormatVersion = FormatVersion(5);
 
     /// Returns the newest record format that all nodes can read. `version` is the cluster version, which every node
     /// supports.
@@ -61,7 +61,7 @@ impl FormatVersion {
 
     /// Returns whether this format version can record [`Gaps`](crate::Gaps) in the offsets of a stream.
     #[must_use]
-    pub fn has_gaps(self) -> bool {
+    pub fn supports_stream_offset_gaps(self) -> bool {
         self.supports(kind::GAPS_SET)
     }
 

@@ -23,7 +23,7 @@ impl EncodedDeliveries {
     /// Adds sessions to the list.
     pub fn extend(&mut self, queued: &[QueuedDelivery]) {
         for one in queued {
-            let list = if one.is_deferred() {
+            let list = if one.goes_to_backlog() {
                 &mut self.deferred
             } else {
                 &mut self.direct

@@ -108,7 +108,7 @@ pub(super) fn put_message(out: &mut Vec<u8>, message: &Message) {
         message.expires().map_or(0, |at| at.0.saturating_add(1)),
     );
     put_bytes(out, message.topic_bytes());
-    put_bytes(out, message.forwarded());
+    put_bytes(out, message.encoded_forwarded_properties());
     put_bytes(out, message.payload());
 }
 
@@ -161,10 +161,10 @@ const MAX_PREALLOCATED_LIST_ELEMENTS: u64 = 1024;
 /// that get the message in their backlog (the part of a long queue that goes to disk) are left out of this field, and
 /// written after it as a separate `DEFERRED` change.
 pub(super) fn put_queued(out: &mut Vec<u8>, message: Option<MessageId>, queued: &[QueuedDelivery]) {
-    let deferred = || queued.iter().filter(|delivery| delivery.is_deferred());
+    let deferred = || queued.iter().filter(|delivery| delivery.goes_to_backlog());
     let count = deferred().count();
     put_number(out, (queued.len() - count) as u64);
-    for delivery in queued.iter().filter(|delivery| !delivery.is_deferred()) {
+    for delivery in queued.iter().filter(|delivery| !delivery.goes_to_backlog()) {
         put_queued_delivery(out, delivery);
     }
     if count > 0 {

@@ -16,7 +16,7 @@ impl ProgressChange {
     /// Appends the encoded change. Progress is only recorded in format versions that support backlogs.
     pub(super) fn write(&self, session: SessionId, format: FormatVersion, out: &mut Vec<u8>) {
         if let ProgressChange::GapsSet(gaps) = self
-            && !format.has_gaps()
+            && !format.supports_stream_offset_gaps()
         {
             debug_assert!(gaps.is_empty(), "{format:?} has no gaps");
             return;

@@ -96,8 +96,8 @@ impl StoreState {
 
     /// Returns the pages that recovery must read from their files. The log records that these pages were moved into a
     /// queue that still needs their messages, but doesn't contain the messages themselves. Pass each page with its
-    /// content to [`StoreState::fill_page`] before [`StoreState::finish_recovery`].
-    pub fn unread_pages(&self) -> Vec<LoadedPage> {
+    /// content to [`StoreState::restore_messages_from_page`] before [`StoreState::finish_recovery`].
+    pub fn pages_to_read_for_recovery(&self) -> Vec<LoadedPage> {
         let is_unread = |id| {
             let stored = self.messages.get(&id);
             stored.is_some_and(|stored| stored.references > 0 && stored.message.is_none())
@@ -113,7 +113,7 @@ impl StoreState {
     }
 
     /// Adds the content of a loaded page. Removes damaged messages from the queues, and returns their number.
-    pub fn fill_page(
+    pub fn restore_messages_from_page(
         &mut self,
         loaded: &LoadedPage,
         content: impl IntoIterator<Item = Option<Message>>,

@@ -9,7 +9,7 @@ use crate::{Change, RetainedChange, identity};
 
 impl StoreState {
     /// Returns the highest message ID used so far.
-    pub fn last_message(&self) -> u64 {
+    pub fn highest_message_id(&self) -> u64 {
         self.last_message
     }
 

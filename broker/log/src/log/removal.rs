@@ -50,7 +50,7 @@ impl Log {
     ///
     /// # Errors
     /// The disk failed, or the attachment is not before the oldest segment.
-    pub fn remove_attachment(&self, segment: u64) -> io::Result<()> {
+    pub fn remove_attachment_segment(&self, segment: u64) -> io::Result<()> {
         let _drop_guard = self.drop_lock.lock();
         if segment >= self.segments.oldest() {
             let message = "an attachment after the oldest segment cannot be removed";
@@ -67,7 +67,7 @@ impl Log {
     ///
     /// # Errors
     /// The disk failed.
-    pub fn expect_attachment(&self, segment: u64) -> io::Result<()> {
+    pub fn create_placeholder_for_missing_attachment(&self, segment: u64) -> io::Result<()> {
         if segment < self.segments.oldest() && self.segments.length(segment).is_none() {
             open_or_create(&*self.disk, &file_name(segment))?;
             self.segments.add_bytes(segment, SegmentKind::Attachment, 0);

@@ -23,7 +23,7 @@ use crate::withheld::is_withheld;
 
 /// Rank of a repaired log among the copies of its store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Precedence {
+pub enum RepairedLogRank {
     /// No other copy is intact, so the repaired log must win. Nodes prefer the copy with the highest position (sequence
     /// number of the last batch), so the repaired log gets very high positions.
     OverOtherCopies,
@@ -33,15 +33,15 @@ pub enum Precedence {
     BelowOtherCopies,
 }
 
-/// A log that is being written. Dropping it before [`Successor::commit`] removes its files. All methods fail if the
+/// A log that is being written. Dropping it before [`ReplacementLog::commit`] removes its files. All methods fail if the
 /// disk does.
-pub struct Successor<'a> {
+pub struct ReplacementLog<'a> {
     disk: &'a dyn Disk,
     /// Files of the damaged log that are removed at the end.
     replaced: Vec<String>,
     /// New segments that are removed after an error.
     uncommitted: Vec<u64>,
-    precedence: Precedence,
+    precedence: RepairedLogRank,
     segment_bytes: u64,
     seed: u64,
     oldest: u64,
@@ -62,16 +62,16 @@ struct OpenSegment {
     synced: u64,
 }
 
-impl<'a> Successor<'a> {
+impl<'a> ReplacementLog<'a> {
     pub(super) fn new(
         disk: &'a dyn Disk,
         old: RangeInclusive<u64>,
         replaced: Vec<String>,
         position: u64,
-        precedence: Precedence,
+        precedence: RepairedLogRank,
         segment_bytes: u64,
     ) -> Self {
-        Successor {
+        ReplacementLog {
             disk,
             replaced,
             uncommitted: Vec::new(),
@@ -89,7 +89,7 @@ impl<'a> Successor<'a> {
 
     /// Writes an [attachment](crate::Attachment), a segment file whose content is read on demand, and returns its
     /// segment number. Must be called before any record is appended.
-    pub fn attach(&mut self, content: &[u8]) -> io::Result<u64> {
+    pub fn append_attachment(&mut self, content: &[u8]) -> io::Result<u64> {
         debug_assert_eq!(self.records, 0, "an attachment follows a record");
         push_record(&mut self.body, content);
         self.records = 1;
@@ -99,10 +99,10 @@ impl<'a> Successor<'a> {
 
     pub fn append(&mut self, record: &[u8]) -> io::Result<()> {
         let batch_bytes = match self.precedence {
-            Precedence::OverOtherCopies => FRAME_BODY_BYTES,
+            RepairedLogRank::OverOtherCopies => FRAME_BODY_BYTES,
             // An intact copy on another node must win over this log, and the copy with more batches wins. So this log
             // gets few, large batches.
-            Precedence::BelowOtherCopies => self.segment_bytes,
+            RepairedLogRank::BelowOtherCopies => self.segment_bytes,
         };
         if self.records > 0 && self.body.len() + record_bytes(record) > batch_bytes as usize {
             self.write_batch(SegmentKind::Records)?;
@@ -121,7 +121,7 @@ impl<'a> Successor<'a> {
         let has_mark = names.iter().any(|name| name == END_MARK);
         self.replaced
             .extend(names.into_iter().filter(|name| is_withheld(name)));
-        if self.precedence == Precedence::BelowOtherCopies && has_mark {
+        if self.precedence == RepairedLogRank::BelowOtherCopies && has_mark {
             self.disk.remove(END_MARK)?;
             self.disk.sync_names(SyncPoint::Created)?;
         }
@@ -130,8 +130,8 @@ impl<'a> Successor<'a> {
         let segments = std::mem::take(&mut self.uncommitted);
         last.write(&[], 0, self.position, segments[0])?;
         last.sync()?;
-        if self.precedence == Precedence::OverOtherCopies {
-            LogEnd::accept(self.disk)?;
+        if self.precedence == RepairedLogRank::OverOtherCopies {
+            LogEnd::declare_current_end_complete(self.disk)?;
         }
         for name in &self.replaced {
             self.disk.remove(name)?;
@@ -181,7 +181,7 @@ impl<'a> Successor<'a> {
     }
 }
 
-impl Drop for Successor<'_> {
+impl Drop for ReplacementLog<'_> {
     fn drop(&mut self) {
         // Files are removed newest first, because newer files refer to older ones. The next repair replaces the files
         // that cannot be removed.

@@ -267,7 +267,7 @@ fn small_attachments_share_their_round_trips_to_the_replica() {
         log.set_replicator(replicator.clone());
         log.append(b"first", Urgency::Now);
         for _ in 0..4 {
-            log.attach(&vec![1; bytes]);
+            log.append_attachment(&vec![1; bytes]);
             log.append(b"record", Urgency::Now);
         }
         let mut round_trips = 0;

@@ -2,7 +2,7 @@
 
 use dunlin_log::{
     Disk, Durability, EndState, FaultyDisk, FileDamage, LogEnd, LogOffset, LogPatcher, MemoryDisk,
-    OpenError, Options, SegmentImage, Urgency, inspect, read_readable,
+    OpenError, Options, SegmentImage, Urgency, inspect, read_zeroing_unreadable_sectors,
 };
 use proptest::prelude::*;
 
@@ -50,7 +50,7 @@ fn an_unaligned_read_loses_only_the_bad_sector() {
     disk.damage(FIRST, &FileDamage::Unreadable(4608..5120));
     content[4608..5120].fill(0);
     let mut found = [2; 8900];
-    let sectors = read_readable(&*file, 100, &mut found).unwrap();
+    let sectors = read_zeroing_unreadable_sectors(&*file, 100, &mut found).unwrap();
     assert_eq!(Vec::from_iter(sectors), [4608]);
     assert_eq!(found, content[100..]);
 }

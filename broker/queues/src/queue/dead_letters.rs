@@ -131,7 +131,7 @@ impl DeadLetters {
             Selection::Ids(ids) => removal.wanted = Some(BTreeSet::from_iter(ids)),
             Selection::Tenant(name) => removal.tenant = Some(name),
         }
-        own.set_draining(true);
+        own.set_loads_backlog_without_client(true);
         while !removal.is_done() {
             let mut letters = self.take(removal.remaining.min(MAX_LETTERS)).await;
             while !removal.is_done()
@@ -145,10 +145,10 @@ impl DeadLetters {
             }
             own.put_back(letters.into_iter().rev());
             removal.remaining = removal.remaining.min(own.session().queue_len());
-            router.commit_now(router.last_recorded()).await;
+            router.commit_now(router.last_recorded_log_position()).await;
             yield_now().await;
         }
-        own.set_draining(false);
+        own.set_loads_backlog_without_client(false);
         removal.error.map_or(Ok(removal.removed), Err)
     }
 
@@ -206,7 +206,7 @@ impl DeadLetters {
         let own = self.session();
         let router = self.session().router();
         let Some(queue) = queue else {
-            own.consume(letter.id().into_iter().collect(), Urgency::Later);
+            own.delete_consumed_messages(letter.id().into_iter().collect(), Urgency::Later);
             own.counters().add(Counter::DroppedPurged, 1);
             return Some(());
         };

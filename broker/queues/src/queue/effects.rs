@@ -9,7 +9,7 @@ use super::schedule::{FinalFailure, Retry};
 use super::{Queue, State};
 use crate::dead_letter;
 use crate::failures::FailedDelivery;
-use crate::link::Offer;
+use crate::link::FrameToConsumer;
 
 impl Queue {
     /// Applies the schedule's decisions, such as finished messages, retries and dead letters. New deliveries are sent
@@ -48,7 +48,9 @@ impl Queue {
                 .finished
                 .drain(..)
                 .filter_map(|job| job.message.id());
-            let commit = self.session.consume(ids.collect(), urgency);
+            let commit = self
+                .session
+                .delete_consumed_messages(ids.collect(), urgency);
             if !keys.is_empty() {
                 state.releases.push_back((commit, keys));
             }
@@ -66,7 +68,7 @@ impl Queue {
         });
         for id in effects.evicted.drain(..) {
             if let Some(link) = state.links.remove(&id) {
-                let _ = link.send(Box::new(Offer::Evicted));
+                let _ = link.send(Box::new(FrameToConsumer::Evicted));
             }
         }
     }

@@ -29,7 +29,7 @@ impl Queue {
         let (expired, current): (Vec<_>, _) = messages.partition(self.expiry_check(state, now));
         if !expired.is_empty() {
             self.count_expired(state, expired.len() as u64);
-            self.session.consume(
+            self.session.delete_consumed_messages(
                 expired.iter().filter_map(Message::id).collect(),
                 Urgency::Later,
             );
@@ -65,7 +65,8 @@ impl Queue {
     /// Returns whether the oldest message that waits in the queue's session exceeds `max_age`.
     fn has_old_messages(&self, state: &State) -> bool {
         let oldest_ms = self.session.router().queued_since(self.session.session());
-        oldest_ms.is_some_and(|oldest_ms| self.age_limit(state).excludes_time(oldest_ms))
+        oldest_ms
+            .is_some_and(|oldest_ms| self.age_limit(state).is_acceptance_time_too_old(oldest_ms))
     }
 
     pub(super) fn age_limit(&self, state: &State) -> AgeLimit {
@@ -77,7 +78,9 @@ impl Queue {
 
     fn expiry_check(&self, state: &State, now: Now) -> impl Fn(&Message) -> bool + use<> {
         let limit = self.age_limit(state);
-        move |message| message.expires().is_some_and(|at| at <= now.wall) || limit.excludes(message)
+        move |message| {
+            message.expires().is_some_and(|at| at <= now.wall) || limit.is_too_old(message)
+        }
     }
 
     fn count_expired(&self, state: &mut State, messages: u64) {

@@ -7,7 +7,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use dunlin_codec::PacketId;
 
-use crate::link::packet_id_of_lease;
+use crate::link::packet_id_of_delivery;
 
 /// Maximum number of packet IDs that are withheld from new deliveries, because a late PUBACK from a lost connection may
 /// still use them. This is a quarter of all IDs. Beyond this limit, the ID that was withheld longest becomes available
@@ -38,7 +38,7 @@ impl LeaseNumbers {
     /// Returns a new number whose packet ID isn't reserved.
     pub fn assign(&mut self) -> u64 {
         self.last += 1;
-        while self.reserved.contains(&packet_id_of_lease(self.last)) {
+        while self.reserved.contains(&packet_id_of_delivery(self.last)) {
             self.last += 1;
         }
         self.last
@@ -53,7 +53,7 @@ impl LeaseNumbers {
 
     /// Reserves the packet ID of a lease that was unanswered at the end of its connection.
     pub fn prevent_packet_id_reuse(&mut self, number: u64) {
-        let packet_id = packet_id_of_lease(number);
+        let packet_id = packet_id_of_delivery(number);
         if self.reserved.insert(packet_id) {
             self.reservations.push_back(packet_id);
         }
@@ -76,8 +76,8 @@ mod tests {
         numbers.prevent_packet_id_reuse(lost);
         for _ in 0..140_000 {
             assert_ne!(
-                packet_id_of_lease(numbers.assign()),
-                packet_id_of_lease(lost)
+                packet_id_of_delivery(numbers.assign()),
+                packet_id_of_delivery(lost)
             );
         }
     }

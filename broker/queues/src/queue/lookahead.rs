@@ -492,11 +492,11 @@ impl Selector for SharedLookahead {
         self.0.lock().select_messages_to_load(positions, messages)
     }
 
-    fn has_selection_in_memory(&self) -> bool {
+    fn has_selected_messages_in_memory(&self) -> bool {
         self.0.lock().in_transit > 0
     }
 
-    fn unloaded(&self) {
+    fn messages_moved_to_disk(&self) {
         let mut lookahead = self.0.lock();
         lookahead.must_unload = false;
         lookahead.restart_at(0);

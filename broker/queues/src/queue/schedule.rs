@@ -136,7 +136,7 @@ impl Schedule {
     }
 
     pub fn join(&mut self, client: Consumer, window: u16) -> ConsumerId {
-        let id = self.next_number();
+        let id = self.next_unique_id();
         self.lease_numbers.skip_packet_ids_possibly_in_use();
         self.consumers
             .insert(id, QueueConsumer::new(client, window, id));
@@ -153,7 +153,7 @@ impl Schedule {
 
     /// Forgets which messages a consumer could not read.
     pub fn offer_denied_messages_again(&mut self, id: ConsumerId) {
-        let access = self.next_number();
+        let access = self.next_unique_id();
         if let Some(consumer) = self.consumers.get_mut(&id) {
             consumer.access = access;
             consumer.cursor = 0;
@@ -175,7 +175,7 @@ impl Schedule {
         }
     }
 
-    fn next_number(&mut self) -> u64 {
+    fn next_unique_id(&mut self) -> u64 {
         self.last_number += 1;
         self.last_number
     }

@@ -156,9 +156,9 @@ impl Window {
 
     /// Makes the store move the messages that the session has in memory to its backlog.
     pub fn unload(&mut self) {
-        self.session.set_window(0);
+        self.session.set_memory_limit_and_take_spill_flag(0);
         self.lookahead.0.lock().must_unload = true;
-        self.session.request_selection();
+        self.session.request_backlog_selector_run();
     }
 
     /// Recomputes the queue's free memory and which consumers wait for messages. Then asks the store to load suitable
@@ -251,14 +251,14 @@ impl Window {
         } else {
             0
         };
-        let has_grown = self.session.set_window(window);
+        let has_grown = self.session.set_memory_limit_and_take_spill_flag(window);
         if has_grown {
             self.has_grown = true;
         }
         let is_due = self.has_grown && (progress.is_tick || !schedule.requesting.is_empty());
         if has_work || is_due || is_check && usage.backlog.messages > 0 {
             self.has_grown = false;
-            self.session.request_selection();
+            self.session.request_backlog_selector_run();
         }
     }
 
@@ -331,6 +331,6 @@ impl Drop for Window {
         self.session.set_selector(None);
         // Send all new messages to the backlog on disk. If the queue moves to another node, its older messages are put
         // at the front of the backlog, and new messages in memory would be delivered before them.
-        self.session.set_window(0);
+        self.session.set_memory_limit_and_take_spill_flag(0);
     }
 }

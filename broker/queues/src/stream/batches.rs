@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use crate::link::{Answer, Offer, Peer};
+use crate::link::{Answer, FrameToConsumer, Peer};
 use crate::memory::{FeedMemory, MIN_BATCH_BYTES, Reservation, TallyGuard};
 
 /// Maximum number of message batches that a stream reader may prefetch, that is, hold without having sent them to its
 /// client.
-pub const BATCHES_AHEAD: u32 = 2;
+pub const MAX_PREFETCHED_BATCHES: u32 = 2;
 
 /// Time for which a stream reader may hold prefetched messages without sending any batch to its client. After that, it
 /// must drop them if other readers need the memory.
@@ -19,14 +19,14 @@ const STALLED_READER_TIMEOUT: Duration = Duration::from_millis(250);
 pub(super) struct Batches {
     /// Number of further batches that may be sent to the reader (flow control).
     credit: u32,
-    /// Memory of the unsent batches, oldest first. At most [`BATCHES_AHEAD`].
+    /// Memory of the unsent batches, oldest first. At most [`MAX_PREFETCHED_BATCHES`].
     unsent: VecDeque<(TallyGuard, Option<Reservation>)>,
     /// Whether the reader was asked to give up its batches, and hasn't answered yet.
     is_recalled: bool,
     /// Whether delivery is paused because the reader had to drop its prefetched batches. The pause ends when the reader
-    /// has requested [`BATCHES_AHEAD`] new batches, each with one [`Answer::Next`].
+    /// has requested [`MAX_PREFETCHED_BATCHES`] new batches, each with one [`Answer::Next`].
     is_paused: bool,
-    /// Whether the reader's node understands [`Offer::Recall`].
+    /// Whether the reader's node understands [`FrameToConsumer::Recall`].
     can_recall: bool,
 }
 
@@ -41,7 +41,7 @@ pub(super) enum Event {
 impl Batches {
     pub fn new(can_recall: bool) -> Self {
         Batches {
-            credit: BATCHES_AHEAD,
+            credit: MAX_PREFETCHED_BATCHES,
             unsent: VecDeque::new(),
             is_recalled: false,
             is_paused: false,
@@ -76,7 +76,7 @@ impl Batches {
                 .unsent
                 .iter()
                 .any(|(_, reservation)| reservation.is_some());
-            if bytes <= BATCHES_AHEAD as usize * MIN_BATCH_BYTES && !has_large {
+            if bytes <= MAX_PREFETCHED_BATCHES as usize * MIN_BATCH_BYTES && !has_large {
                 break peer.receive_answer().await;
             }
             if let Ok(answer) = timeout(STALLED_READER_TIMEOUT, peer.receive_answer()).await {
@@ -89,8 +89,8 @@ impl Batches {
         match answer {
             None => return Event::Closed,
             Some(Answer::Next) if !self.is_recalled => {
-                self.credit = BATCHES_AHEAD.min(self.credit + 1);
-                self.is_paused = self.is_paused && self.credit < BATCHES_AHEAD;
+                self.credit = MAX_PREFETCHED_BATCHES.min(self.credit + 1);
+                self.is_paused = self.is_paused && self.credit < MAX_PREFETCHED_BATCHES;
                 self.unsent.pop_front();
             }
             Some(Answer::Rewind(offset)) if self.is_recalled => {
@@ -109,7 +109,7 @@ impl Batches {
         if self.can_recall {
             self.credit = 0;
             self.is_recalled = true;
-            peer.offer(Offer::Recall);
+            peer.offer(FrameToConsumer::Recall);
         }
     }
 }

@@ -76,10 +76,10 @@ fn a_message_that_joins_the_batch_of_an_earlier_change_needs_no_further_commit()
     let mut context = Context::from_waker(Waker::noop());
     let mut running = pin!(stream.run());
     // The creation of the stream is recorded, but not committed.
-    let batch = store.last_recorded();
+    let batch = store.last_recorded_log_position();
     assert!(running.as_mut().poll(&mut context).is_pending());
     add_message(&store, stream.session().session().id);
-    assert_eq!(store.last_recorded(), batch);
+    assert_eq!(store.last_recorded_log_position(), batch);
     assert!(running.as_mut().poll(&mut context).is_pending());
     assert_eq!(stream.committed.get(), 0);
 
@@ -97,7 +97,11 @@ fn a_gap_does_not_count_as_skipped_messages() {
         first: 15,
         end: 20,
     };
-    for (offset, skipped) in [(8, 7), (1000, 5), (stream.gaps.offset_of(12), 3)] {
+    for (offset, skipped) in [
+        (8, 7),
+        (1000, 5),
+        (stream.gaps.reader_offset_of_message(12), 3),
+    ] {
         stream.find_offset(stored.epoch, offset, stored);
         assert_eq!(stream.totals.take().skipped, skipped, "from {offset}");
     }
@@ -139,7 +143,7 @@ async fn a_move_leaves_gaps_for_damaged_messages() {
         .await
         .unwrap();
     while let Some(part) = export.previous().await.unwrap() {
-        import.prepend(part).unwrap();
+        import.prepend_to_local_backlog(part).unwrap();
     }
     target.log().commit_all().unwrap();
 
@@ -148,10 +152,13 @@ async fn a_move_leaves_gaps_for_damaged_messages() {
     let mut count = 0;
     while !range.is_empty() {
         for (number, message) in moved.reader.next(&mut range).await.unwrap() {
-            assert_eq!(message.payload(), text(moved.gaps.offset_of(number)));
+            assert_eq!(
+                message.payload(),
+                text(moved.gaps.reader_offset_of_message(number))
+            );
             count += 1;
         }
     }
     assert_eq!(count, 40 - damaged.len());
-    assert_eq!(moved.gaps.offset_of(range.end), 40);
+    assert_eq!(moved.gaps.reader_offset_of_message(range.end), 40);
 }

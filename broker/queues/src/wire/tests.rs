@@ -91,20 +91,23 @@ fn offers_keep_their_bytes() {
         has_last_values: true,
     };
     for (offer, expected) in [
-        (Offer::Filters(vec!["a".into()]), r#"01 '["a"]"#),
+        (FrameToConsumer::Filters(vec!["a".into()]), r#"01 '["a"]"#),
         (
-            Offer::Opened(opened),
+            FrameToConsumer::Opened(opened),
             "02 0000000000000001 0000000000000002 0000000000000003 01",
         ),
         (
-            Offer::Messages { items, next: 4 },
+            FrameToConsumer::Messages { items, next: 4 },
             "03 0000000000000004 0000000000000003 00000002 01 00 0000000000000005 't ' ' 'payload",
         ),
-        (Offer::Evicted, "04"),
-        (Offer::Recall, "06"),
-        (Offer::Reply(Reply::Count(7)), r#"05 '{"count":7}"#),
+        (FrameToConsumer::Evicted, "04"),
+        (FrameToConsumer::Recall, "06"),
         (
-            Offer::Reply(Reply::Failed(ManageError::NotFound)),
+            FrameToConsumer::Reply(Reply::Count(7)),
+            r#"05 '{"count":7}"#,
+        ),
+        (
+            FrameToConsumer::Reply(Reply::Failed(ManageError::NotFound)),
             r#"05 '{"failed":"not_found"}"#,
         ),
     ] {
@@ -187,7 +190,7 @@ proptest! {
     ) {
         let bytes = [vec![kind], rest].concat();
         check_arbitrary::<(FeedId, Request)>(&bytes);
-        check_arbitrary::<Offer>(&bytes);
+        check_arbitrary::<FrameToConsumer>(&bytes);
         check_arbitrary::<Answer>(&bytes);
     }
 }

@@ -4,7 +4,7 @@
 /// (`limits.disk`). When the budget is used up, one category must refuse or drop messages, starting with its member
 /// that uses the most disk space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum OwnerGroup {
+pub enum DiskUsageCategory {
     /// Disk space of the messages that tenants keep in streams beyond their quotas. This category is limited first.
     OverQuota,
     /// Disk space of the queues for clients, bridges and other nodes. Together, these queues are entitled to a third of
@@ -22,17 +22,17 @@ pub enum OwnerGroup {
     Tenants,
 }
 
-/// Bytes of stored messages in each [`OwnerGroup`]: tenants' streams over quota, sessions, declared queues and streams
+/// Bytes of stored messages in each [`DiskUsageCategory`]: tenants' streams over quota, sessions, declared queues and streams
 /// without and with a size limit, and tenants within quota.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct GroupSizes([u64; 5]);
+pub struct DiskBytesByCategory([u64; 5]);
 
-impl GroupSizes {
-    pub fn get(&self, group: OwnerGroup) -> u64 {
+impl DiskBytesByCategory {
+    pub fn get(&self, group: DiskUsageCategory) -> u64 {
         self.0[group as usize]
     }
 
-    pub fn add(&mut self, group: OwnerGroup, bytes: u64) {
+    pub fn add(&mut self, group: DiskUsageCategory, bytes: u64) {
         self.0[group as usize] += bytes;
     }
 
@@ -42,21 +42,25 @@ impl GroupSizes {
 }
 
 /// Returns the category of stored messages (such as those of sessions, or those of declared queues) that must be
-/// limited when the disk budget `limit` is used up. [`OwnerGroup`] describes the share of the budget that each category
+/// limited when the disk budget `limit` is used up. [`DiskUsageCategory`] describes the share of the budget that each category
 /// is entitled to. Returns `None` if only tenants within their quotas use the budget.
-pub fn group_over_share(sizes: GroupSizes, limit: u64) -> Option<OwnerGroup> {
-    let protected = sizes.get(OwnerGroup::LimitedFeeds) + sizes.get(OwnerGroup::Tenants);
+pub fn category_exceeding_its_disk_share(
+    sizes: DiskBytesByCategory,
+    limit: u64,
+) -> Option<DiskUsageCategory> {
+    let protected =
+        sizes.get(DiskUsageCategory::LimitedFeeds) + sizes.get(DiskUsageCategory::Tenants);
     let share_of_sessions = limit.saturating_sub(protected) / 3;
-    let order = if sizes.get(OwnerGroup::Sessions) > share_of_sessions {
-        [OwnerGroup::Sessions, OwnerGroup::Feeds]
+    let order = if sizes.get(DiskUsageCategory::Sessions) > share_of_sessions {
+        [DiskUsageCategory::Sessions, DiskUsageCategory::Feeds]
     } else {
-        [OwnerGroup::Feeds, OwnerGroup::Sessions]
+        [DiskUsageCategory::Feeds, DiskUsageCategory::Sessions]
     };
     let groups = [
-        OwnerGroup::OverQuota,
+        DiskUsageCategory::OverQuota,
         order[0],
         order[1],
-        OwnerGroup::LimitedFeeds,
+        DiskUsageCategory::LimitedFeeds,
     ];
     groups.into_iter().find(|group| sizes.get(*group) > 0)
 }
@@ -70,7 +74,7 @@ pub fn promised_to_tenants(quotas: impl Iterator<Item = u64>, limit: u64) -> u64
 
 /// Returns the largest `max_bytes` that fits the budget. The limits are added up from the smallest one, and fit as long
 /// as their sum is at most three quarters of `room`.
-pub fn largest_fitting_limit(mut limits: Vec<u64>, room: u64) -> u64 {
+pub fn largest_max_bytes_within_disk_budget(mut limits: Vec<u64>, room: u64) -> u64 {
     limits.sort_unstable();
     let mut sum = 0_u64;
     let mut largest = 0;
@@ -86,7 +90,7 @@ pub fn largest_fitting_limit(mut limits: Vec<u64>, room: u64) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use super::OwnerGroup::*;
+    use super::DiskUsageCategory::*;
     use super::*;
 
     #[test]
@@ -105,7 +109,7 @@ mod tests {
         ];
         for (sizes, expected) in table {
             assert_eq!(
-                group_over_share(GroupSizes(sizes), 90),
+                category_exceeding_its_disk_share(DiskBytesByCategory(sizes), 90),
                 expected,
                 "{sizes:?}"
             );
@@ -116,8 +120,14 @@ mod tests {
     fn only_quotas_and_limits_that_fit_are_promised() {
         assert_eq!(promised_to_tenants([40, 60].into_iter(), 100), 100);
         assert_eq!(promised_to_tenants([41, 60].into_iter(), 100), 0);
-        assert_eq!(largest_fitting_limit(vec![u64::MAX, 45, 30], 100), 45);
-        assert_eq!(largest_fitting_limit(vec![40, 40, 5], 100), 5);
-        assert_eq!(largest_fitting_limit(vec![76], 100), 0);
+        assert_eq!(
+            largest_max_bytes_within_disk_budget(vec![u64::MAX, 45, 30], 100),
+            45
+        );
+        assert_eq!(
+            largest_max_bytes_within_disk_budget(vec![40, 40, 5], 100),
+            5
+        );
+        assert_eq!(largest_max_bytes_within_disk_budget(vec![76], 100), 0);
     }
 }

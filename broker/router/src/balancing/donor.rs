@@ -96,7 +96,7 @@ impl MemberRebalancing<'_> {
         };
         outcome = outcome.max(self.reassign_unsent_messages(donor, limit));
 
-        donor.set_draining(is_offline && donor.deferred().messages > 0);
+        donor.set_loads_backlog_without_client(is_offline && donor.deferred().messages > 0);
         self.router.read_ahead(donor);
         let read_ahead_bytes = self
             .router

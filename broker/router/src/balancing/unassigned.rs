@@ -9,7 +9,7 @@ use dunlin_time::Monotonic;
 
 use crate::publish::dispatch::Dispatch;
 use crate::router::Router;
-use crate::stored_originals::ORIGINALS_QUEUE;
+use crate::stored_originals::SHARED_MESSAGES_ON_DISK_QUEUE_ID;
 
 /// Maximum number of stored messages without a member that are assigned to members in one step.
 const MAX_REASSIGNED_PER_STEP: usize = 1024;
@@ -32,7 +32,7 @@ pub(super) struct UnassignedMessages {
 impl UnassignedMessages {
     /// Offers the waiting messages to the members on all nodes.
     pub fn offer_to_members(&mut self, router: &Router, dispatch: &mut Dispatch, now: Monotonic) {
-        let Some(queue) = router.node_queue(ORIGINALS_QUEUE) else {
+        let Some(queue) = router.node_queue(SHARED_MESSAGES_ON_DISK_QUEUE_ID) else {
             return;
         };
         if now < self.retry_at || queue.queue_len() == 0 {

@@ -18,7 +18,7 @@ use dunlin_topic::SubscriptionBuf;
 
 use super::departure::MovedEntry;
 use super::detach::DetachRequest;
-use crate::ports::{LocalInterest, Urgency};
+use crate::ports::{LocalSubscriptionAnnouncement, Urgency};
 use crate::publish::dispatch::Dispatch;
 use crate::restore::{RestoredSession, find_group};
 use crate::router::Router;
@@ -32,7 +32,7 @@ use crate::sessions::session::Session;
 /// message is newer.
 const MAX_SERIAL_NUMBER_GAP_WITHIN_THREAD: u64 = 1 << 32;
 
-/// Stored session that collects messages, but that no client can use yet. Must end with [`open`](Self::open) or
+/// Stored session that collects messages, but that no client can use yet. Must end with [`allow_connections`](Self::allow_connections) or
 /// [`discard`](Self::discard).
 pub struct ArrivingSession {
     router: Arc<Router>,
@@ -111,7 +111,7 @@ impl ArrivingSession {
                 let qos = state.flags.qos();
                 cluster.subscribed(
                     filter,
-                    LocalInterest {
+                    LocalSubscriptionAnnouncement {
                         qos,
                         is_persistent: true,
                         replaces: false,
@@ -163,7 +163,7 @@ impl ArrivingSession {
     ///
     /// Call it when no imported message can arrive from its publisher any more. This node can take over the session
     /// once this change and any [imported backlog](crate::BacklogImport) are committed.
-    pub async fn merge(&self) {
+    pub async fn merge_imported_and_local_messages(&self) {
         self.router
             .queues
             .flush_mailboxes_to_worker(self.session.worker());
@@ -246,8 +246,8 @@ impl ArrivingSession {
     }
 
     /// Lets connections attach to the session. If the client was connected to the original session, the copy waits for
-    /// this connection: call [`lose_connection`](Self::lose_connection) if the connection doesn't attach.
-    pub fn open(&mut self, dispatch: &mut Dispatch) {
+    /// this connection: call [`detach_after_client_disconnected`](Self::detach_after_client_disconnected) if the connection doesn't attach.
+    pub fn allow_connections(&mut self, dispatch: &mut Dispatch) {
         let record = &mut self.record;
         let now = self.router.now();
         let state = std::mem::take(&mut self.state);
@@ -267,7 +267,7 @@ impl ArrivingSession {
     }
 
     /// Detaches the session after its client's connection has ended during the move. The will becomes due.
-    pub fn lose_connection(self, dispatch: &mut Dispatch) {
+    pub fn detach_after_client_disconnected(self, dispatch: &mut Dispatch) {
         let router = &self.router;
         let is_own = |session: &Arc<Session>| Arc::ptr_eq(session, &self.session);
         if self.record.disconnected_at.is_none()

@@ -151,7 +151,7 @@ impl Router {
         dispatch.end_with_will(&session, *detached);
         let mut attached = self.start_session(new, request, dispatch);
         if session.is_stored() {
-            attached.commit = self.store.last_recorded();
+            attached.commit = self.store.last_recorded_log_position();
         }
         Ok(attached)
     }

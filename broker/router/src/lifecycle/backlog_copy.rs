@@ -45,7 +45,7 @@ pub struct BacklogExport {
     /// Number of the newest unread message, plus one.
     unread_end: u64,
     /// Whether the record format of all nodes supports gaps in the offsets of a stream, which damaged messages leave.
-    has_gaps: bool,
+    supports_stream_offset_gaps: bool,
     /// Shared subscriptions whose messages are left out.
     skipped_groups: Vec<Arc<Group>>,
     damaged: u64,
@@ -80,7 +80,7 @@ impl BacklogExport {
             unread,
             end,
             unread_end: end,
-            has_gaps: router.record_format().has_gaps(),
+            supports_stream_offset_gaps: router.record_format().supports_stream_offset_gaps(),
             skipped_groups: Vec::new(),
             damaged: 0,
         }
@@ -134,7 +134,7 @@ impl BacklogExport {
             first_offset <= self.unread_end,
             "more messages were read than counted"
         );
-        if self.damaged > 0 && !self.has_gaps {
+        if self.damaged > 0 && !self.supports_stream_offset_gaps {
             // Gaps can't be recorded, so all messages get new, unused offsets instead. Readers then get messages twice,
             // but skip none.
             first_offset = self.end;
@@ -170,7 +170,7 @@ impl BacklogImport {
     pub async fn new(router: &Arc<Router>, session: &Arc<Session>) -> io::Result<Self> {
         let mut own = BacklogExport::new(router, session).await;
         let mut collected = HashSet::new();
-        router.commit_now(router.last_recorded()).await;
+        router.commit_now(router.last_recorded_log_position()).await;
         while let Some(part) = own.previous().await? {
             let ids = part.deliveries.iter().filter_map(deduplication_key);
             collected.extend(ids.map(Box::from));
@@ -188,7 +188,7 @@ impl BacklogImport {
     /// # Errors
     /// The disk budget is used up, or the record format can't express the gaps that damaged messages leave in the
     /// offsets of a stream.
-    pub fn prepend(&self, mut part: BacklogPart) -> io::Result<()> {
+    pub fn prepend_to_local_backlog(&self, mut part: BacklogPart) -> io::Result<()> {
         let router = &self.router;
         let session = &self.session;
         if router
@@ -214,7 +214,7 @@ impl BacklogImport {
             let stored = router.store.prepend(session.id, part.deliveries);
             debug_assert_eq!(stored, amount, "pages count the memory of their deliveries");
         }
-        if let Some(offsets) = router.progress(session).offsets {
+        if let Some(offsets) = router.stored_read_state(session).offsets {
             let session = session.id;
             let epoch = offsets.epoch;
             let first = part.first_offset;
@@ -226,11 +226,11 @@ impl BacklogImport {
 
     /// Records the stream offsets of damaged messages as unused (gaps), so that the intact messages keep their offsets.
     fn add_gaps(&self, damaged: &[u64]) -> io::Result<()> {
-        let mut progress = self.router.progress(&self.session);
+        let mut progress = self.router.stored_read_state(&self.session);
         if damaged.is_empty() || progress.offsets.is_none() {
             return Ok(());
         }
-        if !self.router.record_format().has_gaps() {
+        if !self.router.record_format().supports_stream_offset_gaps() {
             return Err(io::Error::other(
                 "this node has not applied the new cluster version yet",
             ));

@@ -75,7 +75,7 @@ pub struct DepartingSession {
 impl DepartingSession {
     /// Begins to move the session of an offline client to another node. New connections of the client wait until the
     /// move has ended. Returns `None` if the client has no stored offline session that can move now.
-    pub fn offline(
+    pub fn begin_for_offline_client(
         router: &Arc<Router>,
         client_id: &str,
         transfer: BacklogTransfer,
@@ -90,14 +90,14 @@ impl DepartingSession {
             .sessions
             .take_ownership_of_offline_session(client_id)?;
         let inflight = detached.state.outbound.clone();
-        let mut departing = Self::parked(router, session, inflight, transfer);
+        let mut departing = Self::begin_for_paused_connection(router, session, inflight, transfer);
         departing.detached = Some(detached);
         Some(departing)
     }
 
     /// Begins to move the session of a connected client to another node. The caller has paused (parked) the connection,
     /// which neither reads nor writes until the move has ended.
-    pub fn parked(
+    pub fn begin_for_paused_connection(
         router: &Arc<Router>,
         session: Arc<Session>,
         inflight: Outbound,
@@ -123,7 +123,7 @@ impl DepartingSession {
     }
 
     /// Returns how the session's backlog gets to the other node.
-    pub fn transfer(&self) -> BacklogTransfer {
+    pub fn backlog_transfer_mode(&self) -> BacklogTransfer {
         self.transfer
     }
 

@@ -32,7 +32,7 @@ pub struct Downtime {
 impl Downtime {
     /// Returns the downtime, shortened by the amount by which the system clock has been set back since the start.
     #[must_use]
-    pub fn corrected(self, now: ClockReading) -> Self {
+    pub fn adjusted_for_clock_set_back(self, now: ClockReading) -> Self {
         let set_back_ms = now.clock_change_since(self.start).min(0).unsigned_abs();
         let duration = self
             .duration

@@ -54,7 +54,7 @@ impl Dispatch {
         let mut published = self.publish_will_message(will, session.id, names, origin);
         if session.is_stored() {
             // The will must be in all queues now, because the next record may delete it from the store.
-            self.complete_now(&mut published);
+            self.finish_fan_out_blocking(&mut published);
         } else if !published.is_complete() {
             self.limit_pending_fan_outs();
         }
@@ -110,7 +110,7 @@ impl Dispatch {
         let user = identity.and_then(|encoded| ClientIdentity::decode(encoded)?.user);
         let names = (client_id, user.as_deref().unwrap_or_default());
         let mut published = self.publish_will_message(will, publisher, names, Origin::Untracked);
-        self.complete_now(&mut published);
+        self.finish_fan_out_blocking(&mut published);
         // Subscribers must get the will before the messages of the client's next connection.
         self.flush_mailboxes();
         published.commit
@@ -176,7 +176,7 @@ impl Dispatch {
         // redistributed, too.
         session.refuse_deliveries();
         router.queues.flush_mailboxes_to_worker(session.worker());
-        let unacknowledged = state.outbound.take_shared();
+        let unacknowledged = state.outbound.take_shared_subscription_deliveries();
         let (mut queue, deferred) = session.close_queue_and_take_messages();
         let has_other_members =
             deferred > 0 && groups.iter().any(|group| has_members(&router, group));
@@ -213,7 +213,7 @@ impl Dispatch {
                 is_copy,
                 _guard: guard,
             });
-            router.store.load_requested();
+            router.store.wake_pager_to_load_backlog();
         }
         announce_end(&router, session);
         self.counters().add(Counter::SessionsEnded, 1);

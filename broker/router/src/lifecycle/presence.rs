@@ -2,8 +2,8 @@
 //!
 //! A connection goes through these steps:
 //!
-//! 1. `report_orphan_offline` reports the end of an earlier connection that no running node knows.
-//! 2. `prepare` saves a backup of the connection's record on another node.
+//! 1. `report_offline_if_connection_node_failed` reports the end of an earlier connection that no running node knows.
+//! 2. `prepare_connect_record` saves a backup of the connection's record on another node.
 //! 3. `report_online` publishes the state "online".
 //! 4. `report_connect` publishes the connect event.
 //! 5. `save` updates the backup.
@@ -56,7 +56,7 @@ impl Presence<'_> {
 
     /// Sets the time and sequence number in the record of a new connection, and saves a backup of the record on another
     /// node. Returns the confirmations that [`Dispatch::report_online`] must wait for.
-    pub fn prepare(
+    pub fn prepare_connect_record(
         &self,
         session: &Session,
         record: &mut PresenceRecord,
@@ -92,14 +92,14 @@ impl Presence<'_> {
     pub fn withdraw(&self, session: &Session) {
         self.0.presence.online.lock().remove(&session.client_id);
         if let Some(cluster) = self.0.cluster() {
-            cluster.withdraw_presence(&session.client_id);
+            cluster.discard_presence_record(&session.client_id);
         }
     }
 
     /// Registers an open connection again, so that its end is reported with a disconnect event. Call it after
     /// [`Presence::withdraw`] was called for a move, here or on the connection's previous node. Returns `false`, and
     /// does nothing, if the client's retained presence state isn't "online".
-    pub fn resume(&self, session: &Session) -> bool {
+    pub fn track_connection_again_if_online(&self, session: &Session) -> bool {
         let Some(state) = self.state_of(&session.client_id).filter(is_online) else {
             return false;
         };
@@ -183,7 +183,11 @@ impl Dispatch {
 
     /// Reports a client as offline if its state still says "online" because all nodes that knew its connection have
     /// failed. This node must own the client ID. `is_connecting` is set if the caller is the client's next connection.
-    pub fn report_orphan_offline(&mut self, client_id: &Arc<str>, is_connecting: bool) {
+    pub fn report_offline_if_connection_node_failed(
+        &mut self,
+        client_id: &Arc<str>,
+        is_connecting: bool,
+    ) {
         let router = self.router().clone();
         let online = router.presence.online.lock();
         if !online.contains_key(client_id)
@@ -193,7 +197,7 @@ impl Dispatch {
                     .is_some_and(|session| session.has_client()))
             && !router
                 .cluster()
-                .is_some_and(|cluster| cluster.has_due_disconnect(client_id))
+                .is_some_and(|cluster| cluster.is_about_to_publish_disconnect_event(client_id))
             && let Some(state) = Presence(&router).state_of(client_id).filter(is_online)
             && let Some(ending) = self.prepare_disconnect(SessionId::SERVER, &state, NODE_DOWN)
         {
@@ -348,7 +352,8 @@ impl Dispatch {
             return Vec::new();
         };
         let (_, counters) = self.plugin_budget_and_counters();
-        let derived = sources.map(|source| rules.derive(record, source, counters));
+        let derived =
+            sources.map(|source| rules.derive_messages_from_event(record, source, counters));
         let user_name = record.username.as_deref().unwrap_or_default();
         let accept =
             |message: &Message| self.accept(message.parts(), &record.client_id(), user_name);
@@ -367,7 +372,7 @@ impl Dispatch {
         let origins = once(first_origin).chain(repeat(Origin::Untracked));
         for (message, origin) in messages.iter().zip(origins) {
             let mut published = self.publish_message(message, origin);
-            self.complete_now(&mut published);
+            self.finish_fan_out_blocking(&mut published);
             commit = commit.max(published.commit);
         }
         // The mailboxes are flushed, because another thread may publish the client's next event, which must not

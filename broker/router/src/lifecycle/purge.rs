@@ -47,7 +47,7 @@ pub async fn purge(session: &Arc<Session>, dispatch: &RefCell<Dispatch>) -> Opti
         router.read_ahead(session);
         sleep(POLL_INTERVAL).await;
     }
-    router.commit_now(router.last_recorded()).await;
+    router.commit_now(router.last_recorded_log_position()).await;
     purged
 }
 

@@ -52,9 +52,9 @@ pub async fn drain_node_queue(queue: &Arc<Session>, dispatch: &RefCell<Dispatch>
         if step.has_kept {
             sleep(RETRY_INTERVAL).await;
         } else if has_backlog {
-            queue.set_draining(true);
+            queue.set_loads_backlog_without_client(true);
             router.read_ahead(queue);
-            router.commit_now(router.last_recorded()).await;
+            router.commit_now(router.last_recorded_log_position()).await;
             sleep(POLL_INTERVAL).await;
         } else {
             break;

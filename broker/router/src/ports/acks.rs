@@ -16,7 +16,7 @@ pub struct PendingAcks {
 
 impl PendingAcks {
     /// Adds one expected acknowledgement.
-    pub fn add(&self) {
+    pub fn expect_one_more_ack(&self) {
         self.missing.fetch_add(1, Ordering::Relaxed);
     }
 

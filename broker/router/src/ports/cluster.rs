@@ -30,7 +30,11 @@ pub trait Cluster: Send + Sync + 'static {
 
     /// Announces a local subscription to the other nodes. The client may get SUBACK once all nodes have applied the
     /// announcements up to the returned barrier: from then on they forward matching messages to this node.
-    fn subscribed(&self, subscription: &SubscriptionBuf, interest: LocalInterest) -> Barrier;
+    fn subscribed(
+        &self,
+        subscription: &SubscriptionBuf,
+        interest: LocalSubscriptionAnnouncement,
+    ) -> Barrier;
 
     /// Withdraws a subscription that was announced with [`Cluster::subscribed`].
     fn unsubscribed(&self, subscription: &SubscriptionBuf, is_persistent: bool);
@@ -77,7 +81,7 @@ pub trait Cluster: Send + Sync + 'static {
 
     /// Withdraws the backup of a connection's presence record that [`Cluster::save_presence`] has saved on another
     /// node.
-    fn withdraw_presence(&self, client_id: &Arc<str>);
+    fn discard_presence_record(&self, client_id: &Arc<str>);
 
     /// Publishes a client's disconnect event once it is certain that no other node does, as [`Cluster::publish_will`]
     /// does for wills.
@@ -90,17 +94,17 @@ pub trait Cluster: Send + Sync + 'static {
     );
 
     /// Returns whether this node is about to publish a disconnect event for the client.
-    fn has_due_disconnect(&self, client_id: &str) -> bool;
+    fn is_about_to_publish_disconnect_event(&self, client_id: &str) -> bool;
 
     /// Returns whether this node accepts clients, and so has the retained messages of the cluster.
     fn is_ready(&self) -> bool;
 
     /// Returns confirmations that are complete once the wills of a client's earlier connections are published, and
     /// other nodes have the messages of these connections. `None` if nothing is waiting.
-    fn wait_for_earlier_connections(&self, client_id: &str) -> Option<Arc<PendingAcks>>;
+    fn pending_acks_of_earlier_connections(&self, client_id: &str) -> Option<Arc<PendingAcks>>;
 
     /// Returns the number of nodes in the cluster and how many of them are up, including this one.
-    fn node_counts(&self) -> (u64, u64);
+    fn total_and_live_node_counts(&self) -> (u64, u64);
 
     /// Returns whether other nodes have members of the shared subscription `$share/name/filter`.
     fn remote_members(&self, subscription: &str) -> RemoteMembers;
@@ -132,7 +136,7 @@ pub enum RemoteMembers {
 
 /// Properties of a local subscription that are announced to other nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LocalInterest {
+pub struct LocalSubscriptionAnnouncement {
     pub qos: Qos,
     /// Whether the subscriber's session survives a restart of the process.
     pub is_persistent: bool,

@@ -71,7 +71,7 @@ impl RemotePlan {
     }
 
     /// Returns the session stores for which the message must be queued on this node.
-    pub fn queued(&self) -> impl Iterator<Item = OfflineDestination> {
+    pub fn destinations_to_queue_for(&self) -> impl Iterator<Item = OfflineDestination> {
         let stores = self.stores.iter().filter_map(|store| match store.action {
             StoreAction::Queue(destination) => Some(destination),
             StoreAction::Send | StoreAction::Drop => None,

@@ -77,12 +77,12 @@ pub trait Store: Send + Sync + 'static {
     }
 
     /// Returns the arrival times of the messages in a declared queue or stream.
-    fn arrivals(&self, _session: SessionId) -> Option<Arrivals> {
+    fn message_arrival_times(&self, _session: SessionId) -> Option<Arrivals> {
         None
     }
 
     /// Returns an offset in a session's history such that all messages before the offset are older than the given time.
-    fn offset_before(&self, _session: SessionId, _time_ms: u64) -> u64 {
+    fn stream_offset_before_time(&self, _session: SessionId, _time_ms: u64) -> u64 {
         0
     }
 
@@ -128,7 +128,7 @@ pub trait Store: Send + Sync + 'static {
     }
 
     /// Returns the bytes by which backlogs can grow before the disk budget is used up.
-    fn free_backlog_bytes(&self) -> u64 {
+    fn remaining_backlog_budget_bytes(&self) -> u64 {
         0
     }
 
@@ -149,13 +149,13 @@ pub trait Store: Send + Sync + 'static {
     }
 
     /// Returns when the first message in the backlog of a session was accepted, in milliseconds since 1970.
-    fn backlog_since(&self, _session: SessionId) -> Option<u64> {
+    fn oldest_backlog_message_time_ms(&self, _session: SessionId) -> Option<u64> {
         None
     }
 
     /// Notifies the store that a session needs work on its backlog.
     /// [`Paging::next_request`](crate::Paging::next_request) returns the session.
-    fn load_requested(&self) {}
+    fn wake_pager_to_load_backlog(&self) {}
 
     /// Commits the changes up to a position as soon as possible, as if they had [`Urgency::Now`].
     fn expedite(&self, _commit: Commit) {}
@@ -169,7 +169,7 @@ pub trait Store: Send + Sync + 'static {
     fn allow_format(&self, _format: FormatVersion) {}
 
     /// Returns the position of the newest change in the log.
-    fn last_recorded(&self) -> Commit;
+    fn last_recorded_log_position(&self) -> Commit;
 
     /// Returns the position in the log up to which all changes have reached `durability`.
     fn last_committed(&self, durability: Durability) -> Commit;
@@ -191,7 +191,7 @@ impl Store for NoStore {
         Commit::default()
     }
 
-    fn last_recorded(&self) -> Commit {
+    fn last_recorded_log_position(&self) -> Commit {
         Commit::default()
     }
 

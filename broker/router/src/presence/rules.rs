@@ -9,7 +9,7 @@ use crate::presence::record::PresenceRecord;
 pub trait EventRules: Send + Sync {
     /// Returns the messages to publish with `event`, whose payload is `record`. Rules aren't applied again to the
     /// returned messages.
-    fn derive(
+    fn derive_messages_from_event(
         &self,
         record: &PresenceRecord,
         event: &Message,

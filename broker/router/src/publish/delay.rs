@@ -11,11 +11,11 @@ use super::delivery_options::DeliveryOptions;
 use super::fan_out::FanOut;
 use super::plan::{LocalDelivery, Plan};
 use super::shared::has_remote_member;
-use crate::admission::{ShortageCase, Verdict, decide};
+use crate::admission::{ResourceShortageDecisionInputs, Verdict, decide};
 use crate::ports::{PendingAcks, ReadDecision, ReadRequest};
 use crate::publication::Origin;
 use crate::queues::limits::{QueueLimits, WhenFull};
-use crate::queues::overflow::WaitLevel;
+use crate::queues::overflow::QueueFillLevel;
 use crate::retained::values::is_local_sys_message;
 use crate::router::Router;
 use crate::router::waiting::FullQueue;
@@ -60,7 +60,7 @@ impl FanOut {
         router: &Router,
         plan: &Plan<'_>,
         origin: Origin,
-        level: Option<WaitLevel>,
+        level: Option<QueueFillLevel>,
     ) -> Option<NotAdmitted> {
         if plan.must_wait_for_busy_store(&router.store, origin) {
             return Some(NotAdmitted::Wait(Obstacle::Store));
@@ -82,7 +82,7 @@ impl FanOut {
         router: &Router,
         plan: &Plan<'_>,
         messages: usize,
-        level: Option<WaitLevel>,
+        level: Option<QueueFillLevel>,
     ) -> Option<NotAdmitted> {
         let may_be_full = |target: &Target| match target {
             Target::Session(target) => target.session.is_congested(),
@@ -103,7 +103,7 @@ impl FanOut {
         router: &Router,
         plan: &Plan<'_>,
         messages: usize,
-        level: Option<WaitLevel>,
+        level: Option<QueueFillLevel>,
     ) -> Option<NotAdmitted> {
         let queues = &router.queues;
         let mut found = None;
@@ -123,7 +123,9 @@ impl FanOut {
             }
             // A message from another node doesn't wait for the queues for other nodes. If two nodes waited for each
             // other's queues, neither could read the other's acknowledgements.
-            let mut queued = remote.queued().filter(|_| !plan.is_from_node);
+            let mut queued = remote
+                .destinations_to_queue_for()
+                .filter(|_| !plan.is_from_node);
             found = queued.find_map(|destination| {
                 let queue = router.node_queue(destination.store_id)?;
                 self.check_queue(router, plan, &queue, messages, destination.qos, level)
@@ -151,7 +153,7 @@ impl FanOut {
         session: &Arc<Session>,
         messages: usize,
         qos: Qos,
-        level: Option<WaitLevel>,
+        level: Option<QueueFillLevel>,
     ) -> Option<NotAdmitted> {
         let capacity = &router.queues.capacity;
         if !session.is_congested() {
@@ -184,7 +186,7 @@ impl FanOut {
         router: &Router,
         plan: &Plan<'_>,
         group: &Group,
-        level: Option<WaitLevel>,
+        level: Option<QueueFillLevel>,
     ) -> Option<NotAdmitted> {
         // A message that no local member accepts goes to another node.
         if !group.may_be_full() || has_remote_member(router, group) {
@@ -264,7 +266,7 @@ impl FanOut {
         session: &Session,
         limits: &QueueLimits,
         messages: usize,
-        level: WaitLevel,
+        level: QueueFillLevel,
     ) -> Option<Monotonic> {
         let overflow = &router.queues.capacity.overflow;
         let wait_until =
@@ -317,10 +319,10 @@ fn decide_for_full_queue(
     plan: &Plan<'_>,
     session: &Session,
     limits: &QueueLimits,
-    level: Option<WaitLevel>,
+    level: Option<QueueFillLevel>,
 ) -> Verdict {
     let capacity = &router.queues.capacity;
-    decide(ShortageCase {
+    decide(ResourceShortageDecisionInputs {
         can_wait: level.is_some(),
         can_be_refused: may_refuse(plan),
         ..capacity.decision_inputs_for_full_queue(session, limits, plan.message.qos)

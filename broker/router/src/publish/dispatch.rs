@@ -20,7 +20,7 @@ use super::slices::SliceOutcome;
 use crate::acceptance::ProvenanceGenerator;
 use crate::ports::{Commit, OfflineDestination, PendingAcks};
 use crate::publication::{Origin, Publication, Published, Sender};
-use crate::queues::overflow::WaitLevel;
+use crate::queues::overflow::QueueFillLevel;
 use crate::retained::scan::{ScanOutcome, ScanTurn};
 use crate::retained::values::is_local_sys_message;
 use crate::router::Router;
@@ -127,7 +127,7 @@ impl Dispatch {
     pub fn publish(&mut self, publication: Publication<'_>) -> Result<Published, Message> {
         // The cached time may be old, because callers that aren't connections may not flush for a long time.
         self.acceptor.clear_cached_time();
-        let published = self.publish_for(&publication, &Sender::default());
+        let published = self.publish_from_sender(&publication, &Sender::default());
         published.map_err(|delayed| delayed.message)
     }
 
@@ -135,7 +135,7 @@ impl Dispatch {
     ///
     /// # Errors
     /// Returns the message with the [`Obstacle`] if it must wait, for example for a busy store or a full queue.
-    pub fn publish_for(
+    pub fn publish_from_sender(
         &mut self,
         publication: &Publication<'_>,
         sender: &Sender<'_>,
@@ -223,7 +223,7 @@ impl Dispatch {
         if !burst::is_possible(router, &plan) {
             return None;
         }
-        let level = Some(WaitLevel::Full);
+        let level = Some(QueueFillLevel::Full);
         let full_queue = fan_out.find_full_queue(router, &plan, burst.count, level);
         if full_queue.is_some() {
             return None;
@@ -232,15 +232,15 @@ impl Dispatch {
     }
 
     /// Continues the oldest unfinished message with very many recipients: queues it for the next slice (batch) of them.
-    pub fn run_slice(&mut self) -> SliceOutcome {
-        let outcome = self.fan_out.run_slice(&self.router);
+    pub fn run_large_fan_out_step(&mut self) -> SliceOutcome {
+        let outcome = self.fan_out.run_large_fan_out_step(&self.router);
         self.flush();
         outcome
     }
 
     /// Queues a message with very many recipients for all remaining ones on the calling thread, and completes
     /// `published`. For callers that can't wait asynchronously.
-    pub fn complete_now(&mut self, published: &mut Published) {
+    pub fn finish_fan_out_blocking(&mut self, published: &mut Published) {
         let is_incomplete = || !published.try_complete();
         self.fan_out
             .run_large_fan_outs_while(&self.router, is_incomplete);
@@ -282,8 +282,9 @@ impl Dispatch {
 
     /// Passes a delivery of a shared subscription to another member, because the client of `session` may not read it.
     /// Only the session's own connection may call this, after it has taken the delivery from the queue.
-    pub fn pass_on_denied(&mut self, session: &Session, delivery: &Delivery) {
-        self.fan_out.pass_on_denied(&self.router, session, delivery);
+    pub fn reassign_denied_shared_delivery(&mut self, session: &Session, delivery: &Delivery) {
+        self.fan_out
+            .reassign_denied_shared_delivery(&self.router, session, delivery);
     }
 
     /// Returns whether this thread has done so much work since the last [flush](Dispatch::flush) that it should yield
@@ -316,7 +317,7 @@ impl Dispatch {
         &mut self,
         message: &Message,
         origin: Origin,
-        waits_at: Option<WaitLevel>,
+        waits_at: Option<QueueFillLevel>,
     ) -> Result<Published, Obstacle> {
         self.publish_owned_message(message, origin, |fan_out, router, plan| {
             fan_out.check_admission(router, plan, origin, waits_at)
@@ -387,22 +388,26 @@ impl Dispatch {
     /// member on this node makes progress, it gets the message even though this exceeds its queue limits. Otherwise the
     /// message is counted as dropped, or as denied if no member on this node may read it. Returns the position in the
     /// store's log that must be committed.
-    pub fn queue_unaccepted(&mut self, message: &Message, subscription: &str) -> Commit {
+    pub fn queue_on_full_member_or_drop(
+        &mut self,
+        message: &Message,
+        subscription: &str,
+    ) -> Commit {
         let group = self.router.subscriptions.groups.find(subscription);
         self.fan_out
-            .queue_unaccepted(&self.router, group.as_deref(), message)
+            .queue_on_full_member_or_drop(&self.router, group.as_deref(), message)
     }
 
     /// Requests acknowledgements from other nodes for all messages published so far, and returns the counter of those
     /// that are still missing.
     pub fn request_all_acks(&mut self) -> Option<Arc<PendingAcks>> {
-        self.expect_all_acks();
+        self.request_acks_for_all_forwarded_messages();
         self.take_pending_acks()
     }
 
     /// Requests acknowledgements from other nodes for all messages published so far. The next
     /// [`Dispatch::take_pending_acks`] returns their counter.
-    pub fn expect_all_acks(&mut self) {
+    pub fn request_acks_for_all_forwarded_messages(&mut self) {
         if let Some(forwarder) = &mut self.fan_out.forwarder {
             forwarder.request_all_acks();
         }

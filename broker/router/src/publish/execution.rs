@@ -57,7 +57,7 @@ impl FanOut {
             self.start_large_fan_out(router, message, &plan, change, origin, &mut published);
         } else {
             if let Some(remote) = &plan.remote {
-                let destinations = remote.queued();
+                let destinations = remote.destinations_to_queue_for();
                 let is_from_node = plan.is_from_node;
                 self.queue_for_nodes(router, message, destinations, is_from_node, &mut published);
             }

@@ -10,7 +10,7 @@ use crate::queues::outbox::Outbox;
 use crate::router::Router;
 use crate::sessions::access;
 use crate::sessions::session::Session;
-use crate::stored_originals::{ORIGINALS_QUEUE, may_keep_original};
+use crate::stored_originals::{SHARED_MESSAGES_ON_DISK_QUEUE_ID, may_keep_original};
 use crate::subscriptions::groups::{Group, MAX_FALLBACK_MEMBERS};
 use crate::subscriptions::subscriber::SessionTarget;
 
@@ -242,7 +242,9 @@ impl MemberChoice<'_> {
                 original = new_copy();
                 self.reassigned.push(original.clone());
             }
-            let queue = router.sessions.get_or_create_node_queue(ORIGINALS_QUEUE);
+            let queue = router
+                .sessions
+                .get_or_create_node_queue(SHARED_MESSAGES_ON_DISK_QUEUE_ID);
             let entry = router
                 .originals
                 .add(queue, self.group.identifier(), original, copy);

@@ -252,7 +252,7 @@ impl<'m> Plan<'m> {
         let mut remote = self.remote.iter();
         !self.matches.is_empty()
             || self.retained.changes_retained_message()
-            || remote.any(|remote| remote.queued().next().is_some())
+            || remote.any(|remote| remote.destinations_to_queue_for().next().is_some())
     }
 
     /// Returns whether [`Plan::for_each_local`] visits each session at most once. Slow: only for assertions.

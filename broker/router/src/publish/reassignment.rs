@@ -26,7 +26,12 @@ use crate::subscriptions::subscriber::SessionTarget;
 impl FanOut {
     /// Passes a delivery of a shared subscription to another member, because the client of `session` may not read it.
     /// The store records this together with the removal from the session's queue.
-    pub fn pass_on_denied(&mut self, router: &Router, session: &Session, delivery: &Delivery) {
+    pub fn reassign_denied_shared_delivery(
+        &mut self,
+        router: &Router,
+        session: &Session,
+        delivery: &Delivery,
+    ) {
         if let Some(permissions) = SessionAccess::of(session) {
             permissions.clear_cache();
         }
@@ -321,7 +326,7 @@ impl FanOut {
             is_preview: false,
         });
         let Some(queue) = plan
-            .queued()
+            .destinations_to_queue_for()
             .next()
             .filter(|_| message.qos() != Qos::AtMostOnce)
         else {

@@ -54,7 +54,7 @@ impl FanOut {
 
     /// Handles a message for which no member on any node had space: queues it for a local member beyond that member's
     /// limits, or else reports it as dropped. `group` contains the members on this node.
-    pub fn queue_unaccepted(
+    pub fn queue_on_full_member_or_drop(
         &mut self,
         router: &Router,
         group: Option<&Group>,

@@ -26,7 +26,7 @@ const SLICE_SESSIONS: usize = 256;
 /// Number of unfinished large fan-outs above which publishers that don't wait must help to finish them.
 const MAX_PENDING_FAN_OUTS: usize = 256;
 
-/// Result of [`Dispatch::run_slice`](crate::Dispatch::run_slice).
+/// Result of [`Dispatch::run_large_fan_out_step`](crate::Dispatch::run_large_fan_out_step).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SliceOutcome {
     /// All messages are in their queues.
@@ -38,7 +38,7 @@ pub enum SliceOutcome {
 }
 
 impl FanOut {
-    /// Registers a message with very many recipients, which [`FanOut::run_slice`] then queues for one batch of sessions
+    /// Registers a message with very many recipients, which [`FanOut::run_large_fan_out_step`] then queues for one batch of sessions
     /// at a time.
     ///
     /// A QoS 2 packet ID or the deletion of a stored will must be written to the store atomically with all deliveries
@@ -54,7 +54,10 @@ impl FanOut {
         origin: Origin,
         published: &mut Published,
     ) {
-        let queued = plan.remote.iter().flat_map(|remote| remote.queued());
+        let queued = plan
+            .remote
+            .iter()
+            .flat_map(|remote| remote.destinations_to_queue_for());
         let mut stored = Vec::new();
         let mut reserved = Vec::new();
         let mut node_queues = Vec::new();
@@ -94,7 +97,7 @@ impl FanOut {
     }
 
     /// Runs one slice of the oldest large fan-out, without blocking.
-    pub(super) fn run_slice(&mut self, router: &Router) -> SliceOutcome {
+    pub(super) fn run_large_fan_out_step(&mut self, router: &Router) -> SliceOutcome {
         let Some(mut oldest) = router.large_fan_outs.try_lock_oldest() else {
             return SliceOutcome::Wait;
         };

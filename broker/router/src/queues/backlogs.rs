@@ -35,7 +35,7 @@ impl QueueMemory {
 }
 
 /// Request to delete the messages of a tenant from the backlog of a declared queue or stream.
-pub struct Erasure {
+pub struct TenantMessageErasureRequest {
     pub session: Arc<Session>,
     pub tenant: Box<str>,
     /// Gets the number of deleted messages.
@@ -54,7 +54,7 @@ pub(crate) struct Backlogs {
     pub selectors: Mutex<BTreeMap<SessionId, Arc<dyn Selector>>>,
     // Contains one request for each running command that erases a tenant's messages. No other lock is taken while it is
     // held.
-    pub erasures: Mutex<VecDeque<Erasure>>,
+    pub erasures: Mutex<VecDeque<TenantMessageErasureRequest>>,
     // Sessions that wait for the store to load or drop messages of their backlogs on disk. A session isn't added again
     // while a request for its current backlog is pending. No other lock is taken while this one is held.
     requests: Mutex<VecDeque<Arc<Session>>>,
@@ -135,7 +135,7 @@ impl Backlogs {
 
     /// Asks the store to run the [`Selector`] of a declared queue, which chooses the messages to load from its backlog
     /// on disk. Returns `false` if such a request is already pending.
-    pub fn request_selection(&self, session: &Arc<Session>) -> bool {
+    pub fn request_backlog_selector_run(&self, session: &Arc<Session>) -> bool {
         let is_new = session.try_mark_selector_run_requested();
         if is_new {
             self.requests.lock().push_back(session.clone());

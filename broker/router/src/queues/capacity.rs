@@ -16,7 +16,7 @@ use dunlin_time::Clock;
 use super::backlogs::Backlogs;
 use super::dropped::DropCountsByClientId;
 use super::expiry::ExpirySearch;
-use super::limits::{LiftedLimits, QueueLimits, WhenFull};
+use super::limits::{LimitsWaivedWithDiskBacklog, QueueLimits, WhenFull};
 use super::node_limits::NodeLimits;
 use super::overflow::Overflow;
 use super::own_limits::LimitsByClientId;
@@ -48,7 +48,7 @@ pub(crate) struct Capacity {
     store: StoreLog,
     tenants: Arc<Tenants>,
     /// Whether the store and the other nodes keep the provenance of messages.
-    keeps_provenance: AtomicBool,
+    all_nodes_support_message_provenance: AtomicBool,
 }
 
 impl Capacity {
@@ -67,16 +67,18 @@ impl Capacity {
             clock,
             store,
             tenants,
-            keeps_provenance: AtomicBool::new(true),
+            all_nodes_support_message_provenance: AtomicBool::new(true),
         }
     }
 
-    pub fn keeps_provenance(&self) -> bool {
-        self.keeps_provenance.load(Ordering::Relaxed)
+    pub fn all_nodes_support_message_provenance(&self) -> bool {
+        self.all_nodes_support_message_provenance
+            .load(Ordering::Relaxed)
     }
 
     pub fn set_keeps_provenance(&self, keeps: bool) {
-        self.keeps_provenance.store(keeps, Ordering::Relaxed);
+        self.all_nodes_support_message_provenance
+            .store(keeps, Ordering::Relaxed);
     }
 
     pub fn is_store_busy(&self) -> bool {
@@ -104,7 +106,7 @@ impl Capacity {
             if self.pressure.get() >= MemoryPressure::High && !session.is_persistent() {
                 limits.bytes = limits.bytes.min(MAX_BYTES_UNDER_MEMORY_PRESSURE);
             }
-        } else if session.owner().is_feed() || session.is_protected() {
+        } else if session.owner().is_feed() || session.is_exempt_from_disk_budget() {
             let is_closed =
                 session.full_reason().is_some() && limits.when_full != WhenFull::DropOldest;
             limits.backlog_bytes = if is_closed { 0 } else { usize::MAX };
@@ -136,10 +138,10 @@ impl Capacity {
     ) {
         let account = || self.tenants.owner_of(topic);
         let is_exempt = if session.owner() == QueueOwner::Node {
-            account().is_some_and(|account| account.is_protected_in_transit())
+            account().is_some_and(|account| account.is_exempt_from_disk_budget_in_node_queues())
         } else {
             session.full_reason() == Some(FullReason::DiskBudget)
-                && account().is_some_and(|account| account.is_protected())
+                && account().is_some_and(|account| account.is_exempt_from_disk_budget())
         };
         if is_exempt {
             limits.backlog_bytes = usize::MAX;
@@ -150,7 +152,7 @@ impl Capacity {
     #[inline(always)]
     pub fn effective_queue_limits(&self, mut limits: QueueLimits, is_stored: bool) -> QueueLimits {
         if !is_stored || !self.store.has_backlogs() {
-            limits.lifted = LiftedLimits::default();
+            limits.lifted = LimitsWaivedWithDiskBacklog::default();
             return limits;
         }
         if limits.lifted.messages {

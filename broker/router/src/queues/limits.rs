@@ -18,7 +18,7 @@ pub struct QueueLimits {
     pub when_full: WhenFull,
     /// Flags that say which of `messages` and `bytes` don't limit the whole queue if it can keep a backlog on disk. The
     /// disk budget limits such a queue instead.
-    pub lifted: LiftedLimits,
+    pub lifted: LimitsWaivedWithDiskBacklog,
     /// Maximum bytes of the queue's backlog on disk. The router lowers it from `usize::MAX` while the disk budget is
     /// used up. With 0, even an empty queue is full.
     pub backlog_bytes: usize,
@@ -50,7 +50,7 @@ impl WhenFull {
 
 /// Flags for the limits that exist only to bound memory, and are therefore lifted for a queue that can have a backlog.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct LiftedLimits {
+pub struct LimitsWaivedWithDiskBacklog {
     /// Whether the number of messages is unlimited.
     pub messages: bool,
     /// Whether [`QueueLimits::bytes`] applies only to the messages in memory.
@@ -73,7 +73,7 @@ impl QueueLimits {
         keep_qos_0: true,
         upgrades_qos_0: false,
         when_full: WhenFull::DropNew,
-        lifted: LiftedLimits {
+        lifted: LimitsWaivedWithDiskBacklog {
             messages: false,
             bytes: false,
         },

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::limits::{LiftedLimits, QueueLimits, WhenFull};
+use super::limits::{LimitsWaivedWithDiskBacklog, QueueLimits, WhenFull};
 use crate::settings::Settings;
 
 /// Limits of the queues that hold messages for other nodes. Two flags can override the configured `when_full`, so that
@@ -24,7 +24,7 @@ impl NodeLimits {
                 messages: usize::MAX,
                 bytes: settings.node_queue_bytes.max(settings.queue.bytes),
                 when_full: settings.node_when_full,
-                lifted: LiftedLimits {
+                lifted: LimitsWaivedWithDiskBacklog {
                     messages: true,
                     bytes: true,
                 },
@@ -50,11 +50,11 @@ impl NodeLimits {
         }
     }
 
-    pub fn set_has_refusing_queues(&self, has_any: bool) {
+    pub fn set_any_queue_refuses_messages_when_full(&self, has_any: bool) {
         self.has_refusing_queues.store(has_any, Ordering::Relaxed);
     }
 
-    pub fn set_has_promised_quotas(&self, has_any: bool) {
+    pub fn set_disk_is_reserved_for_tenant_quotas(&self, has_any: bool) {
         self.has_promised_quotas.store(has_any, Ordering::Relaxed);
     }
 }

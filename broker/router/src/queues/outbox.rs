@@ -108,7 +108,7 @@ impl Outbox {
             return is_accepted;
         }
         if is_deferred {
-            let queued = QueuedDelivery::deferred(session.id, &delivery);
+            let queued = QueuedDelivery::for_backlog(session.id, &delivery);
             self.stored.push(queued);
             if session.owner().is_feed() {
                 self.deferred_feeds.push(session.clone());
@@ -197,7 +197,9 @@ fn is_stored(capacity: &Capacity, session: &Session, delivery: &Delivery) -> boo
 /// before the delivery is queued or stored.
 #[inline]
 pub fn add_timestamp_if_requested(session: &Session, delivery: &mut Delivery, capacity: &Capacity) {
-    if delivery.identifiers.as_slice().first() == Some(&timestamp::REQUEST_IDENTIFIER) {
+    if delivery.identifiers.as_slice().first()
+        == Some(&timestamp::SUBSCRIPTION_ID_REQUESTING_TIMESTAMPS)
+    {
         add_timestamp(session, delivery, capacity);
     }
 }
@@ -205,12 +207,12 @@ pub fn add_timestamp_if_requested(session: &Session, delivery: &mut Delivery, ca
 #[cold]
 fn add_timestamp(session: &Session, delivery: &mut Delivery, capacity: &Capacity) {
     // Bridges, webhooks and connectors request timestamps by subscribing with the Subscription Identifier
-    // `timestamp::REQUEST_IDENTIFIER`. For other clients, that value is an ordinary identifier.
+    // `timestamp::SUBSCRIPTION_ID_REQUESTING_TIMESTAMPS`. For other clients, that value is an ordinary identifier.
     if session.owner() != QueueOwner::Bridge {
         return;
     }
     delivery.identifiers = match Provenance::decode(delivery.message.provenance()) {
-        Some(_) if capacity.keeps_provenance() => Identifiers::None,
+        Some(_) if capacity.all_nodes_support_message_provenance() => Identifiers::None,
         Some(provenance) => timestamp::encode(provenance.accepted_ms),
         None => timestamp::encode(capacity.clock.system_ms()),
     };

@@ -21,7 +21,7 @@ const MAX_OVERFLOW_BYTES: usize = 64 << 20;
 
 /// Fill level of a subscriber's queue from which a publisher waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum WaitLevel {
+pub enum QueueFillLevel {
     /// The queue has reached its limits.
     Full,
     /// The publisher waits only once the queue is far beyond its limits. Used for connections that shouldn't be paused
@@ -70,7 +70,7 @@ impl Overflow {
         session: &Session,
         messages: usize,
         limits: &QueueLimits,
-        level: WaitLevel,
+        level: QueueFillLevel,
         waker: Option<&Waker>,
     ) -> Option<Monotonic> {
         let Some(stalls_at) = self.stalls_at(session) else {
@@ -80,8 +80,8 @@ impl Overflow {
             return None;
         };
         let limits = match level {
-            WaitLevel::Full => *limits,
-            WaitLevel::Overflowing => raise_limits_by(limits, self.bytes / 4),
+            QueueFillLevel::Full => *limits,
+            QueueFillLevel::Overflowing => raise_limits_by(limits, self.bytes / 4),
         };
         session
             .lacks_space(messages, &limits, waker)

@@ -8,7 +8,7 @@ use dunlin_session::SessionId;
 use dunlin_time::{Clock, Monotonic};
 use parking_lot::Mutex;
 
-use super::overflow::WaitLevel;
+use super::overflow::QueueFillLevel;
 
 /// Publishers that other nodes have asked to wait.
 pub(crate) struct PausedPublishers {
@@ -21,7 +21,7 @@ pub(crate) struct PausedPublishers {
 
 struct Pause {
     /// Fill level of the queue on the other node.
-    level: WaitLevel,
+    level: QueueFillLevel,
     until: Monotonic,
     waker: Option<Waker>,
 }
@@ -39,7 +39,7 @@ impl PausedPublishers {
     pub fn pause_or_resume_publishers(
         &self,
         publishers: &[SessionId],
-        level: Option<WaitLevel>,
+        level: Option<QueueFillLevel>,
         until: Monotonic,
     ) {
         let mut pauses = self.pauses.lock();
@@ -71,7 +71,7 @@ impl PausedPublishers {
     pub fn publisher_paused_until(
         &self,
         publisher: SessionId,
-        level: WaitLevel,
+        level: QueueFillLevel,
         waker: Option<&Waker>,
     ) -> Option<Monotonic> {
         if !self.has_any.load(Ordering::Relaxed) {

@@ -60,7 +60,9 @@ pub(crate) struct ScanTurn<'a> {
 /// Returns whether the session's client published a message, in this session or in an earlier one [MQTT-3.8.3-3].
 /// Messages from earlier sessions are recognized only if they contain the client ID of their publisher.
 fn is_published_by(message: &Message, session: &Session) -> bool {
-    let source = message.source().map(|(client_id, _)| client_id);
+    let source = message
+        .publisher_client_id_and_user()
+        .map(|(client_id, _)| client_id);
     message.publisher() == session.id || source == Some(&*session.client_id)
 }
 
@@ -167,7 +169,7 @@ impl Retained {
         let memory = Some(QueueMemory::UNLIMITED);
         let queued = match session.reserve_or_defer(&delivery, &UNLIMITED, memory) {
             (outcome, _) if !outcome.is_queued() => return,
-            (_, true) => [QueuedDelivery::deferred(session.id, &delivery)],
+            (_, true) => [QueuedDelivery::for_backlog(session.id, &delivery)],
             (_, false) => [QueuedDelivery::new(session.id, &delivery)],
         };
         let change = Change::Published {
@@ -176,7 +178,7 @@ impl Retained {
             queued: queued[..].into(),
         };
         self.store.record(&[change], Urgency::Now);
-        if !queued[0].is_deferred() {
+        if !queued[0].goes_to_backlog() {
             delivery.stored = true;
             // Adding the delivery can't fail here, because only the calling connection can end the session.
             session.push_reserved(delivery);

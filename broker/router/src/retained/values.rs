@@ -507,5 +507,9 @@ fn tombstone_entry(message: &Message) -> (u64, Box<str>) {
 /// Returns the key by which retained messages of a topic are compared: the greatest one is the newest. Payload and
 /// properties decide between equal stamps of two nodes, so that all nodes choose the same message.
 pub(crate) fn order_key(message: &Message) -> (u64, &[u8], &[u8]) {
-    (message.stamp(), message.payload(), message.forwarded())
+    (
+        message.stamp(),
+        message.payload(),
+        message.encoded_forwarded_properties(),
+    )
 }

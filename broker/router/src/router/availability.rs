@@ -49,8 +49,8 @@ impl Router {
 
     /// Sets the time of the system clock, in milliseconds since 1970, from which this node is
     /// [paused](ServiceState::Paused). `u64::MAX` means never.
-    pub fn pause_at(&self, system_ms: u64) {
-        self.availability.pause_at(system_ms);
+    pub fn pause_serving_clients_at(&self, system_ms: u64) {
+        self.availability.pause_serving_clients_at(system_ms);
     }
 
     /// Returns whether this node serves its clients, pauses or closes their connections. In a cluster, this reads the

@@ -17,7 +17,7 @@ impl Router {
             .backlogs
             .request_load_or_trim(session, false)
         {
-            self.store.load_requested();
+            self.store.wake_pager_to_load_backlog();
         }
     }
 
@@ -28,7 +28,7 @@ impl Router {
         let in_memory =
             oldest.and_then(|message| Some(Provenance::decode(message.provenance())?.accepted_ms));
         let on_disk = if session.deferred().messages > 0 {
-            self.store.backlog_since(session.id)
+            self.store.oldest_backlog_message_time_ms(session.id)
         } else {
             None
         };
@@ -56,8 +56,8 @@ impl Router {
     }
 
     /// Returns the bytes by which backlogs can grow before the disk budget is used up.
-    pub fn free_backlog_bytes(&self) -> u64 {
-        self.store.free_backlog_bytes()
+    pub fn remaining_backlog_budget_bytes(&self) -> u64 {
+        self.store.remaining_backlog_budget_bytes()
     }
 
     /// Returns whether the backlog of a session that has ended or is leaving this node may still have messages for other

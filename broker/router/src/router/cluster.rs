@@ -11,7 +11,7 @@ use dunlin_topic::TopicFilter;
 
 use super::Router;
 use crate::ports::{Barrier, Cluster, WorkerLinks};
-use crate::queues::overflow::WaitLevel;
+use crate::queues::overflow::QueueFillLevel;
 
 impl Router {
     /// Makes this router part of a cluster. Must be called before clients connect. Only the first call has an effect.
@@ -56,8 +56,8 @@ impl Router {
 
     /// Returns whether messages keep their provenance (acceptance time, serial number and publisher) when they are
     /// stored or sent to other nodes. That is the case unless the cluster has older nodes that can't read it.
-    pub fn keeps_provenance(&self) -> bool {
-        self.queues.capacity.keeps_provenance()
+    pub fn all_nodes_support_message_provenance(&self) -> bool {
+        self.queues.capacity.all_nodes_support_message_provenance()
     }
 
     /// Wakes `waker` once all other nodes have applied this node's announcements of subscriptions up to `barrier`.
@@ -73,7 +73,7 @@ impl Router {
     pub fn pause_publishers(
         &self,
         publishers: &[SessionId],
-        level: Option<WaitLevel>,
+        level: Option<QueueFillLevel>,
         duration: Duration,
     ) {
         let until = self.now().monotonic + duration;
@@ -84,20 +84,24 @@ impl Router {
 
     /// Refuses messages above QoS 0 that match a filter and go to other nodes, for `duration`. Called because a queue
     /// on another node is full.
-    pub fn refuse_for_full_remote_queue(&self, filter: TopicFilter<'_>, duration: Duration) {
+    pub fn refuse_publishes_for_full_remote_queue(
+        &self,
+        filter: TopicFilter<'_>,
+        duration: Duration,
+    ) {
         self.queues
             .refused
             .add(filter, self.now().monotonic + duration);
     }
 
-    /// Returns the filters that other nodes must [refuse](Router::refuse_for_full_remote_queue), because a queue on this node is
+    /// Returns the filters that other nodes must [refuse](Router::refuse_publishes_for_full_remote_queue), because a queue on this node is
     /// full.
     pub fn refused_filters(&self) -> Vec<Box<str>> {
         self.queues.capacity.refused_filters()
     }
 
     /// Waits until [`Router::refused_filters`] may have a new filter. Only one task may wait at a time.
-    pub async fn wait_for_refused_filter(&self) {
+    pub async fn wait_for_new_topic_filter_to_refuse(&self) {
         self.queues.capacity.refusing.added.notified().await;
     }
 }

@@ -31,7 +31,7 @@ impl Router {
     }
 
     /// Waits until there is a message with very many recipients. Each worker calls this, and then
-    /// [`Dispatch::run_slice`] until it is done.
+    /// [`Dispatch::run_large_fan_out_step`] until it is done.
     pub async fn wait_for_large_fan_out(&self) {
         self.large_fan_outs.wait_for_message().await;
     }

@@ -17,7 +17,11 @@ impl Router {
 
     /// Returns what would happen now to a message for a session, and why, assuming that its publisher belongs to no
     /// tenant. Returns `None` if the session's queue has room.
-    pub fn verdict(&self, session: &Session, qos: Qos) -> Option<(Verdict, Shortage)> {
+    pub fn outcome_if_queue_is_full(
+        &self,
+        session: &Session,
+        qos: Qos,
+    ) -> Option<(Verdict, Shortage)> {
         self.queues.capacity.verdict(session, "", qos)
     }
 
@@ -43,16 +47,16 @@ impl Router {
     /// Sets whether any declared queue refuses messages when it is full. If so, the queues in which this node holds
     /// messages for other nodes also refuse instead of dropping when full, because their messages may be for such a
     /// declared queue.
-    pub fn set_has_refusing_queues(&self, has_any: bool) {
+    pub fn set_any_queue_refuses_messages_when_full(&self, has_any: bool) {
         let node_limits = &self.queues.capacity.node_limits;
-        node_limits.set_has_refusing_queues(has_any);
+        node_limits.set_any_queue_refuses_messages_when_full(has_any);
     }
 
     /// Sets whether tenants are guaranteed to lose no messages while they are within their quotas. Full queues for
     /// other nodes then refuse messages instead of dropping them.
-    pub fn set_has_promised_quotas(&self, has_any: bool) {
+    pub fn set_disk_is_reserved_for_tenant_quotas(&self, has_any: bool) {
         let node_limits = &self.queues.capacity.node_limits;
-        node_limits.set_has_promised_quotas(has_any);
+        node_limits.set_disk_is_reserved_for_tenant_quotas(has_any);
     }
 
     /// Returns the number of messages that didn't fit into a client's queue, and the time of the latest.

@@ -13,14 +13,14 @@ use crate::retained::withholding::WithholdCheck;
 impl Router {
     /// Returns the number of retained messages, and their memory use in bytes. In a cluster, the bytes include
     /// tombstones.
-    pub fn total_retained(&self) -> (usize, usize) {
+    pub fn retained_count_and_bytes(&self) -> (usize, usize) {
         let retained = self.retained.lock();
         (retained.len(), retained.bytes())
     }
 
     /// Returns the number of retained messages that the filter `#` matches, and the number of the others, whose topics
     /// start with `$`.
-    pub fn retained_counts(&self) -> (usize, usize) {
+    pub fn normal_and_dollar_topic_retained_counts(&self) -> (usize, usize) {
         let retained = self.retained.lock();
         let system = retained.dollar_topic_count();
         (retained.len() - system, system)

@@ -54,8 +54,8 @@ impl Router {
     }
 
     /// Reserves all session numbers up to `last`, so that new sessions don't reuse the ID of a stored one.
-    pub fn reserve_numbers(&self, last: SessionId) {
-        self.sessions.reserve_numbers(last);
+    pub fn reserve_session_ids_up_to(&self, last: SessionId) {
+        self.sessions.reserve_session_ids_up_to(last);
     }
 
     /// Restores a session. If it has expired, [`Router::run_due_timers`] ends it later.

@@ -38,7 +38,7 @@ impl Router {
 
     /// Returns the stored read state of a session: the range of message offsets if it holds a stream, the read position
     /// of each of its subscriptions to streams, and the number of failed deliveries of each queued message.
-    pub fn progress(&self, session: &Session) -> Progress {
+    pub fn stored_read_state(&self, session: &Session) -> Progress {
         self.store.progress(session.id)
     }
 
@@ -46,9 +46,9 @@ impl Router {
     /// is only valid for messages that were recorded before this call, so fetch the messages to test first.
     pub fn age_limit(&self, session: &Session, max_age: Option<Duration>) -> AgeLimit {
         if let Some(max_age) = max_age
-            && let Some(arrivals) = self.store.arrivals(session.id)
+            && let Some(arrivals) = self.store.message_arrival_times(session.id)
         {
-            arrivals.limit(max_age, self.read_clock())
+            arrivals.into_age_limit(max_age, self.read_clock())
         } else {
             AgeLimit::default()
         }
@@ -65,8 +65,8 @@ impl Router {
     }
 
     /// Returns the position of the newest change in the store's log.
-    pub fn last_recorded(&self) -> Commit {
-        self.store.last_recorded()
+    pub fn last_recorded_log_position(&self) -> Commit {
+        self.store.last_recorded_log_position()
     }
 
     /// Returns the position in the store's log up to which all changes are committed with full durability.

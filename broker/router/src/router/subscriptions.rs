@@ -105,6 +105,10 @@ impl Router {
     /// Observes all messages that match a filter, including messages published on other nodes. Shared subscriptions
     /// aren't supported.
     pub fn observe(&self, subscription: SubscriptionBuf) -> ObserverHandle {
-        ObserverHandle::new(self.subscriptions.clone(), subscription, self.next_number())
+        ObserverHandle::new(
+            self.subscriptions.clone(),
+            subscription,
+            self.next_unique_id(),
+        )
     }
 }

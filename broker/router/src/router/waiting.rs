@@ -7,7 +7,7 @@ use dunlin_session::SessionId;
 use dunlin_time::Monotonic;
 
 use super::Router;
-use crate::queues::overflow::WaitLevel;
+use crate::queues::overflow::QueueFillLevel;
 use crate::sessions::session::Session;
 
 /// Full queue in which a QoS 1 or 2 message waits for space. Messages only wait while the queue's subscriber is still
@@ -27,7 +27,7 @@ impl FullQueue {
     pub fn wait_until(
         &self,
         router: &Router,
-        level: WaitLevel,
+        level: QueueFillLevel,
         waker: Option<&Waker>,
     ) -> Option<Monotonic> {
         let capacity = &router.queues.capacity;

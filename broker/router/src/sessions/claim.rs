@@ -34,7 +34,7 @@ pub struct AttachRequest<'a> {
     pub will: Option<&'a Will>,
     /// Number of the worker thread that owns the connection.
     pub worker: u16,
-    /// Value of [`Router::next_number`](crate::Router::next_number) when CONNECT was received. Of two connections, the
+    /// Value of [`Router::next_unique_id`](crate::Router::next_unique_id) when CONNECT was received. Of two connections, the
     /// one with the greater number is newer, in whatever order they request the session.
     pub connection_number: u64,
     /// Mount points as seen from the client's listener. `None` if the server itself takes the session.

@@ -11,7 +11,7 @@ use super::session::Session;
 impl Session {
     /// Sets how many bytes of new messages a declared queue keeps in memory. Further messages go into its backlog on
     /// disk. Returns whether any message has gone there since the last call.
-    pub(crate) fn set_window(&self, bytes: usize) -> bool {
+    pub(crate) fn set_memory_limit_and_take_spill_flag(&self, bytes: usize) -> bool {
         let mut inbox = self.inbox.lock();
         inbox.declared_queue_or_stream_state().window_bytes = bytes;
         std::mem::take(&mut inbox.declared_queue_or_stream_state().has_grown)

@@ -29,7 +29,7 @@ impl MountPoints {
     }
 
     /// Returns whether another listener has a different mount point.
-    pub fn has_others(&self) -> bool {
+    pub fn other_listener_has_different_mount_point(&self) -> bool {
         !self.others.is_empty()
     }
 

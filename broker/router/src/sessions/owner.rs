@@ -85,7 +85,7 @@ impl Session {
 
     /// Returns whether the client has received and acknowledged all queued QoS 1 messages. Returns `false` if no client
     /// is connected.
-    pub async fn has_delivered_qos_1(&self) -> bool {
+    pub async fn query_all_qos_1_messages_acknowledged(&self) -> bool {
         let has_queued = || {
             let inbox = self.inbox.lock();
             let mut queue = inbox.queue.iter();

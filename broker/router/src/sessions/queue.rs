@@ -315,7 +315,7 @@ impl Session {
     /// Sets whether QoS 0 messages are queued for a connected client. A bridge refuses them while it can't reach the
     /// remote broker, because they would use the space of messages above QoS 0. Returns the number of messages refused
     /// since the last call.
-    pub fn accept_qos_0(&self, accepts: bool) -> u32 {
+    pub fn set_accepts_qos_0_and_count_refused(&self, accepts: bool) -> u32 {
         let mut inbox = self.inbox.lock();
         let previous = if accepts {
             inbox
@@ -488,7 +488,7 @@ impl Session {
     }
 
     /// Sets whether messages leave the queue although its client is offline, so that its backlog must be loaded.
-    pub(crate) fn set_draining(&self, is_draining: bool) {
+    pub(crate) fn set_loads_backlog_without_client(&self, is_draining: bool) {
         let mut inbox = self.inbox.lock();
         if is_draining || inbox.cold_state.is_some() {
             inbox.cold_state().is_draining = is_draining;

@@ -187,7 +187,7 @@ impl Session {
     }
 
     /// Returns whether a pending control message closes the connection with this number.
-    pub fn must_close(&self, connection_number: u64) -> bool {
+    pub fn is_connection_asked_to_close(&self, connection_number: u64) -> bool {
         let inbox = self.inbox.lock();
         let mut controls = inbox.cold_state.iter().flat_map(|state| &state.control);
         controls.any(|control| match control {
@@ -396,12 +396,12 @@ impl Session {
     }
 
     #[inline]
-    pub(crate) fn is_protected(&self) -> bool {
+    pub(crate) fn is_exempt_from_disk_budget(&self) -> bool {
         self.flags.load(Ordering::Relaxed) & EXEMPT_FROM_DISK_BUDGET != 0
     }
 
-    pub(crate) fn set_protected(&self, is_protected: bool) {
-        self.set_flag(EXEMPT_FROM_DISK_BUDGET, is_protected);
+    pub(crate) fn set_exempt_from_disk_budget(&self, is_exempt_from_disk_budget: bool) {
+        self.set_flag(EXEMPT_FROM_DISK_BUDGET, is_exempt_from_disk_budget);
     }
 
     /// Returns why a declared queue was marked as full with [`Session::set_full`]: it has reached `max_bytes` including

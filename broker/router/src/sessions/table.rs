@@ -30,7 +30,7 @@ pub(crate) struct SessionTable {
     pub(super) maximum_sessions: usize,
     clock: Clock,
     /// Next number for a session, connection or observer.
-    next_number: AtomicU64,
+    next_unique_id: AtomicU64,
 }
 
 impl SessionTable {
@@ -48,23 +48,23 @@ impl SessionTable {
             store,
             maximum_sessions: settings.maximum_sessions,
             clock,
-            next_number: AtomicU64::new(1),
+            next_unique_id: AtomicU64::new(1),
         }
     }
 
     /// Returns a new number that is unique among the sessions, connections and observers of this process.
-    pub fn next_number(&self) -> u64 {
-        self.next_number.fetch_add(1, Ordering::Relaxed)
+    pub fn next_unique_id(&self) -> u64 {
+        self.next_unique_id.fetch_add(1, Ordering::Relaxed)
     }
 
     /// Reserves all session numbers up to `last`, so that new sessions don't reuse the ID of a stored one.
-    pub fn reserve_numbers(&self, last: SessionId) {
+    pub fn reserve_session_ids_up_to(&self, last: SessionId) {
         let next = last.number().saturating_add(1);
-        self.next_number.fetch_max(next, Ordering::Relaxed);
+        self.next_unique_id.fetch_max(next, Ordering::Relaxed);
     }
 
     pub fn next_session_id(&self) -> SessionId {
-        SessionId::new(0, self.next_number())
+        SessionId::new(0, self.next_unique_id())
     }
 
     /// Returns the number of queued messages of a client's session. For an offline client, this includes messages that

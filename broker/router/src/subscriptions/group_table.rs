@@ -18,7 +18,7 @@ use crate::ports::LocalMembers;
 
 /// All shared subscriptions with members on this node, by text and by number.
 pub(crate) struct Groups {
-    next_number: AtomicU32,
+    next_unique_id: AtomicU32,
     // Locked to look up, join or leave a shared subscription.
     groups: Mutex<GroupTables>,
     strategy: ShareStrategy,
@@ -36,7 +36,7 @@ impl Groups {
         Groups {
             strategy,
             uneven: Arc::default(),
-            next_number: AtomicU32::new(1),
+            next_unique_id: AtomicU32::new(1),
             groups: Mutex::default(),
         }
     }
@@ -82,7 +82,7 @@ impl Groups {
         }
         // The counter wraps to zero after 2^32 shared subscriptions. Zero isn't a valid number, so number 1 is then
         // used again.
-        let number = NonZeroU32::new(self.next_number.fetch_add(1, Ordering::Relaxed));
+        let number = NonZeroU32::new(self.next_unique_id.fetch_add(1, Ordering::Relaxed));
         let number = number.unwrap_or(NonZeroU32::MIN);
         let strategy = self.strategy;
         let group = Arc::new(Group::new(

@@ -9,7 +9,7 @@ use dunlin_topic::SubscriptionBuf;
 use super::observer::{ObservedTopic, Observer};
 use super::subscribe::Subscriptions;
 use super::target::Target;
-use crate::ports::LocalInterest;
+use crate::ports::LocalSubscriptionAnnouncement;
 
 /// Handle of an observer. Dropping it ends the observation.
 pub struct ObserverHandle {
@@ -30,7 +30,7 @@ impl ObserverHandle {
         let target = Target::Observer(observer.clone());
         subscriptions.index.insert(filter, target);
         if let Some(cluster) = subscriptions.cluster() {
-            let interest = LocalInterest {
+            let interest = LocalSubscriptionAnnouncement {
                 qos: Qos::AtMostOnce,
                 is_persistent: false,
                 replaces: false,

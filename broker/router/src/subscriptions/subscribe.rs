@@ -14,7 +14,7 @@ use super::replaced::ReplacedGroups;
 use super::sorted::SortedSubscriptions;
 use super::subscriber::{EnumLayoutNiche, SessionTarget};
 use super::target::Target;
-use crate::ports::{Barrier, Cluster, LocalInterest, RemoteMembers};
+use crate::ports::{Barrier, Cluster, LocalSubscriptionAnnouncement, RemoteMembers};
 use crate::sessions::leftovers::CleanupQueue;
 use crate::sessions::memory_limit::{SessionMemory, filter_bytes};
 use crate::sessions::session::Session;
@@ -156,7 +156,7 @@ impl Subscriptions {
         self.add_target(&subscription, target);
         let mut barrier = Barrier::default();
         if let Some(cluster) = self.cluster() {
-            let interest = LocalInterest {
+            let interest = LocalSubscriptionAnnouncement {
                 qos: options.qos,
                 is_persistent: session.is_stored(),
                 replaces: existed,

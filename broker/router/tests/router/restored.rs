@@ -380,7 +380,7 @@ async fn check_stored_timestamps(cluster_version: u16, time: impl Fn(&Delivery) 
                     retain_as_published: false,
                     retain_handling: RetainHandling::SendAtSubscribe,
                 },
-                identifier: Some(timestamp::REQUEST_IDENTIFIER),
+                identifier: Some(timestamp::SUBSCRIPTION_ID_REQUESTING_TIMESTAMPS),
                 unchecked: false,
             };
             let counters = broker.metrics.register_thread();
@@ -403,7 +403,7 @@ async fn check_stored_timestamps(cluster_version: u16, time: impl Fn(&Delivery) 
             if client_id == "client" {
                 assert_eq!(
                     delivery.identifiers,
-                    Identifiers::One(timestamp::REQUEST_IDENTIFIER)
+                    Identifiers::One(timestamp::SUBSCRIPTION_ID_REQUESTING_TIMESTAMPS)
                 );
             } else {
                 assert!((earliest..=latest).contains(&time(&delivery).unwrap()));
@@ -437,7 +437,7 @@ async fn a_connection_that_follows_its_session_keeps_its_stored_will() {
     let mut arriving =
         ArrivingSession::new(record, BacklogTransfer::InMemory, &broker.dispatch.borrow()).unwrap();
     arriving.adopt_queue().await;
-    arriving.open(&mut broker.dispatch.borrow_mut());
+    arriving.allow_connections(&mut broker.dispatch.borrow_mut());
     let attached = broker.attach("a").await;
     let stored = broker.store.session(attached.session.id).unwrap();
     assert!(stored.will.is_some() && stored.disconnected_at.is_none());
@@ -515,9 +515,9 @@ async fn a_qos_0_message_that_only_the_copy_of_a_session_has_does_not_follow_a_n
     let collected = [1, 2, 3].map(numbered);
     arriving.session().put_back(collected.into_iter());
     arriving.import(vec![MovedEntry::Pending(numbered(2))]);
-    arriving.merge().await;
+    arriving.merge_imported_and_local_messages().await;
     arriving.adopt_queue().await;
-    arriving.open(&mut broker.dispatch.borrow_mut());
+    arriving.allow_connections(&mut broker.dispatch.borrow_mut());
     let attached = broker.attach("a").await;
     assert_eq!(payloads(&attached.session), [[2], [3]]);
 }

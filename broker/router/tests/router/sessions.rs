@@ -294,7 +294,10 @@ async fn a_delayed_connection_does_not_replace_a_newer_one() {
         };
         broker.router.attach(request, &broker.dispatch).await
     };
-    let (older, newer) = (broker.router.next_number(), broker.router.next_number());
+    let (older, newer) = (
+        broker.router.next_unique_id(),
+        broker.router.next_unique_id(),
+    );
     let attached = attach(newer).await.unwrap();
     assert_eq!(attach(older).await.err(), Some(AttachError::Superseded));
     assert!(attached.session.is_connected());

@@ -31,7 +31,9 @@ pub async fn serve_clients(
     let plugins = listeners.borrow().plugins().load(config)?;
     let files = listeners.borrow().read_files(config);
     let files = files.await?;
-    let staged = listeners.borrow().stage(config, &plugins, &files)?;
+    let staged = listeners
+        .borrow()
+        .prepare_listeners(config, &plugins, &files)?;
     let generation = listeners.borrow().generation() + 1;
     let prepared = bridges::prepare(config, &plugins, &files, generation)?;
     // Restored sessions need their read permissions before bridges and other nodes publish to them.
@@ -49,7 +51,7 @@ pub async fn serve_clients(
     }
     // Write the PID file before the listeners are logged, because scripts wait for these log lines and expect the file
     // to exist.
-    let pid_file = config.pid_file.as_deref().and_then(PidFile::write);
+    let pid_file = config.pid_file.as_deref().and_then(PidFile::create_or_warn);
     listeners
         .borrow_mut()
         .apply(config, staged, plugins, files)?;
@@ -59,7 +61,7 @@ pub async fn serve_clients(
     }
     drop(ready);
     if let Some(gate) = &parts.core.gate {
-        gate.open(parts.access.barrier());
+        gate.open(parts.access.access_update_waiter());
     }
     Ok(pid_file)
 }
@@ -75,7 +77,7 @@ async fn become_ready(
     let report_wait = |wait| startup.set_stage(StartupStage::Waiting(wait));
     if core.checks_store {
         core.cluster
-            .come_up(loaded, &core.storage, report_wait)
+            .announce_node_as_up(loaded, &core.storage, report_wait)
             .await?;
         parts.store_threads.set(core.start_store_threads(loaded)?);
     }
@@ -97,7 +99,7 @@ async fn become_ready(
 
 /// Waits until the current users and rules apply to all sessions.
 async fn wait_until_access_applied(parts: &Parts) {
-    let review = parts.listeners.borrow().review_completion();
+    let review = parts.listeners.borrow().access_change_completion();
     review.wait().await;
 }
 

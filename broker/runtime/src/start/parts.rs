@@ -24,7 +24,7 @@ use dunlin_subsystems::process::usage::CpuUsage;
 use dunlin_subsystems::process::workers::Workers;
 use dunlin_subsystems::scrub::Scrubber;
 use dunlin_subsystems::storage::StoreThreads;
-use dunlin_subsystems::storage::clock::count_downtime;
+use dunlin_subsystems::storage::clock::apply_downtime_to_expiry;
 use dunlin_subsystems::storage::damaged::LossNotice;
 use tokio::task::spawn_local;
 
@@ -78,7 +78,7 @@ impl Parts {
         let limits = AcceptLimits::from_config(config);
         let admissions = Admissions::new(limits.admission);
         let ban_file = restore_bans(loaded, &core, &admissions)?;
-        spawn_local(count_downtime(
+        spawn_local(apply_downtime_to_expiry(
             core.storage.clone(),
             router.clone(),
             admissions.clone(),
@@ -143,7 +143,7 @@ impl Parts {
             recovery_time: core.recovery_time,
             scrubber: self.scrubber,
             last_loss: Cell::default(),
-            loss_notice: LossNotice::watch(&config.data_dir),
+            loss_notice: LossNotice::watch_loss_report_file(&config.data_dir),
             listeners: self.listeners,
             bridges: self.bridges,
             access: self.access,
@@ -154,7 +154,7 @@ impl Parts {
             live_stats: LiveStats::default(),
             is_stopping: Cell::new(false),
             cluster_problems: RefCell::default(),
-            alternatives: Cell::default(),
+            other_nodes_capacity: Cell::default(),
         }
     }
 }

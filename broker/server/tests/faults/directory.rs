@@ -11,7 +11,7 @@ use crate::small_disk::SmallDisk;
 
 /// End of the error message about a data directory that another process uses. It suggests
 /// alternatives.
-const ALTERNATIVES: &str = ". Or set data_dir, or disable persistence with store = \"memory\"";
+const ALTERNATIVES: &str = ". Alternatively, set data_dir to another directory, or disable persistence with store = \"memory\"";
 
 fn directory() -> TempDir {
     TempDir::new().expect("a directory")

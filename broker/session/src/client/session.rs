@@ -20,7 +20,7 @@ use crate::{
 
 /// Client side of a connection, from CONNACK until it closes.
 ///
-/// After an error from [`Client::receive`] or [`Client::timeout`], call [`Client::disconnect`] and close the
+/// After an error from [`Client::receive`] or [`Client::handle_keep_alive_timer`], call [`Client::disconnect`] and close the
 /// connection.
 #[derive(Debug)]
 pub struct Client {
@@ -168,8 +168,9 @@ impl Client {
 
     /// Replaces the content of the unacknowledged message with this packet ID before it is retransmitted. The
     /// retransmission uses the same packet ID, so `message` must have QoS 1 or 2.
-    pub fn replace_waiting(&mut self, packet_id: PacketId, message: Message) {
-        self.outbound.replace_waiting(packet_id, message);
+    pub fn replace_message_before_retransmission(&mut self, packet_id: PacketId, message: Message) {
+        self.outbound
+            .replace_message_before_retransmission(packet_id, message);
     }
 
     /// Removes a message that waits for its retransmission. The server must not have accepted it.
@@ -217,7 +218,7 @@ impl Client {
         self.send_auth(ReasonCode::ContinueAuthentication, data, out)
     }
 
-    /// Returns when [`Client::timeout`] must be called next, or `None` without Keep Alive.
+    /// Returns when [`Client::handle_keep_alive_timer`] must be called next, or `None` without Keep Alive.
     pub fn deadline(&self) -> Option<Monotonic> {
         let since = self.pinged.unwrap_or(self.last_sent);
         (!self.keep_alive.is_zero()).then(|| since + self.keep_alive)
@@ -227,7 +228,7 @@ impl Client {
     ///
     /// # Errors
     /// The server has sent nothing for a Keep Alive interval after PINGREQ.
-    pub fn timeout(&mut self, now: Now, out: &mut Vec<u8>) -> Result<(), Failure> {
+    pub fn handle_keep_alive_timer(&mut self, now: Now, out: &mut Vec<u8>) -> Result<(), Failure> {
         if self.deadline().is_none_or(|at| now.monotonic < at) {
             return Ok(());
         }
@@ -408,7 +409,7 @@ impl Client {
             wall,
             mount_point_bytes: 0,
             is_bridge: true,
-            shares_provenance: false,
+            sends_message_origin_to_client: false,
             omits_payload: false,
         };
         (&mut self.outbound, context)

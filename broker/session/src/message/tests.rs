@@ -14,7 +14,7 @@ fn a_message_returns_its_parts() {
     };
     let message = Message::new(parts, &mut Vec::new());
     assert_eq!(message.topic(), "a/b");
-    assert_eq!(message.forwarded(), [1, 1]);
+    assert_eq!(message.encoded_forwarded_properties(), [1, 1]);
     assert_eq!(message.payload(), b"payload");
     assert_eq!(message.publisher().number(), 7);
     assert_eq!(message.qos(), Qos::AtLeastOnce);

@@ -38,7 +38,7 @@ fn context() -> SendContext<'static> {
         wall: WallTime(0),
         mount_point_bytes: 0,
         is_bridge: true,
-        shares_provenance: false,
+        sends_message_origin_to_client: false,
         omits_payload: false,
     }
 }
@@ -224,7 +224,7 @@ fn mqtt_4_8_2_5_shared_messages_are_reassigned_except_qos_2() {
     outbound.send(shared(Qos::AtLeastOnce, b"1"), context(), &mut out);
     outbound.send(shared(Qos::ExactlyOnce, b"two"), context(), &mut out);
     outbound.send(delivery(Qos::AtLeastOnce, b"three"), context(), &mut out);
-    let moved = outbound.take_shared();
+    let moved = outbound.take_shared_subscription_deliveries();
     let payloads: Vec<_> = moved.iter().map(|moved| moved.message.payload()).collect();
     assert_eq!(payloads, [b"1"]);
     assert_eq!((outbound.inflight_len(), outbound.send_quota()), (2, 8));
@@ -348,9 +348,9 @@ fn acknowledgements_of_the_wrong_kind_are_refused() {
     assert!(outbound.puback(id(9)).unwrap().is_none());
 }
 
-fn prepare_qos_2(outbound: &mut Outbound) -> Result<PacketId, Vec<u8>> {
+fn try_choose_qos_2_packet_id(outbound: &mut Outbound) -> Result<PacketId, Vec<u8>> {
     let mut out = Vec::new();
-    if outbound.prepare_qos_2(Version::Mqtt311, &mut out) {
+    if outbound.try_choose_qos_2_packet_id(Version::Mqtt311, &mut out) {
         Ok(outbound.next_packet_id())
     } else {
         Err(out)
@@ -360,18 +360,21 @@ fn prepare_qos_2(outbound: &mut Outbound) -> Result<PacketId, Vec<u8>> {
 #[test]
 fn mqtt_4_3_3_10_an_id_that_the_peer_may_hold_is_released_before_its_use() {
     let (mut outbound, out) = (connected(3), &mut Vec::new());
-    outbound.assume_unknown_ids();
-    assert_eq!(prepare_qos_2(&mut outbound), Err(vec![0x62, 2, 0, 1]));
-    assert_eq!(prepare_qos_2(&mut outbound), Err(Vec::new()));
+    outbound.assume_peer_holds_stale_packet_ids();
+    assert_eq!(
+        try_choose_qos_2_packet_id(&mut outbound),
+        Err(vec![0x62, 2, 0, 1])
+    );
+    assert_eq!(try_choose_qos_2_packet_id(&mut outbound), Err(Vec::new()));
     outbound.pubcomp(id(1)).unwrap();
-    assert_eq!(prepare_qos_2(&mut outbound), Ok(id(1)));
+    assert_eq!(try_choose_qos_2_packet_id(&mut outbound), Ok(id(1)));
     outbound.send(delivery(Qos::ExactlyOnce, b""), context(), out);
     let released = vec![0x62, 2, 0, 2, 0x62, 2, 0, 3];
-    assert_eq!(prepare_qos_2(&mut outbound), Err(released));
+    assert_eq!(try_choose_qos_2_packet_id(&mut outbound), Err(released));
     outbound.pubcomp(id(3)).unwrap();
     // Two IDs stay in flight, so all messages get the third one.
     for _ in 0..5 {
-        assert_eq!(prepare_qos_2(&mut outbound), Ok(id(3)));
+        assert_eq!(try_choose_qos_2_packet_id(&mut outbound), Ok(id(3)));
         outbound.send(delivery(Qos::ExactlyOnce, b""), context(), out);
         let received = outbound.pubrec(id(3), ReasonCode::Success, Version::Mqtt311, out);
         assert!(received.unwrap().is_some() && outbound.pubcomp(id(3)).unwrap());
@@ -382,17 +385,17 @@ fn mqtt_4_3_3_10_an_id_that_the_peer_may_hold_is_released_before_its_use() {
 #[test]
 fn the_id_of_a_qos_1_message_is_released_after_its_puback() {
     let (mut outbound, out) = (connected(3), &mut Vec::new());
-    outbound.assume_unknown_ids();
+    outbound.assume_peer_holds_stale_packet_ids();
     for _ in 0..2 {
         outbound.send(delivery(Qos::AtLeastOnce, b""), context(), out);
     }
     for number in 1..=2 {
-        assert_eq!(prepare_qos_2(&mut outbound), Err(Vec::new()));
+        assert_eq!(try_choose_qos_2_packet_id(&mut outbound), Err(Vec::new()));
         outbound.puback(id(number)).unwrap();
-        let released = prepare_qos_2(&mut outbound).unwrap_err();
+        let released = try_choose_qos_2_packet_id(&mut outbound).unwrap_err();
         assert_eq!(released[..4], [0x62, 2, 0, number as u8]);
         outbound.pubcomp(id(number)).unwrap();
-        assert_eq!(prepare_qos_2(&mut outbound), Ok(id(number)));
+        assert_eq!(try_choose_qos_2_packet_id(&mut outbound), Ok(id(number)));
         outbound.send(delivery(Qos::ExactlyOnce, b""), context(), out);
     }
 }

@@ -19,7 +19,7 @@ impl Outbound {
     /// Assumes that the peer may be waiting for a PUBREL for any QoS 2 packet ID, because session state was lost. Each
     /// ID is then cleared with a PUBREL before it is used for QoS 2. Has no effect if IDs are still being cleared after
     /// an earlier call.
-    pub fn assume_unknown_ids(&mut self) {
+    pub fn assume_peer_holds_stale_packet_ids(&mut self) {
         if self.unknown_ids == 0 {
             self.unknown_ids = u16::MAX;
         }
@@ -27,13 +27,13 @@ impl Outbound {
 
     /// After a loss of session state, the sender tests with a PUBREL for packet ID 1 whether the peer answers such
     /// packets. While the PUBCOMP is missing, returns the number of connections on which that PUBREL was sent.
-    pub(crate) fn unanswered_releases(&self) -> Option<u8> {
+    pub(crate) fn connections_with_unanswered_pubrel_probe(&self) -> Option<u8> {
         self.find_first_release().map(|_| self.first_releases)
     }
 
     /// Stops clearing possibly stale QoS 2 packet IDs at the peer with PUBREL, and allows all IDs for new messages
-    /// again. Only has an effect while the [first of these PUBRELs is unanswered](Outbound::unanswered_releases).
-    pub(crate) fn give_up_releases(&mut self) {
+    /// again. Only has an effect while the [first of these PUBRELs is unanswered](Outbound::connections_with_unanswered_pubrel_probe).
+    pub(crate) fn stop_clearing_stale_packet_ids(&mut self) {
         if let Some(at) = self.find_first_release() {
             self.finish(at);
             (self.unknown_ids, self.first_releases) = (0, 0);
@@ -48,7 +48,11 @@ impl Outbound {
     /// Chooses the packet ID of the next message, which has QoS 2. Returns `false` if the message must wait for an
     /// acknowledgement from the peer. [`Outbound::send_quota`] must be greater than 0.
     #[inline]
-    pub(crate) fn prepare_qos_2(&mut self, version: Version, out: &mut Vec<u8>) -> bool {
+    pub(crate) fn try_choose_qos_2_packet_id(
+        &mut self,
+        version: Version,
+        out: &mut Vec<u8>,
+    ) -> bool {
         self.unknown_ids == 0
             || self.inflight.next_packet_id().get() <= self.highest_known_id()
             || self.try_choose_id_not_held_by_peer(version, out)

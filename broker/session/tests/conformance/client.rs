@@ -190,15 +190,21 @@ fn mqtt5_3_1_2_20_pingreq_when_nothing_else_was_sent() {
     out.clear();
     assert_eq!(client.deadline(), Some(Monotonic(14_000)));
     client
-        .timeout(at(13_999), &mut out)
+        .handle_keep_alive_timer(at(13_999), &mut out)
         .expect("Keep Alive is not due");
     assert_eq!(out, b"");
-    client.timeout(at(14_000), &mut out).expect("due");
+    client
+        .handle_keep_alive_timer(at(14_000), &mut out)
+        .expect("due");
     assert_eq!(out, b"\xC0\x00");
-    assert!(client.timeout(at(23_999), &mut out).is_ok());
-    assert!(client.timeout(at(24_000), &mut out).is_err());
+    assert!(client.handle_keep_alive_timer(at(23_999), &mut out).is_ok());
+    assert!(
+        client
+            .handle_keep_alive_timer(at(24_000), &mut out)
+            .is_err()
+    );
     receive(&mut client, b"\xD0\x00", &mut out).expect("conforms");
-    assert!(client.timeout(at(23_999), &mut out).is_ok());
+    assert!(client.handle_keep_alive_timer(at(23_999), &mut out).is_ok());
     // Received packets don't postpone PINGREQ; only sent ones do.
     let publish = decode(b"\x30\x04\x00\x01t\x00", Version::Mqtt5, u32::MAX);
     let Ok(Decoded::Packet { packet, .. }) = publish else {

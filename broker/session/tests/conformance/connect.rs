@@ -354,7 +354,7 @@ fn mqtt5_3_1_2_30_during_authentication_only_auth_and_disconnect_are_accepted() 
     let negotiated = negotiate(ServerOptions::default(), &connect).expect("accepted");
     let response = |bytes| match decode(bytes, Version::Mqtt5, u32::MAX) {
         Ok(Decoded::Packet { packet, .. }) => negotiated
-            .response(&packet)
+            .auth_data_from_response(&packet)
             .map_err(|failure| failure.reason),
         other => panic!("{other:?}"),
     };
@@ -431,7 +431,7 @@ fn response_of(
     packet: &Packet<'_>,
 ) -> Result<Vec<u8>, ReasonCode> {
     negotiated
-        .response(packet)
+        .auth_data_from_response(packet)
         .map(<[u8]>::to_vec)
         .map_err(|failure| failure.reason)
 }

@@ -49,7 +49,7 @@ struct World {
     sides: [Side; 2],
     /// Reference models of the messages that each side sends, by sender.
     ledgers: [Ledger; 2],
-    next_number: Number,
+    next_unique_id: Number,
 }
 
 enum ClientEnd {
@@ -108,7 +108,7 @@ impl World {
             is_session_unknown: false,
             sides: Default::default(),
             ledgers: Default::default(),
-            next_number: 0,
+            next_unique_id: 0,
         }
     }
 
@@ -116,8 +116,8 @@ impl World {
         match *step {
             Step::Publish { from, qos } => {
                 let qos = Qos::from_u8(qos % 3).expect("below 3");
-                let message = (self.next_number, qos);
-                self.next_number += 1;
+                let message = (self.next_unique_id, qos);
+                self.next_unique_id += 1;
                 self.sides[from as usize].backlog.push_back(message);
                 self.publish_waiting(from);
             }
@@ -232,7 +232,7 @@ impl World {
         self.now = self.now + duration;
         let mut out = Vec::new();
         let client = match &mut self.client {
-            ClientEnd::Online(client) => client.timeout(self.now, &mut out),
+            ClientEnd::Online(client) => client.handle_keep_alive_timer(self.now, &mut out),
             _ => Ok(()),
         };
         self.send(Endpoint::Client, &out);

@@ -1,4 +1,4 @@
-//! Keeps backlogs within the disk budget. [`group_over_share`] says which group of owners exceeds its share.
+//! Keeps backlogs within the disk budget. [`category_exceeding_its_disk_share`] says which group of owners exceeds its share.
 //!
 //! | Use of the budget | Effect |
 //! |---|---|
@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use dunlin_router::admission::Shortage;
 use dunlin_router::admission::disk::{
-    GroupSizes, OwnerGroup, group_over_share, promised_to_tenants,
+    DiskBytesByCategory, DiskUsageCategory, category_exceeding_its_disk_share, promised_to_tenants,
 };
 use dunlin_router::{Session, WhenFull};
 
@@ -40,11 +40,11 @@ const MAX_DROPS: usize = 8192;
 /// Order in which the groups of backlogs lose messages if the disk budget is exceeded and the largest offending backlog
 /// cannot be shortened, because its policy is to refuse messages. Each group then drops at most as many bytes as it has
 /// grown since the last check.
-const GROUPS_IN_DROP_ORDER: [OwnerGroup; 4] = [
-    OwnerGroup::OverQuota,
-    OwnerGroup::Sessions,
-    OwnerGroup::Feeds,
-    OwnerGroup::LimitedFeeds,
+const GROUPS_IN_DROP_ORDER: [DiskUsageCategory; 4] = [
+    DiskUsageCategory::OverQuota,
+    DiskUsageCategory::Sessions,
+    DiskUsageCategory::Feeds,
+    DiskUsageCategory::LimitedFeeds,
 ];
 
 impl Pager {
@@ -60,15 +60,22 @@ impl Pager {
             return;
         }
         let space = self.store.backlog_space();
-        let promised = promised_to_tenants(self.router.tenants().quotas().into_iter(), space.limit);
-        self.router.set_has_promised_quotas(promised > 0);
+        let promised = promised_to_tenants(
+            self.router
+                .tenants()
+                .max_stored_bytes_of_all_tenants()
+                .into_iter(),
+            space.limit,
+        );
+        self.router
+            .set_disk_is_reserved_for_tenant_quotas(promised > 0);
         // A queue that refuses new messages when it is full never drops old ones, so it must not take space that
         // tenants may still need for their quotas.
         let unpromised = space
-            .full_at()
+            .full_threshold_bytes()
             .saturating_sub(promised)
             .max(space.limit / 20);
-        let is_full = space.used >= space.full_at();
+        let is_full = space.used >= space.full_threshold_bytes();
         if !is_full && self.budget.before.is_some() {
             self.budget.before = None;
             self.paging.set_budget(false, None);
@@ -89,13 +96,13 @@ impl Pager {
         let sessions = u32::try_from(self.router.total_sessions()).unwrap_or(u32::MAX);
         let interval = MIN_INTERVAL.max(CHECK_INTERVAL_PER_SESSION * sessions);
         let mut owners = Owners::find(&self.store, &self.router, &self.paging, space);
-        let mut closed = queues_over_limit(&owners, OwnerGroup::Feeds, unpromised);
+        let mut closed = queues_over_limit(&owners, DiskUsageCategory::Feeds, unpromised);
         if is_full {
             self.budget.next_at = now + interval;
             closed.extend(self.handle_full_budget(&mut owners, space));
         } else {
             // Near the limit, the short interval is used, so that a full budget is noticed in time.
-            let is_far = space.used < space.full_at() / 2;
+            let is_far = space.used < space.full_threshold_bytes() / 2;
             self.budget.next_at = now
                 + if is_far {
                     RELAXED_FACTOR * interval
@@ -114,7 +121,7 @@ impl Pager {
         owners: &mut Owners,
         space: BacklogSpace,
     ) -> Vec<Arc<Session>> {
-        let group = group_over_share(owners.sizes, space.limit);
+        let group = category_exceeding_its_disk_share(owners.sizes, space.limit);
         let largest = group.and_then(|group| owners.of(group).next());
         let can_drop = largest.is_some_and(|owner| owner.when_full != WhenFull::Refuse);
         *self.store.largest_over_budget.lock() = largest.map(|owner| owner.session.clone());
@@ -162,10 +169,10 @@ impl Pager {
         // If the disk budget is exceeded and the largest offending backlog may not drop messages, every group of
         // backlogs must stop growing, even groups that use less than their share of the budget.
         let is_stuck = used > space.limit && !can_drop;
-        let is_limited = |other: OwnerGroup| is_stuck || group == Some(other);
+        let is_limited = |other: DiskUsageCategory| is_stuck || group == Some(other);
         let mut max_session_bytes = None;
-        if is_limited(OwnerGroup::Sessions)
-            && let Some(first) = owners.of(OwnerGroup::Sessions).next()
+        if is_limited(DiskUsageCategory::Sessions)
+            && let Some(first) = owners.of(DiskUsageCategory::Sessions).next()
         {
             // The size limit for sessions is the current size of the largest backlog. A full backlog may still accept a
             // few messages, so keep the earlier limit if it is lower. Otherwise the limit would creep up with each
@@ -188,7 +195,7 @@ impl Pager {
             largest: largest.map(|owner| (owner.session.id, owner.bytes)),
             max_session_bytes,
         });
-        let feeds = [OwnerGroup::Feeds, OwnerGroup::LimitedFeeds].into_iter();
+        let feeds = [DiskUsageCategory::Feeds, DiskUsageCategory::LimitedFeeds].into_iter();
         let limited = feeds.filter(|group| is_limited(*group));
         limited
             .flat_map(|other| largest_queues(owners, other, is_stuck))
@@ -201,7 +208,7 @@ impl Pager {
     fn drop_from_largest_backlogs_in_group(
         &mut self,
         owners: &mut Owners,
-        group: OwnerGroup,
+        group: DiskUsageCategory,
         ceiling: u64,
         mut max_bytes: u64,
     ) -> bool {
@@ -332,8 +339,8 @@ impl BudgetCheck {
     }
 }
 
-fn droppable_sizes(owners: &Owners) -> GroupSizes {
-    let mut sizes = GroupSizes::default();
+fn droppable_sizes(owners: &Owners) -> DiskBytesByCategory {
+    let mut sizes = DiskBytesByCategory::default();
     for owner in owners
         .list
         .iter()
@@ -347,7 +354,11 @@ fn droppable_sizes(owners: &Owners) -> GroupSizes {
 /// Returns the queues to mark as full so that `group`, a category of the disk budget, stays within `max_bytes`. Returns
 /// none while the total size of the group's queues is below `max_bytes`, and otherwise each queue that uses at least an
 /// equal share of `max_bytes`.
-fn queues_over_limit(owners: &Owners, group: OwnerGroup, max_bytes: u64) -> Vec<Arc<Session>> {
+fn queues_over_limit(
+    owners: &Owners,
+    group: DiskUsageCategory,
+    max_bytes: u64,
+) -> Vec<Arc<Session>> {
     let used = owners
         .queues
         .iter()
@@ -363,7 +374,11 @@ fn queues_over_limit(owners: &Owners, group: OwnerGroup, max_bytes: u64) -> Vec<
 
 /// Returns the queues to mark as full in `group`, a category of the disk budget: those at least half as large as the
 /// group's largest backlog. If `are_all_full` is set, returns every queue of the group that has a backlog.
-fn largest_queues(owners: &Owners, group: OwnerGroup, are_all_full: bool) -> Vec<Arc<Session>> {
+fn largest_queues(
+    owners: &Owners,
+    group: DiskUsageCategory,
+    are_all_full: bool,
+) -> Vec<Arc<Session>> {
     let largest = owners.of(group).next().map_or(0, |owner| owner.bytes);
     let min_bytes = if are_all_full {
         1

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use dunlin_router::Session;
-use dunlin_router::admission::disk::GroupSizes;
+use dunlin_router::admission::disk::DiskBytesByCategory;
 use dunlin_session::SessionId;
 use dunlin_time::Monotonic;
 
@@ -32,7 +32,7 @@ pub(super) struct BudgetCheck {
     pub deferred_total: u64,
     /// Total bytes of the backlogs whose policy allows dropping messages, for each category of the disk budget (client
     /// sessions, declared queues and streams, and so on).
-    pub droppable: GroupSizes,
+    pub droppable: DiskBytesByCategory,
     /// Session ID and size in bytes of the largest backlog within the category of backlogs (such as client sessions)
     /// that uses more than its share of the disk budget.
     pub largest: Option<(SessionId, u64)>,

@@ -26,16 +26,16 @@ impl Pager {
         self.waiting_reads = 0;
         for _ in 0..self.paging.requests().min(MAX_LOADS) {
             if let Some(session) = self.paging.next_request() {
-                let selector = self.paging.selector(&session);
+                let selector = self.paging.backlog_message_selector(&session);
                 self.discard_excess(&session, selector.is_some());
                 if let Some(selector) = selector {
                     // The request is ended first, so that a new request during this step causes another step.
-                    self.paging.end_request(&session);
+                    self.paging.finish_backlog_request(&session);
                     if let Some(is_served) = self.run_selector(&session, &*selector) {
                         if is_served {
                             has_loaded = true;
                         }
-                        self.paging.request_selection(&session);
+                        self.paging.request_backlog_selector_run(&session);
                     }
                     continue;
                 }
@@ -47,7 +47,7 @@ impl Pager {
                 if is_served {
                     has_loaded = true;
                 }
-                self.paging.end_request(&session);
+                self.paging.finish_backlog_request(&session);
             }
         }
         match self.paging.requests() {
@@ -86,7 +86,7 @@ impl Pager {
                     .record(&[Change::SessionEnded { session }], Urgency::Later);
                 return NextStep::Now;
             }
-            Some((page, tail)) if !self.must_wait(&orphan) => {
+            Some((page, tail)) if !self.must_delay_redistribution(&orphan) => {
                 self.redistribute_first_page(&orphan, page, tail)
             }
             _ => false,
@@ -100,8 +100,8 @@ impl Pager {
     }
 
     /// Returns whether the store or the recipients of an orphaned backlog are still busy with earlier messages.
-    fn must_wait(&self, orphan: &OrphanedBacklog) -> bool {
-        if self.store.is_busy() || self.paging.must_wait(orphan) {
+    fn must_delay_redistribution(&self, orphan: &OrphanedBacklog) -> bool {
+        if self.store.is_busy() || self.paging.must_delay_redistribution(orphan) {
             return true;
         }
         // The backlog of a session that has moved goes to other nodes, whose links are slower than the disk.
@@ -146,7 +146,8 @@ impl Pager {
                 .damage
                 .report_lost(orphan.session, &page, damaged);
         }
-        self.paging.pass_on(orphan, deliveries(entries), removal);
+        self.paging
+            .redistribute_to_other_members(orphan, deliveries(entries), removal);
         true
     }
 
@@ -155,7 +156,7 @@ impl Pager {
     /// yet written to pages). Without it, excess messages of the tail are loaded into the queue and dropped there.
     fn discard_excess(&self, session: &Session, includes_tail: bool) {
         for _ in 0..MAX_DISCARDS {
-            let excess = self.paging.excess(session);
+            let excess = self.paging.trim_memory_and_get_backlog_excess(session);
             if excess == Amount::default() {
                 return;
             }

@@ -104,7 +104,9 @@ impl Pager {
     pub(super) fn write_file(&self, file: NewFile) {
         let mut written = Vec::new();
         if file.writer.bytes() > 0 {
-            written = file.writer.finish(|content| self.store.log.attach(content));
+            written = file
+                .writer
+                .finish(|content| self.store.log.append_attachment(content));
         }
         for replacement in file.replacements {
             let Replacement {

@@ -1,11 +1,12 @@
-//! Finds out who owns the backlogs, and to which [`OwnerGroup`] each owner belongs.
+//! Finds out who owns the backlogs, and to which [`DiskUsageCategory`] each owner belongs.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use dunlin_router::admission::disk::{
-    GroupSizes, OwnerGroup, largest_fitting_limit, promised_to_tenants,
+    DiskBytesByCategory, DiskUsageCategory, largest_max_bytes_within_disk_budget,
+    promised_to_tenants,
 };
 use dunlin_router::{
     DEAD_LETTERS_CLIENT_ID_PREFIX, NODE_CLIENT_ID_PREFIX, Paging, QUEUE_CLIENT_ID_PREFIX, Router,
@@ -23,7 +24,7 @@ pub(super) struct BacklogOwner {
     /// Selects the tenants whose messages in the session's backlog this entry covers, or `None` if it covers the whole
     /// backlog.
     pub part: Option<TenantFilter>,
-    pub group: OwnerGroup,
+    pub group: DiskUsageCategory,
     /// Size of the messages. One that several backlogs share counts for each.
     pub bytes: u64,
     pub when_full: WhenFull,
@@ -36,20 +37,20 @@ pub(super) struct Owners {
     /// quota, which are exempt from the budget.
     pub list: Vec<BacklogOwner>,
     /// Disk space of each group.
-    pub sizes: GroupSizes,
+    pub sizes: DiskBytesByCategory,
     /// Queues that the disk budget can mark as full, each with its budget category and its size in bytes. These are the
     /// declared queues, whose size includes their dead letters. If a part of the budget is reserved for the quotas of
     /// tenants, the queues of messages for other nodes are listed too.
-    pub queues: Vec<(Arc<Session>, OwnerGroup, u64)>,
+    pub queues: Vec<(Arc<Session>, DiskUsageCategory, u64)>,
 }
 
 /// State of a tenant that has a quota.
 #[derive(Clone, Copy)]
 struct QuotaStatus {
     /// Whether the disk budget never limits the tenant's sessions and queues.
-    is_protected: bool,
+    is_exempt_from_disk_budget: bool,
     /// Whether the tenant's messages in the queues for other nodes are exempt from the disk budget too.
-    is_protected_in_transit: bool,
+    is_exempt_from_disk_budget_in_node_queues: bool,
     /// Bytes by which the tenant's stored messages, including those in streams, exceed its quota. While the streams are
     /// visited, each one is assigned a part of this excess to drop, and that part is subtracted here.
     excess: u64,
@@ -59,7 +60,13 @@ impl Owners {
     /// Visits all sessions to collect their backlogs and sizes for a check of the disk budget. Also sets whether each
     /// session is exempt from the budget.
     pub fn find(store: &DiskStore, router: &Router, paging: &Paging, space: BacklogSpace) -> Self {
-        let promised = promised_to_tenants(router.tenants().quotas().into_iter(), space.limit);
+        let promised = promised_to_tenants(
+            router
+                .tenants()
+                .max_stored_bytes_of_all_tenants()
+                .into_iter(),
+            space.limit,
+        );
         let mut quota_statuses = quota_statuses(store, router, promised > 0);
         let mut owners = Owners::default();
         let mut feeds = Vec::new();
@@ -74,13 +81,14 @@ impl Owners {
                 continue;
             }
             let status = tenant::of(&session.client_id).and_then(|name| quota_statuses.get(name));
-            let is_protected = status.is_some_and(|status| status.is_protected);
-            paging.set_protected(&session, is_protected);
+            let is_exempt_from_disk_budget =
+                status.is_some_and(|status| status.is_exempt_from_disk_budget);
+            paging.set_exempt_from_disk_budget(&session, is_exempt_from_disk_budget);
             let bytes = session.backlog_bytes();
-            if is_protected {
-                owners.sizes.add(OwnerGroup::Tenants, bytes);
+            if is_exempt_from_disk_budget {
+                owners.sizes.add(DiskUsageCategory::Tenants, bytes);
             } else {
-                owners.add(router, &session, None, OwnerGroup::Sessions, bytes);
+                owners.add(router, &session, None, DiskUsageCategory::Sessions, bytes);
             }
         }
         feeds.sort_unstable_by_key(|session| session.id);
@@ -99,9 +107,9 @@ impl Owners {
         if owners
             .list
             .iter()
-            .any(|owner| owner.group == OwnerGroup::Sessions)
+            .any(|owner| owner.group == DiskUsageCategory::Sessions)
         {
-            owners.sizes.add(OwnerGroup::Sessions, rest.max(1));
+            owners.sizes.add(DiskUsageCategory::Sessions, rest.max(1));
         }
         owners
             .list
@@ -109,7 +117,7 @@ impl Owners {
         owners
     }
 
-    pub fn of(&self, group: OwnerGroup) -> impl Iterator<Item = &BacklogOwner> {
+    pub fn of(&self, group: DiskUsageCategory) -> impl Iterator<Item = &BacklogOwner> {
         self.list.iter().filter(move |owner| owner.group == group)
     }
 
@@ -118,7 +126,7 @@ impl Owners {
         router: &Router,
         session: &Arc<Session>,
         part: Option<TenantFilter>,
-        group: OwnerGroup,
+        group: DiskUsageCategory,
         bytes: u64,
     ) {
         if bytes > 0 {
@@ -152,15 +160,16 @@ impl Owners {
             .flatten()
         {
             let status = quota_statuses.get(name);
-            if status.is_some_and(|status| status.is_protected_in_transit) {
+            if status.is_some_and(|status| status.is_exempt_from_disk_budget_in_node_queues) {
                 protected += bytes;
             }
         }
         drop(journal);
         let rest = session.backlog_bytes().saturating_sub(protected);
-        self.sizes.add(OwnerGroup::Tenants, protected);
-        self.add(router, session, None, OwnerGroup::Sessions, rest);
-        self.queues.push((session.clone(), OwnerGroup::Feeds, rest));
+        self.sizes.add(DiskUsageCategory::Tenants, protected);
+        self.add(router, session, None, DiskUsageCategory::Sessions, rest);
+        self.queues
+            .push((session.clone(), DiskUsageCategory::Feeds, rest));
     }
 
     fn add_feeds(
@@ -188,14 +197,14 @@ impl Owners {
             .iter()
             .filter(is_declared)
             .map(|session| limit_of(session));
-        let fitting = largest_fitting_limit(limits.collect(), room);
+        let fitting = largest_max_bytes_within_disk_budget(limits.collect(), room);
 
         let mut queue_bytes = BTreeMap::<String, u64>::new();
         let group_of = |session: &Session| {
             if limit_of(session) <= fitting {
-                OwnerGroup::LimitedFeeds
+                DiskUsageCategory::LimitedFeeds
             } else {
-                OwnerGroup::Feeds
+                DiskUsageCategory::Feeds
             }
         };
         for session in feeds {
@@ -221,7 +230,7 @@ impl Owners {
         store: &DiskStore,
         router: &Router,
         session: &Arc<Session>,
-        group: OwnerGroup,
+        group: DiskUsageCategory,
         quota_statuses: &mut BTreeMap<Box<str>, QuotaStatus>,
     ) -> u64 {
         let is_stream = session.client_id.starts_with(STREAM_CLIENT_ID_PREFIX);
@@ -244,14 +253,18 @@ impl Owners {
             };
             status.excess -= excess;
             if excess > 0 {
-                self.sizes
-                    .add(OwnerGroup::OverQuota, index.disk_bytes_of(excess).max(1));
+                self.sizes.add(
+                    DiskUsageCategory::OverQuota,
+                    index.disk_bytes_of(excess).max(1),
+                );
                 over_quota.push((name.clone(), excess));
                 rest -= excess;
             }
-            if status.is_protected {
-                self.sizes
-                    .add(OwnerGroup::Tenants, index.disk_bytes_of(bytes - excess));
+            if status.is_exempt_from_disk_budget {
+                self.sizes.add(
+                    DiskUsageCategory::Tenants,
+                    index.disk_bytes_of(bytes - excess),
+                );
                 spared.push(name.clone());
                 rest -= bytes - excess;
             }
@@ -263,7 +276,7 @@ impl Owners {
                 router,
                 session,
                 Some(TenantFilter::Tenant(name)),
-                OwnerGroup::OverQuota,
+                DiskUsageCategory::OverQuota,
                 excess,
             );
         }
@@ -288,11 +301,14 @@ fn quota_statuses(
         let status = QuotaStatus {
             // A tenant stays exempt from the disk budget until it stores twice its quota. It needs this margin because
             // messages that are already in transit when it reaches the quota are still stored.
-            is_protected: do_quotas_fit && stored / 2 <= quota,
-            is_protected_in_transit: do_quotas_fit && stored + in_transit < quota,
+            is_exempt_from_disk_budget: do_quotas_fit && stored / 2 <= quota,
+            is_exempt_from_disk_budget_in_node_queues: do_quotas_fit && stored + in_transit < quota,
             excess: (stored + account.stream_bytes.get()).saturating_sub(quota),
         };
-        account.set_protected(status.is_protected, status.is_protected_in_transit);
+        account.set_exempt_from_disk_budget(
+            status.is_exempt_from_disk_budget,
+            status.is_exempt_from_disk_budget_in_node_queues,
+        );
         quota_statuses.insert(name, status);
     }
     quota_statuses

@@ -41,7 +41,7 @@ impl Pager {
                 }
                 let is_done = self.unload(session);
                 if is_done {
-                    selector.unloaded();
+                    selector.messages_moved_to_disk();
                 }
                 Some(is_done)
             }
@@ -51,28 +51,32 @@ impl Pager {
     /// Moves the messages that a declared queue or stream has in memory to the front of its backlog. Returns `false` if
     /// that must be tried again.
     pub(super) fn unload(&mut self, session: &Session) -> bool {
-        let Some(mut unloaded) = self.paging.unload(session) else {
+        let Some(mut messages_moved_to_disk) = self.paging.unload(session) else {
             return false;
         };
-        let mut ids = Vec::from_iter(unloaded.iter().filter_map(|delivery| delivery.message.id()));
+        let mut ids = Vec::from_iter(
+            messages_moved_to_disk
+                .iter()
+                .filter_map(|delivery| delivery.message.id()),
+        );
         if ids.is_empty() {
             return true;
         }
         ids.sort_unstable();
         let mut pages = Vec::new();
-        while !unloaded.is_empty() {
+        while !messages_moved_to_disk.is_empty() {
             let mut bytes = 0;
             let fills_file = |delivery: &dunlin_session::Delivery| {
                 bytes += delivery.memory_bytes();
                 bytes >= self.options.file_bytes
             };
-            let count = unloaded
+            let count = messages_moved_to_disk
                 .iter()
                 .position(fills_file)
-                .map_or(unloaded.len(), |last| last + 1);
+                .map_or(messages_moved_to_disk.len(), |last| last + 1);
             pages.extend(prepend::write_pages(
                 &self.store.log,
-                unloaded.drain(..count).collect(),
+                messages_moved_to_disk.drain(..count).collect(),
             ));
         }
 

@@ -133,7 +133,11 @@ impl Pager {
             let before = used.len();
             let first = used.last().map_or(0, |(file, _)| file + 1);
             let files = &self.store.journal.lock().state.files;
-            used.extend(files.used_from(first).take(MAX_SEARCHED_ITEMS));
+            used.extend(
+                files
+                    .bytes_per_used_file_from(first)
+                    .take(MAX_SEARCHED_ITEMS),
+            );
             if used.len() - before < MAX_SEARCHED_ITEMS {
                 return used;
             }
@@ -273,7 +277,7 @@ impl Pager {
     }
 
     fn move_pages(&mut self) {
-        if self.store.log.has_full_follower() && !self.sweep.fits_full_follower {
+        if self.store.log.has_follower_with_full_disk() && !self.sweep.fits_full_follower {
             // A follower has run low on disk space since this sweep chose the files to rewrite, so it may have no room
             // for the copies. Cancel the rewrite; the next sweep chooses only as many files as fit.
             self.sweep.moved.clear();

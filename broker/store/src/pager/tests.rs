@@ -117,7 +117,14 @@ fn a_file_that_waits_for_the_disk_is_not_taken_for_damage() {
         broker.end(name);
         broker.stall();
     }
-    let newest_file = broker.store.journal.lock().state.files.used().last();
+    let newest_file = broker
+        .store
+        .journal
+        .lock()
+        .state
+        .files
+        .bytes_per_used_file()
+        .last();
     assert!(newest_file.unwrap().0 > broker.store.log.end().segment);
     broker.settle();
     assert_eq!(broker.total(Counter::DroppedDamaged), 0);
@@ -137,13 +144,23 @@ fn a_sweep_copies_nothing_that_a_full_follower_has_no_room_for() {
     for number in 0..200 {
         broker.publish(if number % 20 == 0 { "rare" } else { "a" }, number);
     }
-    broker.store.log.set_full_follower(true);
+    broker.store.log.set_follower_disk_full(true);
     broker.end("a");
-    let used = || Vec::from_iter(broker.store.journal.lock().state.files.used());
+    let used = || {
+        Vec::from_iter(
+            broker
+                .store
+                .journal
+                .lock()
+                .state
+                .files
+                .bytes_per_used_file(),
+        )
+    };
     let before = used();
     broker.settle();
     assert_eq!(used(), before);
-    broker.store.log.set_full_follower(false);
+    broker.store.log.set_follower_disk_full(false);
     broker.settle();
     assert!(used().len() < before.len());
 }

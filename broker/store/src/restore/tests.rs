@@ -102,7 +102,7 @@ fn expired_messages_of_a_cluster_are_kept() {
 #[test]
 fn mqtt_3_8_3_3_new_sessions_are_not_the_publisher_of_old_retained_messages() {
     let (router, _) = restore(&retain(&[("a", None, 0)]), 1);
-    assert_eq!(router.next_number(), 8);
+    assert_eq!(router.next_unique_id(), 8);
 }
 
 #[test]

@@ -73,13 +73,13 @@ impl Numbering {
         if self.new.epoch == 0 {
             self.new.epoch = now_ms;
         }
-        if !format.has_gaps() && !self.gaps.is_empty() {
+        if !format.supports_stream_offset_gaps() && !self.gaps.is_empty() {
             // This log format requires consecutive offsets, so it can't skip those of lost messages. Renumber all
             // messages after the highest offset used so far, and set a new `epoch`, the time that identifies a
             // numbering.
             self.new.epoch = now_ms.max(self.new.epoch + 1);
             let count = self.new.end - self.new.first;
-            self.new.first = std::mem::take(&mut self.gaps).offset_of(self.new.end);
+            self.new.first = std::mem::take(&mut self.gaps).reader_offset_of_message(self.new.end);
             self.new.end = self.new.first + count;
         }
         progress.offsets = Some(self.new);

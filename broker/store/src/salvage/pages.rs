@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::io;
 
 use dunlin_journal::{Page, PageEntry, PageFileWriter};
-use dunlin_log::{Attachment, Disk, MemoryDisk, SegmentImage, Successor, segment_name};
+use dunlin_log::{Attachment, Disk, MemoryDisk, ReplacementLog, SegmentImage, segment_name};
 
 /// Maximum number of files that are kept in memory.
 const MAX_CACHED_FILES: usize = 4;
@@ -54,7 +54,7 @@ impl<'a> PageSource<'a> {
 /// nothing and only counts the bytes.
 #[derive(Default)]
 pub(super) struct Output<'s, 'a> {
-    log: Option<&'s mut Successor<'a>>,
+    log: Option<&'s mut ReplacementLog<'a>>,
     file: PageFileWriter,
     /// New pages whose file is written.
     pub pages: Vec<Page>,
@@ -62,7 +62,7 @@ pub(super) struct Output<'s, 'a> {
 }
 
 impl<'s, 'a> Output<'s, 'a> {
-    pub fn writing_to_new_log(log: &'s mut Successor<'a>) -> Self {
+    pub fn writing_to_new_log(log: &'s mut ReplacementLog<'a>) -> Self {
         Output {
             log: Some(log),
             ..Output::default()
@@ -86,7 +86,7 @@ impl<'s, 'a> Output<'s, 'a> {
         let mut written = Ok(0);
         let pages = file.finish(|content| {
             if let Some(log) = &mut self.log {
-                written = log.attach(content);
+                written = log.append_attachment(content);
             }
             *written.as_ref().unwrap_or(&0)
         });

@@ -42,7 +42,7 @@ pub(super) fn rebuild(
         for part in &session.parts {
             match part {
                 Part::Entry(entry) => new.add_entry(part, entry, &replayed.state),
-                Part::Page(page) => match log.attachment_damage(page.file) {
+                Part::Page(page) => match log.attachment_segment_damage(page.file) {
                     None => new.add_page(part, page.clone(), output)?,
                     Some(damage) => {
                         report.damaged_files.insert(page.file, damage);

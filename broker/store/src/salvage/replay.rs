@@ -131,7 +131,7 @@ impl<'a> Replay<'a> {
             } => {
                 self.create_session_if_unknown(*session);
                 if let Some(page) = page
-                    && self.log.attachment_damage(page.file).is_some()
+                    && self.log.attachment_segment_damage(page.file).is_some()
                 {
                     self.remember_entries(*session, page.clone(), from_tail);
                 }
@@ -152,7 +152,7 @@ impl<'a> Replay<'a> {
     }
 
     fn count_skipped(&mut self, id: Option<MessageId>) {
-        let last = self.result.state.last_message();
+        let last = self.result.state.highest_message_id();
         let is_after_gap = std::mem::take(&mut self.is_after_gap);
         if is_after_gap && last > 0 {
             self.result.skipped_ids += id.map_or(0, MessageId::get).saturating_sub(last + 1);
@@ -165,7 +165,7 @@ impl<'a> Replay<'a> {
             let Some(backlog) = self.uncertain.get_mut(&delivery.session) else {
                 continue;
             };
-            if delivery.is_deferred() {
+            if delivery.goes_to_backlog() {
                 backlog.tail.push_back(QueueEntry {
                     message,
                     ..delivery.entry.clone()
@@ -345,7 +345,7 @@ impl<'a> Replay<'a> {
 
     fn read_loaded_pages(&mut self, source: &mut PageSource<'_>) -> io::Result<()> {
         let state = &mut self.result.state;
-        for loaded in state.unread_pages() {
+        for loaded in state.pages_to_read_for_recovery() {
             for (id, content) in loaded.ids().zip(source.read(&loaded.page)?) {
                 if let (Some(stored), Some(content)) = (state.messages.get_mut(&id), content) {
                     content.message.set_id(id);
@@ -379,8 +379,9 @@ impl<'a> Replay<'a> {
         {
             add_copied_state(record, copy);
             let pages = copy.backlog.iter().flat_map(|backlog| backlog.pages.iter());
-            let exists =
-                |page: &Page| self.log.attachment_damage(page.file) != Some(DamagedPart::Missing);
+            let exists = |page: &Page| {
+                self.log.attachment_segment_damage(page.file) != Some(DamagedPart::Missing)
+            };
             backlog.add_pages(&Vec::from_iter(pages.cloned()), |page| {
                 !recorded.contains(page) && exists(page)
             });

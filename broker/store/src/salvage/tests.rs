@@ -87,7 +87,8 @@ impl Stored {
     }
 
     fn repair(&self, disk: &dyn Disk) -> io::Result<SalvageReport> {
-        self.plan(disk)?.apply(Precedence::OverOtherCopies, 4096)
+        self.plan(disk)?
+            .apply(RepairedLogRank::OverOtherCopies, 4096)
     }
 }
 
@@ -107,14 +108,14 @@ fn deliveries(disk: MemoryDisk) -> [Vec<u32>; 2] {
     let mut received = ["a", "b"].map(|client_id| broker.receive(client_id, usize::MAX));
     if let Some(offsets) = progress.offsets {
         for (number, payload) in (offsets.first..).zip(&received[1]) {
-            let offset = progress.gaps.offset_of(number);
+            let offset = progress.gaps.reader_offset_of_message(number);
             let original = u64::from(payload - NUMBERS.start) / 2;
             assert!(
                 offset == original || offset >= NUMBERS.len() as u64 / 2,
                 "{payload} has offset {offset}"
             );
         }
-        assert!(progress.gaps.offset_of(offsets.end) >= NUMBERS.len() as u64 / 2);
+        assert!(progress.gaps.reader_offset_of_message(offsets.end) >= NUMBERS.len() as u64 / 2);
     }
     for (remainder, numbers) in (0..).zip(&mut received) {
         assert!(numbers.iter().all(|number| number % 2 == remainder));
@@ -220,7 +221,7 @@ fn a_repaired_replica_yields_to_other_copies() {
     let stored = Stored::new(0, true);
     let disk = stored.damaged(&stored.segments()[0].0, DAMAGES[2]);
     let plan = stored.plan(&disk).unwrap();
-    plan.apply(Precedence::BelowOtherCopies, 4096).unwrap();
+    plan.apply(RepairedLogRank::BelowOtherCopies, 4096).unwrap();
     let end = LogEnd::examine(&disk).unwrap();
     assert_eq!(end.state, EndState::Unknown);
     assert!(end.position < LogEnd::examine(&stored.disk).unwrap().position);

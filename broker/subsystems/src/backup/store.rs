@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_backup::chunks;
-use dunlin_log::{Log, RepairState, read_readable, segment_name};
+use dunlin_log::{Log, RepairState, read_zeroing_unreadable_sectors, segment_name};
 use dunlin_net::ByteStream;
 use dunlin_router::Router;
 use dunlin_store::{DiskStore, SegmentPin, scrub_file};
@@ -72,7 +72,9 @@ impl LocalStore {
             .await?;
         expect_request(stream, END_BACKUP_HERE).await?;
         // Write the latest changes first. Otherwise, the backup would contain messages that were delivered a moment ago.
-        let written = self.router.commit_now(self.router.last_recorded());
+        let written = self
+            .router
+            .commit_now(self.router.last_recorded_log_position());
         let _ = timeout(WRITE_TIMEOUT, written).await;
         let segments = disk.log().extents();
         // Require a valid lease. Without one, another node may have taken over this store and acknowledged messages
@@ -157,7 +159,7 @@ fn read_damaged_part(
 ) -> Result<Vec<u8>, StoreError> {
     let mut chunk = vec![0; length];
     match log.open_segment(segment) {
-        Ok(file) => drop(read_readable(&*file, offset, &mut chunk)?),
+        Ok(file) => drop(read_zeroing_unreadable_sectors(&*file, offset, &mut chunk)?),
         Err(error) if error.kind() != ErrorKind::NotFound => return Err(error.into()),
         Err(_) if log.segment_bytes(segment).is_none() => return Err(StoreError::Compacted),
         Err(_) => {}

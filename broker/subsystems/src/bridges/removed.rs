@@ -67,6 +67,6 @@ pub fn end_session(
 fn end_and_release(session: &SystemSession, placement: &dyn BridgePlacement) -> io::Result<()> {
     session.end()?;
     let runtime = Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(placement.release_bridge(session.client_id()));
+    runtime.block_on(placement.let_other_nodes_run_bridge(session.client_id()));
     Ok(())
 }

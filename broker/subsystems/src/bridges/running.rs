@@ -94,7 +94,7 @@ impl RunningSystem {
                     Ok(runtime) => runtime.block_on(run),
                     Err(error) => Err(error.to_string()),
                 };
-                placement.end_bridge(session.client_id());
+                placement.unpin_bridge_session(session.client_id());
                 if ended == Ok(Ending::MoveFailed) {
                     has_move_failed.store(true, Ordering::Relaxed);
                     restart.notify_one();
@@ -206,7 +206,7 @@ async fn run(
     let is_wanted = tokio::select! {
         ended = &mut run => return ended.map(|()| Ending::Stopped).map_err(|it| it.to_string()),
         _ = &mut stopped => false,
-        () = placement.wait_until_bridge_is_wanted(client_id) => true,
+        () = placement.wait_until_bridge_must_move(client_id) => true,
     };
     drop(stop);
     run.await.map_err(|gave_up| gave_up.to_string())?;
@@ -214,7 +214,7 @@ async fn run(
         return Ok(Ending::Stopped);
     }
     runs_here.store(false, Ordering::Relaxed);
-    placement.end_bridge(client_id);
+    placement.unpin_bridge_session(client_id);
     tokio::select! {
         false = placement.wait_until_bridge_has_moved(client_id) => Ok(Ending::MoveFailed),
         _ = stopped => Ok(Ending::Stopped),

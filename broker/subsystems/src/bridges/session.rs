@@ -115,9 +115,11 @@ impl LocalBroker for SystemSession {
         filters.map(|filter| filter.to_string()).collect()
     }
 
-    fn accept_qos_0(&self, accepts: bool) -> u32 {
+    fn set_accepts_qos_0_and_count_refused(&self, accepts: bool) -> u32 {
         let session = self.router.session(&self.client_id);
-        session.map_or(0, |session| session.accept_qos_0(accepts))
+        session.map_or(0, |session| {
+            session.set_accepts_qos_0_and_count_refused(accepts)
+        })
     }
 
     fn on_subscribed(&self) {
@@ -132,7 +134,10 @@ impl LocalBroker for SystemSession {
     }
 
     fn commit(&self) -> PendingCommit {
-        let (router, recorded) = (self.router.clone(), self.router.last_recorded());
+        let (router, recorded) = (
+            self.router.clone(),
+            self.router.last_recorded_log_position(),
+        );
         Box::pin(async move { router.commit_now(recorded).await })
     }
 

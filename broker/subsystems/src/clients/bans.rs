@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use dunlin_api::bans::Ban as BanRecord;
 use dunlin_config::{LoadedConfig, StoreKind};
-use dunlin_connection::{Admissions, Ban, BanTarget, MissingBans};
+use dunlin_connection::{Admissions, Ban, BanTarget, MissingBanListReason};
 use dunlin_log::replace_file;
 use dunlin_router::Router;
 use dunlin_time::WallTime;
@@ -41,7 +41,7 @@ pub fn path(data_dir: &Path) -> PathBuf {
 }
 
 /// Returns a handle for the ban file at `path` and its redundant copy.
-pub fn protected(path: &Path) -> ProtectedFile {
+pub fn file_with_redundant_copy(path: &Path) -> ProtectedFile {
     ProtectedFile {
         path: path.to_owned(),
         validate: |bytes| decode(bytes).map(drop),
@@ -98,13 +98,13 @@ pub fn restore(
     let config = &loaded.config;
     let gate = admissions.bans().gate();
     if has_cluster {
-        gate.close(MissingBans::NeverStored);
+        gate.close(MissingBanListReason::NeverStored);
     }
     if config.store == StoreKind::Memory || loaded.is_failover {
         return Ok(None);
     }
     let path = path(&config.data_dir);
-    let entries = if !has_cluster || protected(&path).exists() {
+    let entries = if !has_cluster || file_with_redundant_copy(&path).exists() {
         read(&path)
     } else if config
         .data_dir
@@ -121,7 +121,7 @@ pub fn restore(
             for (who, ban) in entries.into_iter().filter_map(from_record) {
                 admissions.bans().restore(who, ban);
             }
-            gate.open();
+            gate.open_for_clients();
         }
         Err(error) if has_cluster => {
             tracing::warn!(
@@ -131,7 +131,7 @@ pub fn restore(
                  remove bans.json.copy, (2) restore bans.json from a backup, or write [] into it to discard all bans, \
                  (3) restart this node"
             );
-            gate.close(MissingBans::Lost);
+            gate.close(MissingBanListReason::Lost);
         }
         Err(error) => return Err(BansError(path, error)),
     }
@@ -139,7 +139,12 @@ pub fn restore(
 }
 
 fn read(path: &Path) -> io::Result<Vec<BanRecord>> {
-    decode(protected(path).load()?.as_deref().unwrap_or(b"[]"))
+    decode(
+        file_with_redundant_copy(path)
+            .load()?
+            .as_deref()
+            .unwrap_or(b"[]"),
+    )
 }
 
 fn decode(bytes: &[u8]) -> io::Result<Vec<BanRecord>> {
@@ -239,5 +244,5 @@ fn write(path: &Path, entries: &[BanRecord]) -> io::Result<()> {
     // The age of a ban list is that of its newest ban, so a list looks older after that ban has expired. `replace`
     // writes the backup copy first in this case, so that a crash cannot make the new file look like a damaged, outdated
     // one.
-    protected(path).replace(&serde_json::to_vec_pretty(entries)?)
+    file_with_redundant_copy(path).replace(&serde_json::to_vec_pretty(entries)?)
 }

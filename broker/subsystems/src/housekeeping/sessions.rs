@@ -37,17 +37,24 @@ fn process_due(router: &Router, dispatch: &mut Dispatch) -> bool {
 }
 
 /// Reports the clients as offline that were connected when a single broker crashed. A cluster has its own task for this.
-pub async fn end_orphans(router: Arc<Router>, dispatch: Rc<RefCell<Dispatch>>) {
+pub async fn report_clients_offline_after_crash(
+    router: Arc<Router>,
+    dispatch: Rc<RefCell<Dispatch>>,
+) {
     if router.cluster().is_some() {
         return;
     }
     let mut scan = OnlineScan::default();
     while let Some(clients) = scan.next_page(&router) {
-        clients
-            .iter()
-            .for_each(|it| dispatch.borrow_mut().report_orphan_offline(it, false));
+        clients.iter().for_each(|it| {
+            dispatch
+                .borrow_mut()
+                .report_offline_if_connection_node_failed(it, false)
+        });
         dispatch.borrow_mut().flush();
-        router.wait_for_commit(router.last_recorded()).await;
+        router
+            .wait_for_commit(router.last_recorded_log_position())
+            .await;
         yield_now().await;
     }
 }

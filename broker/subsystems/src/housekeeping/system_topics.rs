@@ -153,7 +153,7 @@ impl SystemTopics {
         let sessions = Listing::of(router).sessions() as u64;
         let offline = sessions.saturating_sub(connected);
         self.clients_maximum = self.clients_maximum.max(sessions);
-        let (retained, retained_bytes) = router.total_retained();
+        let (retained, retained_bytes) = router.retained_count_and_bytes();
         let dropped: u64 = DROP_COUNTERS.iter().map(|counter| total(*counter)).sum();
         let counts = [
             ("clients/connected", connected),
@@ -189,7 +189,10 @@ impl SystemTopics {
             .into_iter()
             .map(|(topic, count)| (topic.to_owned(), count.to_string()))
             .collect();
-        if let Some((nodes, up)) = router.cluster().map(|cluster| cluster.node_counts()) {
+        if let Some((nodes, up)) = router
+            .cluster()
+            .map(|cluster| cluster.total_and_live_node_counts())
+        {
             values.push(("cluster/nodes".into(), nodes.to_string()));
             values.push(("cluster/nodes/up".into(), up.to_string()));
         }

@@ -1,6 +1,6 @@
 //! Applies a configuration to the listeners.
 //!
-//! Startup and each reload have two steps, so that a failure changes nothing. [`Listeners::stage`] checks all files and
+//! Startup and each reload have two steps, so that a failure changes nothing. [`Listeners::prepare_listeners`] checks all files and
 //! binds the new sockets whose ports are free. [`Listeners::apply`] replaces the running listeners. If a new listener
 //! needs the port of an old one, call [`Listeners::release_ports`] in between.
 
@@ -10,7 +10,7 @@ use arc_swap::ArcSwap;
 use dunlin_auth::AccessPolicy;
 use dunlin_config::{Config, ListenerConfig};
 use dunlin_connection::{
-    ConnectionLimits, EventFilters, ListenerContext, PresenceSource, WillRules,
+    ConnectEventNodeAndPort, ConnectionLimits, EventFilters, ListenerContext, WillRules,
 };
 use dunlin_net::{ListenAddress, ListenerSettings};
 use dunlin_router::Presence;
@@ -45,11 +45,11 @@ impl Listeners {
     /// Checks the listeners of a new configuration, and binds new sockets unless a running listener uses their port.
     /// Reads certificates again, even if the configuration is unchanged. The running listeners are not affected. At
     /// startup, also starts to give restored sessions their read permissions: see
-    /// [`review_completion`](Listeners::review_completion).
+    /// [`access_change_completion`](Listeners::access_change_completion).
     ///
     /// # Errors
     /// A file is invalid, or a socket cannot be bound.
-    pub fn stage(
+    pub fn prepare_listeners(
         &self,
         config: &Config,
         plugins: &Plugins,
@@ -100,7 +100,7 @@ impl Listeners {
     }
 
     /// Replaces the running listeners by those of a new configuration. If a reload has changed users or access rules,
-    /// starts to apply them to all sessions: see [`review_completion`](Listeners::review_completion).
+    /// starts to apply them to all sessions: see [`access_change_completion`](Listeners::access_change_completion).
     ///
     /// # Errors
     /// A listener could not be bound to a released port. The previous listeners are then reopened, if possible.
@@ -297,7 +297,7 @@ impl Listeners {
             options: ArcSwap::from_pointee(wiring::server_options(config, listener)),
             access: ArcSwap::from_pointee(access),
             limits: ArcSwap::from_pointee(ConnectionLimits {
-                presence: config.presence.enabled.then(|| PresenceSource {
+                presence: config.presence.enabled.then(|| ConnectEventNodeAndPort {
                     node: node_name(config),
                     port: listener.address.port(),
                 }),

@@ -17,24 +17,30 @@ use dunlin_topic::TopicName;
 pub fn build_withhold_check(
     policies: impl Iterator<Item = Arc<AccessPolicy>>,
 ) -> Option<WithholdCheck> {
-    let recording = policies.filter(|policy| policy.records_retain_source());
-    let (checking, open): (Vec<_>, Vec<_>) = recording.partition(|it| it.checks_retain_source());
+    let recording = policies.filter(|policy| policy.stores_publisher_of_retained_messages());
+    let (checking, open): (Vec<_>, Vec<_>) =
+        recording.partition(|it| it.checks_publisher_of_retained_messages());
     let has_open_listener = !open.is_empty();
-    let rules: Vec<_> = checking.iter().map(|it| it.retain_source_rules()).collect();
+    let rules: Vec<_> = checking
+        .iter()
+        .map(|it| it.policy_for_checking_retained_publishers())
+        .collect();
     if rules.is_empty() {
         return None;
     }
     Some(Box::new(move |message| {
-        if has_open_listener && message.has_unchecked_source() {
+        if has_open_listener && message.was_published_without_access_rules() {
             return false;
         }
         let topic = TopicName::new_bounded(message.topic(), usize::MAX);
-        let (Some((client_id, username)), Ok(topic)) = (message.source(), topic) else {
+        let (Some((client_id, username)), Ok(topic)) =
+            (message.publisher_client_id_and_user(), topic)
+        else {
             return false;
         };
         let publisher = Principal::new(client_id, username.map(Arc::from));
         !rules
             .iter()
-            .any(|it| it.permits_retain_source(&publisher, topic))
+            .any(|it| it.publisher_of_retained_message_is_permitted(&publisher, topic))
     }))
 }

@@ -249,7 +249,10 @@ impl RunningListener {
         pre_authenticated: PreAuthenticated,
         shared: &AcceptorState,
     ) -> Result<(), AcceptError> {
-        let address = pre_authenticated.origin().0.map(|address| address.ip());
+        let address = pre_authenticated
+            .client_address_and_is_local()
+            .0
+            .map(|address| address.ip());
         let socket = self.sockets.first().ok_or(AcceptError::Closed)?;
         let admission = shared.admit(&self.connections, address);
         let connection = NewConnection {

@@ -12,7 +12,7 @@ use serde_json::Value as Json;
 use tracing::Event;
 use tracing::field::{Field, Visit};
 
-use crate::node_identity::{name_of_node, with_node_names};
+use crate::node_identity::{add_names_to_node_ids, name_of_node};
 
 /// Format of log lines.
 #[derive(Clone, Copy, Debug)]
@@ -175,7 +175,7 @@ impl Visit for TextVisitor<'_> {
             end: start + max_bytes(field),
         };
         let written = if ERROR_FIELDS.contains(&field.name()) {
-            out.write_str(&with_node_names(&format!("{value:?}")))
+            out.write_str(&add_names_to_node_ids(&format!("{value:?}")))
         } else {
             write!(out, "{value:?}")
         };
@@ -254,7 +254,7 @@ impl Visit for JsonVisitor<'_> {
         {
             self.field(field, list);
         } else if ERROR_FIELDS.contains(&field.name()) {
-            self.record_str(field, &with_node_names(&text));
+            self.record_str(field, &add_names_to_node_ids(&text));
         } else {
             self.record_str(field, &text);
         }

@@ -27,7 +27,7 @@ pub fn path(data_dir: &Path) -> PathBuf {
 }
 
 /// Returns a handle for the `access.json` at `path` and its redundant copy.
-pub fn protected(path: &Path) -> ProtectedFile {
+pub fn file_with_redundant_copy(path: &Path) -> ProtectedFile {
     ProtectedFile {
         path: path.to_owned(),
         validate: |bytes| decode(bytes).map(drop),
@@ -45,12 +45,12 @@ pub fn protected(path: &Path) -> ProtectedFile {
 /// # Errors
 /// The file cannot be read or is invalid.
 pub fn read(path: &Path) -> io::Result<Document> {
-    decode_if_present(protected(path).verify()?.content)
+    decode_if_present(file_with_redundant_copy(path).verify()?.content)
 }
 
 /// Reads `access.json` like [`read`], and also repairs the file or its copy if one is damaged.
 pub(super) fn load(path: &Path) -> io::Result<Document> {
-    decode_if_present(protected(path).load()?)
+    decode_if_present(file_with_redundant_copy(path).load()?)
 }
 
 fn decode_if_present(content: Option<Vec<u8>>) -> io::Result<Document> {

@@ -19,7 +19,7 @@ use super::error::{AccessError, DocumentError};
 use super::file;
 use super::tenants::TenantRecord;
 use crate::feeds::Declarations;
-use crate::ports::{AccessLog, CommitError};
+use crate::ports::{CommitError, ManagedAccessLog};
 use crate::wiring::configured_tenants;
 
 /// Interval at which a node repeats a failed write of its file, or a failed import into the metadata log.
@@ -34,7 +34,7 @@ pub struct AccessStore {
     /// Path of the file. `None` for a broker without a data directory, and for failover instances.
     path: Option<PathBuf>,
     /// `None` if the broker belongs to no cluster.
-    log: Option<Box<dyn AccessLog>>,
+    log: Option<Box<dyn ManagedAccessLog>>,
     pool: Arc<HashingPool>,
     feeds: Rc<Declarations>,
     /// Tenants in the configuration of this node.
@@ -66,16 +66,16 @@ pub struct AccessStore {
 type Observer = Box<dyn Fn(&ManagedAccess, bool)>;
 
 /// Lets any thread wait until this node has applied the users and rules of its metadata log.
-pub struct AccessBarrier {
-    log: Option<Box<dyn AccessLog>>,
+pub struct AccessUpdateWaiter {
+    log: Option<Box<dyn ManagedAccessLog>>,
     applied: watch::Receiver<u64>,
 }
 
-impl AccessBarrier {
+impl AccessUpdateWaiter {
     /// Waits until this node has applied the latest users and rules. Returns `false` if they are still outdated after a
     /// short time.
-    pub async fn wait(&self) -> bool {
-        let logged = self.log.as_deref().map_or(0, AccessLog::version);
+    pub async fn wait_until_up_to_date(&self) -> bool {
+        let logged = self.log.as_deref().map_or(0, ManagedAccessLog::version);
         let applied = *self.applied.borrow();
         applied >= logged || wait_for_version(self.applied.clone(), logged).await
     }
@@ -89,7 +89,7 @@ impl AccessStore {
     /// The file is unreadable or invalid. Starting without it could give clients more access.
     pub fn open(
         loaded: &LoadedConfig,
-        log: Option<Box<dyn AccessLog>>,
+        log: Option<Box<dyn ManagedAccessLog>>,
         pool: Arc<HashingPool>,
         feeds: Rc<Declarations>,
     ) -> Result<Rc<Self>, AccessError> {
@@ -115,7 +115,8 @@ impl AccessStore {
         });
         // A broker with `store = "memory"` can't change the file, but must not ignore its restrictions.
         let path = file::path(&config.data_dir);
-        let is_needed = has_file || !loaded.is_failover && file::protected(&path).exists();
+        let is_needed =
+            has_file || !loaded.is_failover && file::file_with_redundant_copy(&path).exists();
         if is_needed && let Err(error) = store.load(&path) {
             if store.log.is_none() {
                 return Err(AccessError::Load(path, error));
@@ -169,8 +170,8 @@ impl AccessStore {
     }
 
     /// Returns a handle with which new clients wait until this node has applied the latest managed users and rules.
-    pub fn barrier(&self) -> AccessBarrier {
-        AccessBarrier {
+    pub fn access_update_waiter(&self) -> AccessUpdateWaiter {
+        AccessUpdateWaiter {
             log: self.log.clone(),
             applied: self.applied.subscribe(),
         }
@@ -187,9 +188,9 @@ impl AccessStore {
     }
 
     /// Returns whether all nodes can read [`Document::deleted_feeds`].
-    pub async fn stores_deletions(&self) -> bool {
+    pub async fn supports_pending_feed_deletions(&self) -> bool {
         match &self.log {
-            Some(log) => log.stores_deletions().await,
+            Some(log) => log.supports_pending_feed_deletions().await,
             None => true,
         }
     }
@@ -198,9 +199,9 @@ impl AccessStore {
     ///
     /// # Errors
     /// A node has an older release, or the cluster is unavailable.
-    pub async fn require_tenants(&self) -> Result<(), CommitError> {
+    pub async fn ensure_cluster_supports_tenants(&self) -> Result<(), CommitError> {
         match &self.log {
-            Some(log) => log.require_tenants().await,
+            Some(log) => log.ensure_cluster_supports_tenants().await,
             None => Ok(()),
         }
     }
@@ -240,7 +241,7 @@ impl AccessStore {
         let Some(log) = &self.log else {
             return Ok(());
         };
-        if !log.stores_generations().await {
+        if !log.supports_user_generations().await {
             next = next.in_cluster_version_3_format();
         }
         log.check_edit(&next.entries_since(base)).await
@@ -260,7 +261,7 @@ impl AccessStore {
         }
         if let Some(log) = self.log.as_deref() {
             if !next.feeds.is_empty() {
-                log.require_feeds().await?;
+                log.ensure_cluster_supports_queues().await?;
             }
             self.import(log).await?;
             // Load the cluster's users and rules before `base` is compared with them. They can differ from this node's
@@ -268,7 +269,7 @@ impl AccessStore {
             // first.
             self.apply_access_from_metadata_log(log)
                 .map_err(unavailable)?;
-            if !log.stores_generations().await {
+            if !log.supports_user_generations().await {
                 next = next.in_cluster_version_3_format();
             }
             let own = self.document();
@@ -302,7 +303,7 @@ impl AccessStore {
     }
 
     async fn can_store_tenants(&self) -> bool {
-        self.require_tenants().await.is_ok()
+        self.ensure_cluster_supports_tenants().await.is_ok()
     }
 
     /// Updates the recorded tenants. During a rolling update, waits until the last node has been updated.
@@ -322,7 +323,7 @@ impl AccessStore {
                     // The record is up to date, but stay in the loop while some nodes are too old to store tenants.
                     // Until they are updated, new users are stored without their tenant, which this task has to add
                     // afterwards.
-                    Some(log) if !log.stores_tenants().await => {}
+                    Some(log) if !log.supports_user_tenants().await => {}
                     _ => break,
                 }
             } else if self.can_store_tenants().await {
@@ -396,8 +397,11 @@ impl AccessStore {
 
     /// Puts the document of the metadata log into effect. Until the node has caught up with the log, only a higher version
     /// is applied, because the node's file may be newer than its log.
-    fn apply_access_from_metadata_log(&self, log: &dyn AccessLog) -> Result<(), AccessError> {
-        let ((version, entries), own) = (log.document(), self.document());
+    fn apply_access_from_metadata_log(
+        &self,
+        log: &dyn ManagedAccessLog,
+    ) -> Result<(), AccessError> {
+        let ((version, entries), own) = (log.version_and_entries(), self.document());
         if version == 0 || (version <= own.version && !self.is_caught_up.get()) {
             return Ok(());
         }
@@ -429,8 +433,8 @@ impl AccessStore {
     }
 
     /// Applies each change of the metadata log, until the node stops.
-    async fn follow(self: Rc<Self>, mut log: Box<dyn AccessLog>) {
-        while log.changed().await {
+    async fn follow(self: Rc<Self>, mut log: Box<dyn ManagedAccessLog>) {
+        while log.wait_for_next_version().await {
             if let Err(error) = self.apply_access_from_metadata_log(&*log) {
                 tracing::error!(
                     error = error.to_string(),
@@ -462,30 +466,30 @@ impl AccessStore {
 
     /// Copies the users and rules of this node into the metadata log if the log has none, as after `dunlin cluster init` or
     /// `dunlin cluster recover`.
-    async fn import(&self, log: &dyn AccessLog) -> Result<(), CommitError> {
+    async fn import(&self, log: &dyn ManagedAccessLog) -> Result<(), CommitError> {
         let _writing = self.writing.lock().await;
         let own = self.document();
         if own.version == 0 || log.version() > 0 {
             return Ok(());
         }
         if !own.feeds.is_empty() {
-            log.require_feeds().await?;
+            log.ensure_cluster_supports_queues().await?;
         }
         if !own.tenants.is_empty() {
-            log.require_tenants().await?;
+            log.ensure_cluster_supports_tenants().await?;
         }
         if !own.deleted_feeds.is_empty() {
-            log.require_deletions().await?;
+            log.ensure_cluster_supports_pending_deletions().await?;
         }
         let mut own = Document::clone(&own);
-        if !log.stores_generations().await {
+        if !log.supports_user_generations().await {
             own = own.in_cluster_version_3_format();
         }
         let entries = own.entries_since(&Document::default());
         log.import(own.version, entries).await
     }
 
-    async fn keep_importing(self: Rc<Self>, log: Box<dyn AccessLog>) {
+    async fn keep_importing(self: Rc<Self>, log: Box<dyn ManagedAccessLog>) {
         let mut logged = None;
         while let Err(error) = self.import(&*log).await {
             if error != CommitError::Conflict && logged.as_ref() != Some(&error) {

@@ -18,6 +18,6 @@ pub fn name_of_node(_: &str) -> Option<String> {
     None
 }
 
-pub fn with_node_names(text: &str) -> Cow<'_, str> {
+pub fn add_names_to_node_ids(text: &str) -> Cow<'_, str> {
     text.into()
 }

@@ -254,8 +254,8 @@ impl Plugins {
             access = match plugin {
                 Plugin::Auth(_) if !authenticates => access,
                 Plugin::Auth(plugin) => access.with_authenticator(plugin.clone()),
-                Plugin::Acl(plugin) => access.with_authorizer(plugin.clone()).with_details(),
-                Plugin::Filter(plugin) => access.with_filter(plugin.clone()).with_details(),
+                Plugin::Acl(plugin) => access.with_authorizer(plugin.clone()).with_client_details(),
+                Plugin::Filter(plugin) => access.with_filter(plugin.clone()).with_client_details(),
                 // Bridges call these plugins directly, not through access policies.
                 Plugin::Bridge(_) | Plugin::Connector(_) => access,
             };

@@ -145,7 +145,7 @@ pub async fn execute_requests(
                     },
                 };
                 dispatch.borrow_mut().flush();
-                published.complete().await;
+                published.wait_until_queued_for_all().await;
             }
             PluginRequest::Disconnect(client_id) => {
                 if let Some(session) = router.session(&client_id) {

@@ -10,7 +10,7 @@ pub struct PidFile(PathBuf);
 impl PidFile {
     /// Writes the process ID to a file, and creates the directory if necessary. Errors are only logged, because the
     /// broker can run without the file.
-    pub fn write(path: &Path) -> Option<Self> {
+    pub fn create_or_warn(path: &Path) -> Option<Self> {
         if let Err(error) = write(path) {
             tracing::warn!(path = %path.display(), %error, "cannot write pid_file, continuing without it");
             return None;

@@ -24,7 +24,7 @@ pub fn budgeted_memory_bytes() -> Option<u64> {
 }
 
 /// Sets the memory use of the other processes that share `limits.memory` with this one.
-pub fn set_other_memory_bytes(bytes: u64) {
+pub fn set_memory_bytes_of_other_processes(bytes: u64) {
     OTHER_MEMORY_BYTES.store(bytes, Ordering::Relaxed);
 }
 

@@ -97,7 +97,7 @@ impl Passes {
             return Continue(());
         };
         if self.is_requested {
-            store.damage().retry();
+            store.damage().retry_failed_repairs();
         }
         // Check the replicas first. The broker has read much of its own store at startup, but none of the replicas, so
         // damage in them is more likely to be undetected.
@@ -117,7 +117,7 @@ impl Passes {
         if let Some(checked) = self.ok_or_record_error("cluster metadata", metadata) {
             self.record_results_and_throttle(checked).await?;
         }
-        let documents = documents::check(&self.repairer.data_dir, true);
+        let documents = documents::verify_access_and_ban_files(&self.repairer.data_dir, true);
         self.record_results_and_throttle(documents).await?;
         self.wait_for_repairs(&store).await;
         Continue(())

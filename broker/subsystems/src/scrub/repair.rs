@@ -113,7 +113,7 @@ impl Repairer {
         if self.own.is_empty() && self.replicas.is_empty() {
             self.retry_pause = MIN_RETRY_PAUSE;
         } else if self.retried_at.elapsed() >= self.retry_pause {
-            store.damage().retry();
+            store.damage().retry_failed_repairs();
             for replica in Vec::from_iter(self.replicas.keys().cloned()) {
                 self.repair_replica(&replica, None).await;
             }

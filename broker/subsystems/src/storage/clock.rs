@@ -6,7 +6,7 @@ use std::time::Duration;
 use dunlin_connection::Admissions;
 use dunlin_router::Router;
 use dunlin_store::downtime;
-use dunlin_time::{Clock, ClockReading, MAX_TRUSTED_PAUSE, Pause};
+use dunlin_time::{Clock, ClockReading, Downtime, MAX_TRUSTED_PAUSE};
 use tokio::time::sleep;
 
 use super::Storage;
@@ -20,7 +20,7 @@ const CLOCK_INTERVAL: Duration = Duration::from_secs(10);
 const MIN_LOGGED_CLOCK_CHANGE: Duration = Duration::from_secs(60);
 
 /// Returns a clock that continues from the last saved reading, plus the time for which the broker was down. If that
-/// downtime is so long that the system clock may be wrong, it is left out at first, and [`count_downtime`] applies it
+/// downtime is so long that the system clock may be wrong, it is left out at first, and [`apply_downtime_to_expiry`] applies it
 /// when `grace` has passed.
 pub(super) fn resume(storage: &Storage, grace: Duration) -> Clock {
     let fresh = Clock::start();
@@ -34,8 +34,8 @@ pub(super) fn resume(storage: &Storage, grace: Duration) -> Clock {
         wall: last.wall,
         system_ms: fresh.system_ms(),
     };
-    let elapsed = match last.pause_until(start.system_ms) {
-        Pause::Long(pause) if !grace.is_zero() => {
+    let elapsed = match last.downtime_until_restart(start.system_ms) {
+        Downtime::Long(pause) if !grace.is_zero() => {
             tracing::warn!(
                 seconds = pause.as_secs(),
                 grace_seconds = grace.as_secs(),
@@ -43,11 +43,11 @@ pub(super) fn resume(storage: &Storage, grace: Duration) -> Clock {
                  now, sessions, messages and bans age by this downtime and may expire: if the clock is wrong, correct \
                  it before then"
             );
-            downtime::postpone(disk, pause, start, grace);
+            downtime::postpone_expiry_after_downtime(disk, pause, start, grace);
             Duration::ZERO
         }
-        Pause::Short(pause) | Pause::Long(pause) => pause,
-        Pause::Unknown => {
+        Downtime::Short(pause) | Downtime::Long(pause) => pause,
+        Downtime::Unknown => {
             tracing::warn!(
                 seconds = start.clock_change_since(last) / 1000,
                 "the system clock was changed while the broker was down; the downtime does not count towards expiry times"
@@ -61,7 +61,11 @@ pub(super) fn resume(storage: &Storage, grace: Duration) -> Clock {
 /// Ages sessions, messages and bans by a long downtime of the broker, which was ignored at startup because the system
 /// clock might be wrong. First waits until `clock_grace` has passed, or until a corrected system clock shows that the
 /// downtime was short. Call this after the bans are loaded, and before any bans arrive from other nodes.
-pub async fn count_downtime(storage: Storage, router: Arc<Router>, admissions: Arc<Admissions>) {
+pub async fn apply_downtime_to_expiry(
+    storage: Storage,
+    router: Arc<Router>,
+    admissions: Arc<Admissions>,
+) {
     let (Storage::Disk(disk), Some(postponed)) =
         (&storage, storage.downtime_not_yet_counted_for_expiry())
     else {
@@ -70,7 +74,7 @@ pub async fn count_downtime(storage: Storage, router: Arc<Router>, admissions: A
     let bans = admissions.bans().list(postponed.start.wall);
     let downtime = loop {
         let now = router.read_clock();
-        let downtime = postponed.corrected(now);
+        let downtime = postponed.adjusted_for_clock_set_back(now);
         if downtime.duration <= MAX_TRUSTED_PAUSE || downtime.grace_left(now).is_zero() {
             break downtime;
         }
@@ -79,7 +83,7 @@ pub async fn count_downtime(storage: Storage, router: Arc<Router>, admissions: A
     for (target, ban) in &bans {
         admissions
             .bans()
-            .add_downtime(target, ban, downtime.duration);
+            .count_broker_downtime_towards_ban(target, ban, downtime.duration);
     }
     downtime.apply_to_retained(&router);
     sessions::for_each(&router, |session| {

@@ -32,7 +32,7 @@ pub struct LossNotice {
 impl LossNotice {
     /// Starts to check periodically whether `damaged/lost.txt` exists, which describes acknowledged data that was lost
     /// through damage to the store. Call this on the main thread, after the store was opened.
-    pub fn watch(data_dir: &Path) -> Self {
+    pub fn watch_loss_report_file(data_dir: &Path) -> Self {
         let path = data_dir.join(DIRECTORY).join(LOSS_FILE);
         let exists = Rc::new(Cell::new(path.exists()));
         spawn_local(follow(path.clone(), exists.clone()));
@@ -76,7 +76,7 @@ pub(super) fn record_loss(data_dir: &Path, description: &str) -> io::Result<()> 
 ///
 /// # Errors
 /// The disk has failed. The call can be repeated.
-pub fn adopt(data_dir: &Path, instance: &Path) -> io::Result<()> {
+pub fn move_damaged_files_from_instance(data_dir: &Path, instance: &Path) -> io::Result<()> {
     let kept = instance.join(DIRECTORY);
     let Some(name) = instance.file_name().filter(|_| kept.exists()) else {
         return Ok(());
@@ -145,7 +145,7 @@ mod tests {
         let instance = data.path().join("stand-ins/7");
         record_loss(&instance, "ten messages").unwrap();
         for _ in 0..2 {
-            adopt(data.path(), &instance).unwrap();
+            move_damaged_files_from_instance(data.path(), &instance).unwrap();
         }
         for file in ["damaged/lost.txt", "damaged/7/lost.txt"] {
             let text = fs::read_to_string(data.path().join(file)).unwrap();

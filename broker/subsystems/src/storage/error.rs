@@ -8,7 +8,9 @@ use dunlin_log::{DirectoryError, OpenError};
 /// Reason why the store or a replica cannot be loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
-    #[error("{0}. Or set data_dir, or disable persistence with store = \"memory\"")]
+    #[error(
+        "{0}. Alternatively, set data_dir to another directory, or disable persistence with store = \"memory\""
+    )]
     Directory(DirectoryError),
     /// The store is damaged or too new. The text is the explanation for operators.
     #[error("data_dir {0}: {1}")]

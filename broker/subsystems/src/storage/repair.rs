@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf, absolute};
 use std::time::SystemTime;
 
 use dunlin_log::{
-    Directory, Disk, EndState, LogEnd, OpenError, Precedence, replace_file, segment_name,
+    Directory, Disk, EndState, LogEnd, OpenError, RepairedLogRank, replace_file, segment_name,
 };
 use dunlin_store::{Salvage, inspect};
 use dunlin_text::display::format_bytes;
@@ -109,8 +109,8 @@ impl<'a> Repair<'a> {
         let files = report.damaged_files.keys().chain(&report.unassigned_files);
         let kept = damaged::save_damaged_files(self.directory, files.copied(), &self.report())?;
         let precedence = match CopyRole::of(self.directory.path()) {
-            CopyRole::Only => Precedence::OverOtherCopies,
-            CopyRole::Member | CopyRole::Replica => Precedence::BelowOtherCopies,
+            CopyRole::Only => RepairedLogRank::OverOtherCopies,
+            CopyRole::Member | CopyRole::Replica => RepairedLogRank::BelowOtherCopies,
         };
         self.salvage.apply(precedence, SEGMENT_BYTES)?;
         Ok(kept)

@@ -66,8 +66,8 @@ pub async fn restore(
 ///
 /// # Errors
 /// The command is still running, or the data directory cannot be written.
-pub fn complete_staging(config: &Config) -> Result<(), StorageError> {
-    dunlin_backup::complete_staging(&config.data_dir).map_err(StorageError::Staging)
+pub fn complete_interrupted_restore(config: &Config) -> Result<(), StorageError> {
+    dunlin_backup::complete_interrupted_restore(&config.data_dir).map_err(StorageError::Staging)
 }
 
 /// Blocks until a data directory is not in use, or for a few seconds.

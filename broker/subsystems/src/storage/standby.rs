@@ -19,7 +19,7 @@ const MAX_FAILURES: u32 = 5;
 ///
 /// # Errors
 /// The replica cannot be read, or the sender of `take_over` is gone.
-pub fn follow(
+pub fn preload_replica_until_takeover(
     replica: &Path,
     take_over: &Receiver<PathBuf>,
     report_loaded: impl FnOnce(),

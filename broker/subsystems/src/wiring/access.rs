@@ -103,7 +103,7 @@ pub fn load_access_policy(
             for problem in users.problems() {
                 tracing::warn!("{problem}");
             }
-            if users.has_lost_users() {
+            if users.looks_truncated_with_users_missing() {
                 tracing::warn!(
                     file = %file.display(),
                     "the password file is empty or cut off, judging by how it ends, and lacks users that it had \
@@ -117,13 +117,13 @@ pub fn load_access_policy(
             with_users.insert(file.clone());
         }
         let passwords = PasswordAuthenticator::new(users, logins.pool.clone())?;
-        let passwords = passwords.with_earlier_users(with_users.contains(file));
+        let passwords = passwords.with_had_users_before_reload(with_users.contains(file));
         access = access.with_password_file(file.clone(), passwords);
     }
     if let Some(file) = &settings.acl_file {
         let rules = files.rules(file)?;
         let names = users_to_check.iter().flat_map(|users| users.users());
-        let lost = rules.users_without_patterns(names);
+        let lost = rules.users_with_names_invalid_in_patterns(names);
         if let Some(first) = lost.first() {
             tracing::warn!(
                 file = %file.display(),
@@ -138,13 +138,13 @@ pub fn load_access_policy(
     // Managed users and rules extend the files of `[access]`. They must not give access to a listener with its own files.
     if settings.password_file == config.access.password_file {
         let is_automatic = settings.allow_anonymous == dunlin_config::AnonymousAccess::Auto;
-        access = access.accepting_managed_users(is_automatic);
+        access = access.with_managed_users_enabled(is_automatic);
     }
     if settings.acl_file == config.access.acl_file {
         access = access.accepting_managed_rules();
     }
     if !settings.check_retain_source {
-        access = access.without_retain_source_check();
+        access = access.without_retained_publisher_check();
     }
     let access = plugins.extend_policy(access, listener);
     let anonymous = match settings.allow_anonymous {

@@ -5,7 +5,8 @@ use std::hash::{BuildHasher, RandomState};
 use dunlin_config::remote_systems::{DEFAULT_QUEUED_MESSAGES, SystemConfig};
 use dunlin_config::{ByteSize, Config, EffectiveLimits, SharedStrategy, WorkerCount};
 use dunlin_router::{
-    LiftedLimits, MessageExpiry, QueueLimits, RetainedLimits, Settings, ShareStrategy, WhenFull,
+    LimitsWaivedWithDiskBacklog, MessageExpiry, QueueLimits, RetainedLimits, Settings,
+    ShareStrategy, WhenFull,
 };
 
 use crate::process::machine;
@@ -66,7 +67,7 @@ fn client_queue_limits(config: &Config) -> QueueLimits {
         }),
         keep_qos_0: config.sessions.queue_qos0,
         when_full: limits.when_full.into(),
-        lifted: LiftedLimits {
+        lifted: LimitsWaivedWithDiskBacklog {
             messages: messages.is_some_and(|it| it.0.is_none()),
             bytes: size.is_some_and(|it| it.0.is_none()),
         },
@@ -102,7 +103,7 @@ pub fn system_queue_limits(config: &Config, system: &dyn SystemConfig) -> QueueL
             .map_or(auto_bytes, |limit| bytes(Some(ByteSize(limit)))),
         keep_qos_0: limits.keep_qos_0,
         upgrades_qos_0: limits.keep_qos_0,
-        lifted: LiftedLimits {
+        lifted: LimitsWaivedWithDiskBacklog {
             messages: limits.queued_messages.is_none(),
             bytes: limits.queued_bytes.is_none(),
         },

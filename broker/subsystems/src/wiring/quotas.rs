@@ -40,7 +40,7 @@ pub fn rate_rules(config: &Config, listener: &ListenerConfig) -> Vec<RateRule> {
 pub fn configure_tenants(router: &Router, config: &Config) {
     let tenants = config.tenants.iter();
     let quotas = tenants.map(|tenant| (&*tenant.name, tenant.max_stored_bytes.map(|size| size.0)));
-    router.tenants().configure(quotas);
+    router.tenants().set_configured_tenants(quotas);
 }
 
 pub fn tenant_quotas(config: &Config) -> BTreeMap<String, TenantQuotas> {

@@ -194,7 +194,7 @@ impl<'a> CopyCheck<'a> {
         self.end = LogEnd::examine(self.disk)?;
         let have_all_answered = absent(&self.repair, &self.holders.current).is_empty();
         if self.may_lack_more_than_unsynced_writes() && have_all_answered && !self.is_end_known() {
-            self.repair.fetch_outdated_end().await?;
+            self.repair.fetch_end_from_outdated_copies().await?;
             self.end = LogEnd::examine(self.disk)?;
         }
         if self.has_changed() {
@@ -209,10 +209,11 @@ impl<'a> CopyCheck<'a> {
             self.add_damaged(&damaged);
         }
         self.repair_segments().await?;
-        self.repair.confirm_end(&mut self.damaged)?;
+        self.repair
+            .mark_log_complete_if_confirmed(&mut self.damaged)?;
         if !self.is_end_known() && self.absent().is_empty() {
             self.repair
-                .give_up_unshared_segments(&mut self.damaged)
+                .cut_off_unreplicated_damaged_segments(&mut self.damaged)
                 .await?;
         }
         if !self.damaged.is_empty() && self.absent().is_empty() {

@@ -22,7 +22,7 @@ pub(crate) async fn serve_repair_requests(node: Arc<Node>, log: Arc<Log>) {
         sleep(POLL_INTERVAL).await;
         let pending = log.repairs().pending();
         if pending.is_empty() {
-            log.repairs().set_awaited(Vec::new());
+            log.repairs().set_nodes_awaited_for_repair(Vec::new());
         } else if node.view().await.is_some_and(|view| view.is_up)
             && let Err(error) = repair(&node, &log, &pending).await
         {
@@ -78,7 +78,7 @@ async fn repair(node: &Node, log: &Log, segments: &[u64]) -> io::Result<()> {
     // This ends the streams, which occupy a thread on each of the other nodes.
     drop(repair);
     let Some(file) = waiting.first().copied().map(segment_name) else {
-        log.repairs().set_awaited(Vec::new());
+        log.repairs().set_nodes_awaited_for_repair(Vec::new());
         return Ok(());
     };
     let names = holders.names(&absent);
@@ -89,7 +89,7 @@ async fn repair(node: &Node, log: &Log, segments: &[u64]) -> io::Result<()> {
             "a file in data_dir is damaged, waiting for a node that has a copy: start or update that node, or use `dunlin cluster remove` if it is lost"
         );
     }
-    log.repairs().set_awaited(names);
+    log.repairs().set_nodes_awaited_for_repair(names);
     holders
         .wait_for_any(&absent, || log.repairs().pending() != waiting)
         .await;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_node::{AccessDocument, Command, Node, ProposeError, Refusal};
-use dunlin_subsystems::ports::{AccessLog, CommitError, Entries, LocalFuture};
+use dunlin_subsystems::ports::{CommitError, Entries, LocalFuture, ManagedAccessLog};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -33,7 +33,7 @@ const PART_BYTES: usize = 128 * 1024;
 
 impl Cluster {
     /// Returns the managed users and rules in the metadata log, or `None` if the broker belongs to no cluster.
-    pub fn access_log(&self) -> Option<Box<dyn AccessLog>> {
+    pub fn access_log(&self) -> Option<Box<dyn ManagedAccessLog>> {
         let node = self.node()?.clone();
         let document = node.access();
         Some(Box::new(NodeAccessLog { node, document }))
@@ -47,17 +47,17 @@ struct NodeAccessLog {
     document: watch::Receiver<AccessDocument>,
 }
 
-impl AccessLog for NodeAccessLog {
+impl ManagedAccessLog for NodeAccessLog {
     fn version(&self) -> u64 {
         self.document.borrow().version
     }
 
-    fn document(&self) -> (u64, Arc<Entries>) {
+    fn version_and_entries(&self) -> (u64, Arc<Entries>) {
         let document = self.document.borrow();
         (document.version, document.entries.clone())
     }
 
-    fn changed(&mut self) -> LocalFuture<'_, bool> {
+    fn wait_for_next_version(&mut self) -> LocalFuture<'_, bool> {
         Box::pin(async move { self.document.changed().await.is_ok() })
     }
 
@@ -117,7 +117,7 @@ impl AccessLog for NodeAccessLog {
         })
     }
 
-    fn stores_generations(&self) -> LocalFuture<'_, bool> {
+    fn supports_user_generations(&self) -> LocalFuture<'_, bool> {
         Box::pin(async move {
             let view = self.node.view().await;
             view.is_some_and(|view| {
@@ -126,29 +126,31 @@ impl AccessLog for NodeAccessLog {
         })
     }
 
-    fn stores_tenants(&self) -> LocalFuture<'_, bool> {
+    fn supports_user_tenants(&self) -> LocalFuture<'_, bool> {
         Box::pin(async move {
             let view = self.node.view().await;
             view.is_some_and(|view| view.state.version() >= TENANTS_VERSION)
         })
     }
 
-    fn stores_deletions(&self) -> LocalFuture<'_, bool> {
+    fn supports_pending_feed_deletions(&self) -> LocalFuture<'_, bool> {
         Box::pin(async move {
             let view = self.node.view().await;
             view.is_some_and(|view| view.state.version() >= DELETIONS_VERSION)
         })
     }
 
-    fn require_feeds(&self) -> LocalFuture<'_, Result<(), CommitError>> {
+    fn ensure_cluster_supports_queues(&self) -> LocalFuture<'_, Result<(), CommitError>> {
         Box::pin(self.ensure_cluster_version(FEEDS_VERSION, "queues and streams"))
     }
 
-    fn require_tenants(&self) -> LocalFuture<'_, Result<(), CommitError>> {
+    fn ensure_cluster_supports_tenants(&self) -> LocalFuture<'_, Result<(), CommitError>> {
         Box::pin(self.ensure_cluster_version(TENANTS_VERSION, "changes of tenants"))
     }
 
-    fn require_deletions(&self) -> LocalFuture<'_, Result<(), CommitError>> {
+    fn ensure_cluster_supports_pending_deletions(
+        &self,
+    ) -> LocalFuture<'_, Result<(), CommitError>> {
         Box::pin(
             self.ensure_cluster_version(
                 DELETIONS_VERSION,
@@ -157,7 +159,7 @@ impl AccessLog for NodeAccessLog {
         )
     }
 
-    fn boxed_clone(&self) -> Box<dyn AccessLog> {
+    fn boxed_clone(&self) -> Box<dyn ManagedAccessLog> {
         Box::new(self.clone())
     }
 }

@@ -18,41 +18,41 @@ impl BridgePlacement for Cluster {
         })
     }
 
-    fn release_bridge<'a>(&'a self, client_id: &'a str) -> LocalFuture<'a, ()> {
+    fn let_other_nodes_run_bridge<'a>(&'a self, client_id: &'a str) -> LocalFuture<'a, ()> {
         Box::pin(async move {
             if let Some(node) = self.node() {
-                node.release_bridge(client_id).await;
+                node.let_other_nodes_run_bridge(client_id).await;
             }
         })
     }
 
-    fn wait_until_bridge_is_wanted<'a>(&'a self, client_id: &'a str) -> LocalFuture<'a, ()> {
+    fn wait_until_bridge_must_move<'a>(&'a self, client_id: &'a str) -> LocalFuture<'a, ()> {
         Box::pin(async move {
             match self.node() {
-                Some(node) => node.moves().wait_until_bridge_is_wanted(client_id).await,
+                Some(node) => node.moves().wait_until_bridge_must_move(client_id).await,
                 None => pending().await,
             }
         })
     }
 
-    fn end_bridge(&self, client_id: &str) {
+    fn unpin_bridge_session(&self, client_id: &str) {
         self.node()
-            .inspect(|node| node.moves().end_bridge(client_id));
+            .inspect(|node| node.moves().unpin_bridge_session(client_id));
     }
 
     fn wait_until_bridge_has_moved<'a>(&'a self, client_id: &'a str) -> LocalFuture<'a, bool> {
         Box::pin(async move {
             match self.node() {
-                Some(node) => dunlin_node::wait_until_moved(node, client_id).await,
+                Some(node) => dunlin_node::wait_until_session_moved_away(node, client_id).await,
                 None => true,
             }
         })
     }
 
-    fn owns_sessions_permanently(&self) -> LocalFuture<'_, bool> {
+    fn is_permanent_owner_of_local_sessions(&self) -> LocalFuture<'_, bool> {
         Box::pin(async move {
             match self.node() {
-                Some(node) => dunlin_node::owns_sessions_permanently(node).await,
+                Some(node) => dunlin_node::is_permanent_owner_of_local_sessions(node).await,
                 None => true,
             }
         })

@@ -42,7 +42,9 @@ pub async fn execute(node: &Node, command: ClusterCommand<'_>) -> Result<(), Com
             let best = stores.find_map(|(store, _)| {
                 Some((
                     store,
-                    ClusterHealth { view, peers }.best_outdated(store)?.node,
+                    ClusterHealth { view, peers }
+                        .newest_reachable_outdated_replica(store)?
+                        .node,
                 ))
             });
             let (store, node) =

@@ -38,7 +38,7 @@ use super::problems::report_condition;
 use super::replication::receive_replica;
 use super::{commands, removal, repair, start, status, waiting};
 use crate::error::ClusterError;
-use crate::view::{ClusterWait, OwnCondition};
+use crate::view::{LocalNodeHealth, StartupWaitReason};
 use crate::wait_requests::{WaitAnswer, WaitRequest};
 
 /// Environment variable that makes `dunlin serve` run as the copier: a child process that fetches this node's session
@@ -55,7 +55,7 @@ const REQUEST_PREFIX: u8 = b'?';
 #[derive(Serialize, Deserialize)]
 pub enum CopierReport {
     /// The reason for the copier's wait has changed.
-    Waiting(ClusterWait),
+    Waiting(StartupWaitReason),
     /// The answer to the parent's last request.
     Answer(WaitAnswer),
     /// The replica is complete. The parent discards what it has read, loads the replica, and responds with [`LOADED`].
@@ -75,7 +75,7 @@ pub enum CopierReport {
 }
 
 /// Returns whether this process was started as a copier.
-pub fn is_copier() -> bool {
+pub fn is_store_copier_process() -> bool {
     std::env::var_os(COPIER_VARIABLE).is_some()
 }
 
@@ -199,7 +199,7 @@ async fn copy(
 async fn check(
     node: &Arc<Node>,
     config: &Config,
-    report: impl Fn(ClusterWait),
+    report: impl Fn(StartupWaitReason),
 ) -> Result<CopierReport, ClusterError> {
     let checked = repair::check_store(
         node,
@@ -242,7 +242,7 @@ async fn wait_for_store(
     // that serves these sessions only hands them back to a node that is ready.
     let mut report_loaded = |is_loaded: bool| {
         if was_loaded.replace(is_loaded) != Some(is_loaded) {
-            let condition = OwnCondition {
+            let condition = LocalNodeHealth {
                 machine: machine.clone().unwrap_or_default(),
                 unready_reason: (!is_loaded).then_some("copying its sessions back"),
                 is_disk_full: false,

@@ -5,7 +5,9 @@ use std::io;
 use dunlin_config::{LoadedConfig, StoreKind};
 use dunlin_failover::needs_repair;
 use dunlin_log::Directory;
-use dunlin_node::{FailoverRecord, archive_retired, complete_failback, has_log, is_member};
+use dunlin_node::{
+    FailoverRecord, archive_removed_node_data, complete_failback, has_log, is_member,
+};
 use dunlin_store::Preload;
 use dunlin_subsystems::node_identity::directory;
 use dunlin_subsystems::storage::repair::mark_unrepairable;
@@ -14,7 +16,7 @@ use tokio::task::spawn_blocking;
 
 use super::returning::{repair_store, take_store_back};
 use crate::error::ClusterError;
-use crate::view::{ClusterWait, PreparedStore};
+use crate::view::{PreparedStore, StartupWaitReason};
 use crate::wait_requests::CopierRequests;
 
 /// Repairs a damaged store from other nodes. If another node has taken over this node's sessions, waits until they are
@@ -25,12 +27,12 @@ use crate::wait_requests::CopierRequests;
 pub async fn prepare_data_dir(
     loaded: &LoadedConfig,
     requests: &CopierRequests,
-    on_wait: impl Fn(ClusterWait),
+    on_wait: impl Fn(StartupWaitReason),
 ) -> Result<PreparedStore, ClusterError> {
     let config = &loaded.config;
     let data = &config.data_dir;
     let failed = |error| ClusterError::Failback(data.clone(), error);
-    archive_retired(data).map_err(failed)?;
+    archive_removed_node_data(data).map_err(failed)?;
     complete_failback(data, false).map_err(failed)?;
     let is_member = is_member(&directory(config)).map_err(ClusterError::Membership)?;
     // The parent of a failover instance has checked its store.

@@ -74,8 +74,8 @@ impl Failover {
     }
 
     /// Describes damage that keeps this node from serving the sessions of another one.
-    pub fn obstacle(&self) -> Option<String> {
-        self.coordinator.obstacle()
+    pub fn takeover_obstacle(&self) -> Option<String> {
+        self.coordinator.takeover_obstacle()
     }
 
     /// Makes the failover instances reopen the log file.

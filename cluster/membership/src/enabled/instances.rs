@@ -126,7 +126,10 @@ impl FailoverHost for Instances {
         self.by_directory
             .borrow_mut()
             .remove(&self.directories.instance(instance));
-        damaged::adopt(&self.directories.0, &self.directories.instance(instance))?;
+        damaged::move_damaged_files_from_instance(
+            &self.directories.0,
+            &self.directories.instance(instance),
+        )?;
         self.directories.retire(instance)
     }
 
@@ -209,7 +212,7 @@ impl Instances {
         let mut all = self.by_directory.borrow_mut();
         let used: Vec<_> = all.values_mut().map(Instance::memory_bytes).collect();
         let sum = used.iter().sum();
-        usage::set_other_memory_bytes(sum);
+        usage::set_memory_bytes_of_other_processes(sum);
         if all.is_empty() {
             return;
         }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use dunlin_config::schema::text_file::read_secret_file;
 use dunlin_config::schema::tree::Origin;
 use dunlin_config::{ClusterConfig, Config, LoadedConfig};
-use dunlin_node::{InitialData, JoinToken, Settings};
+use dunlin_node::{DataBeforeJoining, JoinToken, Settings};
 use tokio::time::sleep;
 
 use crate::error::ClusterError;
@@ -20,7 +20,7 @@ const REPEAT_LOG_INTERVAL: Duration = Duration::from_secs(60);
 pub async fn join(
     loaded: &LoadedConfig,
     settings: &Settings,
-    data: InitialData,
+    data: DataBeforeJoining,
 ) -> Result<(), ClusterError> {
     let config = &loaded.config;
     let seeds = &config.cluster.join;

@@ -13,7 +13,7 @@ use dunlin_journal::FormatVersion;
 use dunlin_log::DiskState;
 use dunlin_net::ByteStream;
 use dunlin_node::{
-    ClusterHealth, ClusterPlacement, ClusterSessionLocator, HoldingSessionLocator, Node,
+    ClusterHealth, ClusterPlacement, ClusterSessionLocator, Node, WaitingSessionLocator,
     run_evictions,
 };
 use dunlin_queues::{Feeds, SingleNode, supervise};
@@ -29,7 +29,9 @@ use tokio::time::Instant;
 use super::members::{self, Member};
 use super::{commands, metrics, nodes, peers, problems, removal, replication, start, status};
 use crate::error::{ClusterError, CommandError, NODE_REMOVED};
-use crate::view::{Alternatives, ClusterCommand, ClusterNodes, ClusterWait, OwnCondition};
+use crate::view::{
+    ClusterCommand, ClusterNodes, LocalNodeHealth, OtherNodesCapacity, StartupWaitReason,
+};
 
 /// Cluster membership of this broker. `None` if the broker belongs to no cluster.
 #[derive(Clone)]
@@ -59,14 +61,16 @@ impl Cluster {
     ///
     /// # Errors
     /// Fails like [`Cluster::wait_until_ready`].
-    pub async fn come_up(
+    pub async fn announce_node_as_up(
         &self,
         loaded: &LoadedConfig,
         storage: &Storage,
-        report: impl Fn(ClusterWait),
+        report: impl Fn(StartupWaitReason),
     ) -> Result<(), ClusterError> {
         match &self.0 {
-            Some(node) => start::come_up(node, loaded, storage.damaged_files(), report).await,
+            Some(node) => {
+                start::announce_node_as_up(node, loaded, storage.damaged_files(), report).await
+            }
             None => Ok(()),
         }
     }
@@ -126,7 +130,7 @@ impl Cluster {
     pub async fn wait_until_ready(
         &self,
         loaded: &LoadedConfig,
-        report: impl Fn(ClusterWait),
+        report: impl Fn(StartupWaitReason),
     ) -> Result<(), ClusterError> {
         match &self.0 {
             Some(node) => start::wait_until_ready(node, loaded, report).await,
@@ -164,7 +168,7 @@ impl Cluster {
     /// Returns the service that finds the node with a client's session. `None` if the broker belongs to no cluster.
     pub fn sessions(&self) -> Option<Arc<dyn SessionLocator>> {
         let node = self.0.clone()?;
-        Some(Arc::new(HoldingSessionLocator(ClusterSessionLocator(node))))
+        Some(Arc::new(WaitingSessionLocator(ClusterSessionLocator(node))))
     }
 
     /// Serves the messages and replicas that other nodes send. Passes other connections to `accept`, with a description
@@ -186,12 +190,12 @@ impl Cluster {
     /// own files.
     pub fn publish_file_digests(&self, config: &Config) {
         if let Some(node) = &self.0 {
-            node.set_digests(problems::file_digests(config));
+            node.publish_shared_file_digests(problems::file_digests(config));
         }
     }
 
     /// Reports the condition of this broker to the other nodes.
-    pub fn report_condition(&self, condition: OwnCondition) {
+    pub fn report_condition(&self, condition: LocalNodeHealth) {
         if let Some(node) = &self.0 {
             problems::report_condition(node, condition);
         }
@@ -224,14 +228,14 @@ impl Cluster {
 
     /// Returns a summary of whether any other node has free disk space, and whether any has free memory, for clients
     /// that this node refuses.
-    pub async fn alternatives(&self) -> Alternatives {
+    pub async fn other_nodes_capacity(&self) -> OtherNodesCapacity {
         let Some(node) = &self.0 else {
-            return Alternatives::default();
+            return OtherNodesCapacity::default();
         };
         let (view, peers) = (node.status_view().await, &node.peers());
-        view.map_or_else(Alternatives::default, |view| {
+        view.map_or_else(OtherNodesCapacity::default, |view| {
             let health = ClusterHealth { view: &view, peers };
-            Alternatives {
+            OtherNodesCapacity {
                 is_last_resort: !health.has_other_node_with_room(),
                 has_node_with_memory: health.has_other_node_with_memory(),
             }

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use dunlin_config::Config;
-use dunlin_node::{expedite_moves, move_sessions_here};
+use dunlin_node::{expedite_session_moves, move_sessions_here};
 use dunlin_router::{Dispatch, Session};
 use tokio::task::spawn_local;
 
@@ -32,9 +32,9 @@ impl Cluster {
 
     /// For one minute, makes all nodes move sessions to the node of their client without the usual delay. Returns
     /// `false` if sessions cannot move.
-    pub async fn expedite_moves(&self) -> bool {
+    pub async fn expedite_session_moves(&self) -> bool {
         match self.node() {
-            Some(node) => expedite_moves(node).await,
+            Some(node) => expedite_session_moves(node).await,
             None => false,
         }
     }

@@ -1,7 +1,7 @@
 //! Describes the nodes of the cluster for the API and the dashboard.
 
 use dunlin_api::cluster::{self as api, Log, NodeQueue, RoundTrip};
-use dunlin_node::{ClusterHealth, Node, NodeId, with_node_names};
+use dunlin_node::{ClusterHealth, Node, NodeId, add_names_to_node_ids};
 use dunlin_router::Router;
 use dunlin_subsystems::version;
 
@@ -68,7 +68,7 @@ pub async fn describe_nodes(node: &Node, router: &Router) -> Option<ClusterNodes
             commit: Some(software.and_then(|(_, commit)| commit).map(Into::into)),
             error: health
                 .link_error(member)
-                .map(|error| with_node_names(error).into()),
+                .map(|error| add_names_to_node_ids(error).into()),
             ..known
         });
     }

@@ -12,7 +12,7 @@ use dunlin_subsystems::wiring;
 use sha2::{Digest, Sha256};
 use tokio::time::sleep;
 
-use crate::view::OwnCondition;
+use crate::view::LocalNodeHealth;
 
 /// Interval at which the cluster is checked for problems.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -47,7 +47,7 @@ pub async fn log_problems(node: Arc<Node>) {
 }
 
 /// Reports the condition of this broker to the other nodes.
-pub fn report_condition(node: &Node, own: OwnCondition) {
+pub fn report_condition(node: &Node, own: LocalNodeHealth) {
     node.set_condition(NodeCondition {
         machine: own.machine,
         host: machine::hostname(),

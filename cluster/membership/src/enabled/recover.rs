@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use dunlin_backup::{Locations, Merge, MergeSummary, Part, Source, Staging};
+use dunlin_backup::{BackupPart, Locations, Merge, MergeSummary, Source, Staging};
 use dunlin_config::{Config, StoreKind};
 use dunlin_log::{Directory, Disk};
 use dunlin_node::StoreId;
@@ -163,7 +163,7 @@ fn merge(
     let merge = Merge {
         sources: &sources,
         locations,
-        part: Part::WHOLE,
+        part: BackupPart::WHOLE,
         keeps_tombstones: true,
         now_ms: unix_millis(SystemTime::now()),
     };

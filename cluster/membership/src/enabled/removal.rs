@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use dunlin_config::LoadedConfig;
-use dunlin_node::{Node, is_other_instance, retire};
+use dunlin_node::{Node, has_instance_setting_changed, retire};
 use tokio::time::sleep;
 
 use crate::error::ClusterError;
@@ -28,7 +28,7 @@ pub async fn wait_until_removed(node: &Node) {
 pub fn rejoin(loaded: &LoadedConfig) -> Result<(), ClusterError> {
     let (config, data) = (&loaded.config, &loaded.config.data_dir);
     let instance = config.cluster.instance.as_deref();
-    let is_other = instance.is_some_and(|instance| is_other_instance(data, instance));
+    let is_other = instance.is_some_and(|instance| has_instance_setting_changed(data, instance));
     if !is_other || config.cluster.secret.is_none() || loaded.is_failover {
         return Err(ClusterError::Removed);
     }

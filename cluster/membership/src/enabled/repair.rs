@@ -6,19 +6,19 @@ use std::sync::Arc;
 
 use dunlin_failover::{CheckDepth, StoreCheck, check_before_serving, check_own_store, own_store};
 use dunlin_log::{Directory, Disk};
-use dunlin_node::{FailoverDirectories, Node, StoreId, divert_streams};
+use dunlin_node::{FailoverDirectories, Node, StoreId, route_peer_streams_of_listener};
 use dunlin_replication::{REPAIR_LISTENER, serve_copy};
 use dunlin_subsystems::storage::repair::mark_unrepairable;
 use tokio::sync::{oneshot, watch};
 
 use super::replication::spawn_thread;
 use super::waiting;
-use crate::view::ClusterWait;
+use crate::view::StartupWaitReason;
 
 /// Lets other nodes read the copies below a data directory from now on, also while this node is not ready.
 pub fn serve_copies(node: &Arc<Node>, data: PathBuf) {
     let own = node.clone();
-    divert_streams(node, REPAIR_LISTENER, move |stream| {
+    route_peer_streams_of_listener(node, REPAIR_LISTENER, move |stream| {
         let node = own.clone();
         let data = data.clone();
         let started = spawn_thread("repair", async move || {
@@ -79,7 +79,7 @@ pub async fn check_store(
     data: &Path,
     depth: CheckDepth,
     damaged: Vec<u64>,
-    report: impl Fn(ClusterWait),
+    report: impl Fn(StartupWaitReason),
 ) -> io::Result<StoreCheck> {
     const COMPARING_ACTIVITY: &str = "comparing its store with the copies on other nodes";
     let (sender, activity) = watch::channel(COMPARING_ACTIVITY.to_owned());
@@ -97,9 +97,9 @@ pub async fn check_store(
         };
         check_own_store(&own, &disk, depth, &damaged, describe).await
     });
-    let report = |wait: ClusterWait| {
+    let report = |wait: StartupWaitReason| {
         let awaits_copy = wait.has_leader && wait.text != COMPARING_ACTIVITY;
-        report(ClusterWait {
+        report(StartupWaitReason {
             awaits_copy,
             ..wait
         });

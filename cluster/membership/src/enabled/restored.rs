@@ -7,28 +7,28 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use dunlin_backup::{PART_FILE, Part};
+use dunlin_backup::{BackupPart, PART_FILE};
 use dunlin_config::Config;
-use dunlin_node::{InitialData, MemberStatus, Node};
+use dunlin_node::{DataBeforeJoining, MemberStatus, Node};
 use dunlin_router::Router;
 use dunlin_subsystems::managed_access::file;
 use tokio::time::sleep;
 
-use crate::view::ClusterWait;
+use crate::view::StartupWaitReason;
 
 /// Interval at which a node that has restored one part of a split backup checks whether the nodes that have restored
 /// the other parts are ready.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Returns which data this node brings into the cluster that it joins or creates.
-pub fn initial_data(config: &Config, router: &Router) -> InitialData {
+pub fn initial_data(config: &Config, router: &Router) -> DataBeforeJoining {
     let is_empty = router.list_sessions(1).is_empty()
-        && router.total_retained().0 == 0
-        && !file::protected(&file::path(&config.data_dir)).exists();
+        && router.retained_count_and_bytes().0 == 0
+        && !file::file_with_redundant_copy(&file::path(&config.data_dir)).exists();
     match read_restored_part(&config.data_dir) {
-        Some(part) if !part.is_first() => InitialData::Supplement,
-        None if is_empty => InitialData::Empty,
-        _ => InitialData::Main,
+        Some(part) if !part.is_first() => DataBeforeJoining::Supplement,
+        None if is_empty => DataBeforeJoining::Empty,
+        _ => DataBeforeJoining::Main,
     }
 }
 
@@ -39,7 +39,7 @@ pub fn initial_data(config: &Config, router: &Router) -> InitialData {
 pub async fn wait_for_nodes_with_rest_of_backup(
     node: &Node,
     data: &Path,
-    report: impl Fn(ClusterWait),
+    report: impl Fn(StartupWaitReason),
 ) -> io::Result<()> {
     let (file, mut reported) = (data.join(PART_FILE), None);
     while let (Some(part), Some(view)) = (read_restored_part(data), node.view().await) {
@@ -58,7 +58,7 @@ pub async fn wait_for_nodes_with_rest_of_backup(
             );
             tracing::info!("{text}");
             let has_leader = true;
-            report(ClusterWait {
+            report(StartupWaitReason {
                 text,
                 has_leader,
                 awaits_copy: false,
@@ -69,6 +69,6 @@ pub async fn wait_for_nodes_with_rest_of_backup(
     Ok(())
 }
 
-fn read_restored_part(data: &Path) -> Option<Part> {
+fn read_restored_part(data: &Path) -> Option<BackupPart> {
     fs::read_to_string(data.join(PART_FILE)).ok()?.parse().ok()
 }

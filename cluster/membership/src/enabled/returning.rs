@@ -29,7 +29,7 @@ use tokio::time::{sleep, timeout};
 use super::copier::{COPIER_VARIABLE, CopierReport, send_request};
 use super::removal;
 use crate::error::ClusterError;
-use crate::view::ClusterWait;
+use crate::view::StartupWaitReason;
 use crate::wait_requests::CopierRequests;
 
 /// Interval at which a failed disk operation is repeated.
@@ -47,7 +47,7 @@ pub async fn take_store_back(
     loaded: &LoadedConfig,
     record: FailoverRecord,
     requests: &CopierRequests,
-    on_wait: impl Fn(ClusterWait),
+    on_wait: impl Fn(StartupWaitReason),
 ) -> Result<Option<Preload>, ClusterError> {
     let data = &loaded.config.data_dir;
     let failed = |error| ClusterError::Failback(data.clone(), error);
@@ -91,7 +91,7 @@ pub async fn take_store_back(
 pub async fn repair_store(
     loaded: &LoadedConfig,
     requests: &CopierRequests,
-    on_wait: impl Fn(ClusterWait),
+    on_wait: impl Fn(StartupWaitReason),
 ) -> Result<(), ClusterError> {
     let data = &loaded.config.data_dir;
     let _lock = Directory::open(data)?;
@@ -113,7 +113,7 @@ pub async fn repair_store(
 async fn copy_back(
     replica: &Path,
     requests: &CopierRequests,
-    on_wait: impl Fn(ClusterWait),
+    on_wait: impl Fn(StartupWaitReason),
 ) -> io::Result<(CopierReport, Option<Preload>)> {
     let (near, far) = std::os::unix::net::UnixStream::pair()?;
     near.set_nonblocking(true)?;
@@ -222,7 +222,7 @@ impl Loader {
             // Writing fails if the copier has exited.
             let mut report = Some(move || drop(copier.write_all(&[LOADED])));
             let mut report_once = || report.take().map_or((), |mut report| report());
-            let followed = standby::follow(&replica, &stopped, || {
+            let followed = standby::preload_replica_until_takeover(&replica, &stopped, || {
                 tracing::info!(
                     "loaded this node's sessions into memory while another node still serves them; that node sends \
                      its changes, and this node keeps following them until the failback"

@@ -67,7 +67,7 @@ impl Cluster {
     }
 
     /// Returns the number of bytes that repairs have fetched from other nodes.
-    pub fn repair_bytes(&self) -> u64 {
+    pub fn bytes_fetched_for_repairs(&self) -> u64 {
         let counts = self
             .node()
             .map(|node| node.replica_streams().repair_counts());

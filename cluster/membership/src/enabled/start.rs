@@ -19,7 +19,7 @@ use super::join::{join, secret};
 use super::port::{self, ReservedPort};
 use super::{exit_notifier, failover_port, removal, repair, restored, waiting};
 use crate::error::ClusterError;
-use crate::view::ClusterWait;
+use crate::view::StartupWaitReason;
 
 /// Number of times that a node without a configured address tries another port.
 const PORT_RETRIES: usize = 3;
@@ -31,7 +31,7 @@ const _: () = assert!(
 
 /// Joins the configured cluster, or reconnects to the one that the data directory belongs to. Returns `None` without
 /// either. `stored` is the format version of the data in the store. With `checks_store`, the node stays down until
-/// [`come_up`] is called.
+/// [`announce_node_as_up`] is called.
 ///
 /// # Errors
 /// The cluster refused this node, or the system refused a resource. The error message names the fix.
@@ -112,11 +112,11 @@ pub async fn start(
 ///
 /// # Errors
 /// Fails like [`wait_until_ready`].
-pub async fn come_up(
+pub async fn announce_node_as_up(
     node: &Arc<Node>,
     loaded: &LoadedConfig,
     damaged: Vec<u64>,
-    report: impl Fn(ClusterWait),
+    report: impl Fn(StartupWaitReason),
 ) -> Result<(), ClusterError> {
     let checked = repair::check_store(
         node,
@@ -130,7 +130,7 @@ pub async fn come_up(
         () = removal::wait_until_removed(node) => return removal::rejoin(loaded),
     };
     match checked {
-        Ok(StoreCheck::Unchanged) => node.come_up(),
+        Ok(StoreCheck::Unchanged) => node.announce_node_as_up(),
         Ok(_) if loaded.is_failover => removal::exit_for_restart(),
         Ok(StoreCheck::Repaired) => removal::restart_process(),
         // `restart_on_failover` ends this process.
@@ -150,7 +150,7 @@ pub async fn come_up(
 pub async fn wait_until_ready(
     node: &Node,
     loaded: &LoadedConfig,
-    report: impl Fn(ClusterWait),
+    report: impl Fn(StartupWaitReason),
 ) -> Result<(), ClusterError> {
     tokio::select! {
         ready = node.wait_until_ready() => match ready {

@@ -6,7 +6,7 @@ use dunlin_api::cluster::{
     Cluster, ClusterProblem, Member, MovingStore, OutdatedReplica, UnavailableStore,
 };
 use dunlin_failover::removal_obstacles;
-use dunlin_node::{ClusterHealth, Node, with_node_names};
+use dunlin_node::{ClusterHealth, Node, add_names_to_node_ids};
 use dunlin_subsystems::version;
 use dunlin_text::timestamps::unix_seconds;
 
@@ -74,7 +74,7 @@ pub async fn status(node: &Node, counts_sessions: bool) -> Option<Cluster> {
             this: id == node.id(),
             applied,
             sessions: sessions_in(member.store),
-            filters: store.map(|store| store.interests().count()),
+            filters: store.map(|store| store.topic_filter_interests().count()),
             copy: replicas.first().cloned(),
             replicas,
             outdated_replicas: outdated.collect(),
@@ -84,7 +84,7 @@ pub async fn status(node: &Node, counts_sessions: bool) -> Option<Cluster> {
             round_trip_us: round_trip.map(|trip| trip.as_micros() as u64),
             error: health
                 .link_error(member)
-                .map(|error| with_node_names(error).into()),
+                .map(|error| add_names_to_node_ids(error).into()),
         }
     });
     // Session stores of removed nodes that another node takes over but does not serve yet.
@@ -118,7 +118,9 @@ pub async fn status(node: &Node, counts_sessions: bool) -> Option<Cluster> {
         unavailable_stores: unavailable.collect(),
         on_one_host: health.is_on_one_host(),
         cluster_version: view.state.version(),
-        overlap_ends_at: node.overlap_ends().map(|end| unix_seconds(end) as u64),
+        overlap_ends_at: node
+            .previous_authority_trusted_until()
+            .map(|end| unix_seconds(end) as u64),
         term: view.term,
         index: view.state.last_applied(),
         voters: view.voters.len(),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use dunlin_node::{ClusterHealth, Node};
 use tokio::time::{Instant, sleep};
 
-use crate::view::ClusterWait;
+use crate::view::StartupWaitReason;
 
 /// Interval at which the state of the cluster is checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -18,7 +18,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 pub async fn report_changes(
     node: &Node,
     activity: impl Fn() -> String,
-    report: impl Fn(ClusterWait),
+    report: impl Fn(StartupWaitReason),
 ) -> Infallible {
     let (mut reported, mut logged_at) = (None, Instant::now());
     while let Some(wait) = describe_startup_wait(node, &activity()).await {
@@ -41,7 +41,7 @@ pub async fn report_changes(
     std::future::pending().await
 }
 
-async fn describe_startup_wait(node: &Node, activity: &str) -> Option<ClusterWait> {
+async fn describe_startup_wait(node: &Node, activity: &str) -> Option<StartupWaitReason> {
     let (view, peers) = (&node.view().await?, &node.peers());
     let health = ClusterHealth { view, peers };
     let members = view.state.members().map(|member| &member.node);
@@ -54,7 +54,7 @@ async fn describe_startup_wait(node: &Node, activity: &str) -> Option<ClusterWai
     } else {
         describe_missing_leader(missing.map(|it| &*it.name).collect(), view.voters.len())
     };
-    Some(ClusterWait {
+    Some(StartupWaitReason {
         text,
         has_leader,
         awaits_copy: false,

@@ -8,12 +8,16 @@ impl ClusterState {
         self.is_leaving(node)
             && self
                 .stores()
-                .all(|(id, _)| self.missing_copies(id, node).is_none())
+                .all(|(id, _)| self.current_and_needed_copy_counts(id, node).is_none())
     }
 
     /// Returns the current and the needed number of copies of a store on the remaining nodes. Returns `None` if these
     /// nodes have enough copies, or if the `leaving` node has no copy of the store.
-    pub fn missing_copies(&self, id: StoreId, leaving: NodeId) -> Option<(usize, usize)> {
+    pub fn current_and_needed_copy_counts(
+        &self,
+        id: StoreId,
+        leaving: NodeId,
+    ) -> Option<(usize, usize)> {
         let store = self.store(id)?;
         let owner = self.member(store.owner).ok()?.node.id;
         let machine = self.failover_parent(owner).unwrap_or(owner);

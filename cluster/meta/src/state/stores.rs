@@ -79,7 +79,7 @@ impl SessionStore {
     }
 
     /// Returns every subscribed topic filter once with its interest, in no particular order.
-    pub fn interests(&self) -> impl Iterator<Item = (&str, Interest)> {
+    pub fn topic_filter_interests(&self) -> impl Iterator<Item = (&str, Interest)> {
         let persistent = self.persistent_routes.iter();
         let only_persistent =
             persistent.filter(|(filter, _)| self.clean_routes.get(filter).is_none());

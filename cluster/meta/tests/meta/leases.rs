@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use dunlin_meta::{
-    Change, Command, Epoch, MemberStatus, Proposal, Refusal, SnapshotDecoder, UNANNOUNCED_LEASE,
+    Change, Command, DEFAULT_MEMBER_LEASE_DURATION, Epoch, MemberStatus, Proposal, Refusal,
+    SnapshotDecoder,
 };
 
 use crate::arbitrary::{node, node_id};
@@ -12,7 +13,10 @@ use crate::voters::state;
 
 #[test]
 fn an_announced_lease_lasts_until_the_member_is_removed() {
-    assert_eq!(state(4, vec![]).lease(node_id(1)), UNANNOUNCED_LEASE);
+    assert_eq!(
+        state(4, vec![]).lease(node_id(1)),
+        DEFAULT_MEMBER_LEASE_DURATION
+    );
     let announce = Command::Lease { lease_ms: 5_000 };
     let mut restarted = state(4, vec![announce.clone()]);
     let mut info = node(1);
@@ -25,7 +29,7 @@ fn an_announced_lease_lasts_until_the_member_is_removed() {
     restarted.apply(4, up).expect("the next epoch");
     assert_eq!(restarted.lease(node_id(1)), Duration::from_secs(5));
     let removed = state(4, vec![announce, Command::Remove { node: node_id(1) }]);
-    assert_eq!(removed.lease(node_id(1)), UNANNOUNCED_LEASE);
+    assert_eq!(removed.lease(node_id(1)), DEFAULT_MEMBER_LEASE_DURATION);
 }
 
 #[test]

@@ -97,8 +97,8 @@ impl Observed {
     /// Reads the data directly from a cluster state, to compare it with the data rebuilt from changes.
     fn of(state: &ClusterState) -> Self {
         let routes = state.stores().flat_map(|(id, store)| {
-            let interests = store.interests();
-            interests.map(move |(filter, interest)| {
+            let topic_filter_interests = store.topic_filter_interests();
+            topic_filter_interests.map(move |(filter, interest)| {
                 let reported = incarnation(state, id, interest);
                 ((id, filter.into()), (interest, reported))
             })

@@ -212,7 +212,7 @@ impl SessionMoves {
         }
     }
 
-    /// Keeps the session of a bridge on this node until [`SessionMoves::end_bridge`]. Returns `false` if it is moving.
+    /// Keeps the session of a bridge on this node until [`SessionMoves::unpin_bridge_session`]. Returns `false` if it is moving.
     pub(crate) fn try_pin_bridge_session(&self, client_id: &str) -> bool {
         let mut state = self.state.lock();
         let is_free = !state.moving.contains(client_id);
@@ -223,13 +223,13 @@ impl SessionMoves {
     }
 
     /// Reports that a bridge that this node has claimed doesn't run any more.
-    pub fn end_bridge(&self, client_id: &str) {
+    pub fn unpin_bridge_session(&self, client_id: &str) {
         self.state.lock().running_bridges.remove(client_id);
     }
 
     /// Waits until another node asks for the session of a bridge that runs on this node. The bridge must then stop, so
     /// that its session can move.
-    pub async fn wait_until_bridge_is_wanted(&self, client_id: &str) {
+    pub async fn wait_until_bridge_must_move(&self, client_id: &str) {
         let signal = self.state.lock().running_bridges.get(client_id).cloned();
         signal.unwrap_or_default().notified().await;
     }

@@ -185,14 +185,14 @@ impl SessionPlacer {
         if is_here {
             sessions.record_local_bridge(client);
         } else {
-            self.moves.end_bridge(client_id);
+            self.moves.unpin_bridge_session(client_id);
             self.moves.request_bridge_session_move(client_id);
         }
         is_here
     }
 
     /// Lets another node run a bridge or webhook, after its session here has ended.
-    pub async fn release_bridge(&self, client_id: &str) {
+    pub async fn let_other_nodes_run_bridge(&self, client_id: &str) {
         let sessions = &self.directory;
         let Some(client) = sessions.client_hash(client_id) else {
             return;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use dunlin_connection::is_reserved_client_id;
 use dunlin_meta::{ClusterState, Command, PersistentSession, StoreId};
 use dunlin_router::ports::{Commit, Durability};
-use dunlin_router::{NODE_CLIENT_ID_PREFIX, ORIGINALS_QUEUE, Router, Session};
+use dunlin_router::{NODE_CLIENT_ID_PREFIX, Router, SHARED_MESSAGES_ON_DISK_QUEUE_ID, Session};
 use dunlin_time::Monotonic;
 
 use crate::clients::claims::Claims;
@@ -106,7 +106,7 @@ impl StoredSessions {
         self.outdated
             .retain(|client_id| router.session(client_id).is_some());
         if self.outdated.len() < before {
-            self.deletion = router.last_recorded();
+            self.deletion = router.last_recorded_log_position();
             router.expedite(self.deletion);
         }
         self.outdated.is_empty()
@@ -209,7 +209,9 @@ pub(crate) fn store_of_queue(client_id: &str) -> Option<StoreId> {
 /// IDs of session stores, which can belong to other nodes in a new cluster.
 pub(crate) fn drop_queues(router: &Router, claims: &Claims) {
     let mut queues = router.list_sessions(usize::MAX);
-    let originals = router.node_queue(ORIGINALS_QUEUE).map(|it| it.id);
+    let originals = router
+        .node_queue(SHARED_MESSAGES_ON_DISK_QUEUE_ID)
+        .map(|it| it.id);
     queues.retain(|it| it.client_id.starts_with(NODE_CLIENT_ID_PREFIX) && Some(it.id) != originals);
     let messages: usize = queues.iter().map(|queue| queue.queue_len()).sum();
     if messages > 0 {

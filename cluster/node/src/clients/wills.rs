@@ -127,7 +127,7 @@ impl Wills {
     }
 
     /// Removes the presence record of a connection without publishing a disconnect event.
-    pub fn withdraw_presence(&self, client_id: &Arc<str>) {
+    pub fn discard_presence_record(&self, client_id: &Arc<str>) {
         self.state.lock().own.discard_presence_record(client_id);
     }
 
@@ -149,7 +149,7 @@ impl Wills {
         );
     }
 
-    pub fn has_due_disconnect(&self, client_id: &str) -> bool {
+    pub fn is_about_to_publish_disconnect_event(&self, client_id: &str) -> bool {
         self.state
             .lock()
             .own

@@ -127,7 +127,7 @@ impl Metadata {
 
     /// Keeps this node down, because another node served its session store when this process
     /// started. The node restarts when it gets the store back.
-    pub fn stay_down(&mut self) {
+    pub fn stay_down_until_failback(&mut self) {
         self.member.proposals.is_failed_over = true;
         self.member.effects.routing.links.set_lacks_store(true);
     }

@@ -193,7 +193,7 @@ impl LocalMember {
         if let [command @ (Command::Remove { .. } | Command::Replace { .. })] = &commands[..]
             && waits_for_store
         {
-            match state.check_lost_removal(command) {
+            match state.check_removal_of_lost_node(command) {
                 Ok(()) => {
                     let proposal = Proposal::RemoveLost {
                         node: self.node_id(),
@@ -347,7 +347,7 @@ impl LocalMember {
         );
         let until = if may_serve { end.until } else { Monotonic(0) };
         self.router.serve_until(until);
-        self.router.pause_at(end.pause_at_ms);
+        self.router.pause_serving_clients_at(end.pause_at_ms);
         self.lease_confirmed_at
             .store(end.confirmed_at.0, Ordering::Relaxed);
         let now = self.now();

@@ -8,7 +8,7 @@ use tokio::io::join;
 use super::id;
 use crate::clients::members::rendezvous_node;
 use crate::clients::session_directory::SessionDirectory;
-use crate::node::inbox::process_number;
+use crate::node::inbox::process_id_from_exit_secret;
 use crate::serving::relay::{acknowledge_client_header, read_description, send_description};
 
 /// Checks the encoding of the header (address, listener, login) that a node sends ahead of a relayed client's packets.
@@ -104,5 +104,5 @@ fn hashes_of_client_ids_and_processes_match_version_1() {
         places.client_hash("pump"),
         Some(ClientHash(hash.to_be_bytes()))
     );
-    assert_eq!(process_number(&[7; 32]), 0x4bb0_6f8e_4e3a_7715);
+    assert_eq!(process_id_from_exit_secret(&[7; 32]), 0x4bb0_6f8e_4e3a_7715);
 }

@@ -3,7 +3,7 @@ use std::time::Duration;
 use dunlin_codec::Qos;
 use dunlin_meta::wire::Reader;
 use dunlin_meta::{Epoch, StoreId};
-use dunlin_router::{Recipients, WaitLevel};
+use dunlin_router::{QueueFillLevel, Recipients};
 use dunlin_session::{MessageParts, SessionId};
 use dunlin_time::WallTime;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
@@ -175,8 +175,8 @@ fn batches_and_their_answers_have_the_bytes_of_version_1() {
 fn pauses_have_the_bytes_of_version_4() {
     for (level, written) in [
         (None, "04 00 02 07 ac 02"),
-        (Some(WaitLevel::Full), "04 01 02 07 ac 02"),
-        (Some(WaitLevel::Overflowing), "04 02 02 07 ac 02"),
+        (Some(QueueFillLevel::Full), "04 01 02 07 ac 02"),
+        (Some(QueueFillLevel::Overflowing), "04 02 02 07 ac 02"),
     ] {
         let frame = encode_pause(level, &[7, 300]);
         assert_eq!(frame, golden(written));

@@ -4,7 +4,7 @@ use dunlin_codec::Qos;
 use dunlin_meta::Epoch;
 use dunlin_meta::wire::{DecodeError, Reader, Wire, put_bytes};
 use dunlin_router::ports::MemberCounts;
-use dunlin_router::{Recipients, TenantUsage, WaitLevel};
+use dunlin_router::{QueueFillLevel, Recipients, TenantUsage};
 use dunlin_session::{MessageParts, Provenance, SessionId};
 use dunlin_time::WallTime;
 
@@ -70,7 +70,7 @@ pub(crate) enum MessageFrame<'f> {
     /// Asks publishers on the receiver to wait, because a queue on the sender has reached `level`. Without a level, they may
     /// continue.
     Pause {
-        level: Option<WaitLevel>,
+        level: Option<QueueFillLevel>,
         publishers: Vec<SessionId>,
     },
     /// Asks the receiver to refuse messages that match these filters, because a queue on the sender is full.
@@ -110,11 +110,11 @@ pub(crate) fn encode_busy(subscription: &str) -> Vec<u8> {
 }
 
 /// Encodes a [`MessageFrame::Pause`]. `publishers` contains the numbers of their sessions on the receiver.
-pub(crate) fn encode_pause(level: Option<WaitLevel>, publishers: &[u64]) -> Vec<u8> {
+pub(crate) fn encode_pause(level: Option<QueueFillLevel>, publishers: &[u64]) -> Vec<u8> {
     let level = match level {
         None => 0,
-        Some(WaitLevel::Full) => 1,
-        Some(WaitLevel::Overflowing) => 2,
+        Some(QueueFillLevel::Full) => 1,
+        Some(QueueFillLevel::Overflowing) => 2,
     };
     let mut out = vec![KIND_PAUSE, level];
     publishers.to_vec().put(&mut out);
@@ -167,8 +167,8 @@ pub(crate) fn read_message_frame(frame: &[u8]) -> Result<MessageFrame<'_>, Decod
         KIND_PAUSE => {
             let level = match input.byte()? {
                 0 => None,
-                1 => Some(WaitLevel::Full),
-                2 => Some(WaitLevel::Overflowing),
+                1 => Some(QueueFillLevel::Full),
+                2 => Some(QueueFillLevel::Overflowing),
                 _ => return Err(DecodeError("invalid fill level")),
             };
             let numbers: Vec<u64> = input.read()?;

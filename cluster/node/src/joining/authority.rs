@@ -202,8 +202,10 @@ impl NodeCredentials {
         let identity = self.identity();
         // A clock that was never set must not be used: with its own certificate dated 1970, the node would accept every
         // expired certificate.
-        if now < ClusterClock::earliest() && identity.valid_until() > ClusterClock::earliest() {
-            identity.plausible_time(now)
+        if now < ClusterClock::earliest_plausible_time()
+            && identity.valid_until() > ClusterClock::earliest_plausible_time()
+        {
+            identity.time_for_certificate_checks(now)
         } else {
             now
         }
@@ -212,7 +214,8 @@ impl NodeCredentials {
     /// Returns the time that this node uses as the current time when it issues certificates to other nodes, and when it
     /// ends the trust in replaced authorities.
     pub(crate) fn issue_time(&self) -> SystemTime {
-        self.identity().plausible_time(self.majority_clock_time())
+        self.identity()
+            .time_for_certificate_checks(self.majority_clock_time())
     }
 
     /// Returns the certificate authorities that this node trusts.

@@ -39,14 +39,14 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// temporary ID. Other nodes parse this text, so it must not change.
 const NEW_NODE_RESPONSE: &str = "in no cluster yet: ";
 
-/// Separator in [`NEW_NODE_RESPONSE`] between the node's temporary ID and the discriminant of its [`InitialData`],
+/// Separator in [`NEW_NODE_RESPONSE`] between the node's temporary ID and the discriminant of its [`DataBeforeJoining`],
 /// which says whether the node already has data. Releases before 0.3.0 send neither separator nor discriminant.
 const NEW_NODE_RESPONSE_DATA_SEPARATOR: &str = ", data ";
 
 /// Kind of data that a node's directory contains before the node is in a cluster. A node with data is preferred as the
 /// creator of the cluster, so that the cluster has the existing sessions and users from its start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum InitialData {
+pub enum DataBeforeJoining {
     /// Sessions, retained messages or users.
     Main = 0,
     /// Additional sessions only. Another node has the deployment's main data, and is preferred as the cluster's
@@ -65,7 +65,7 @@ pub async fn join_or_bootstrap(
     settings: &Settings,
     seeds: &[String],
     secret: &[u8],
-    data: InitialData,
+    data: DataBeforeJoining,
 ) -> io::Result<()> {
     let (authority, token) = derive_authority(secret)?;
     let id = new_node_id()?;
@@ -139,7 +139,7 @@ fn needs_dns(address: &str) -> bool {
 
 /// Response of a seed node that has not admitted this node.
 enum SeedResponse {
-    /// The seed is in no cluster yet. Contains its temporary ID, and the discriminant of the [`InitialData`] variant
+    /// The seed is in no cluster yet. Contains its temporary ID, and the discriminant of the [`DataBeforeJoining`] variant
     /// that says whether it already has sessions or users.
     NewNode(String, Option<u8>),
     /// The seed refused this node or does not respond. Contains the reason.
@@ -177,7 +177,7 @@ fn is_first_of_new_nodes(id: NodeId, responses: &BTreeMap<&str, SeedResponse>) -
     first == Some(&id.to_string()) && ids.len() == responses.len()
 }
 
-/// Returns the seed that creates the cluster: the first one among those with the lowest [`InitialData`] value, which
+/// Returns the seed that creates the cluster: the first one among those with the lowest [`DataBeforeJoining`] value, which
 /// prefers seeds that already have sessions and users. If any seed doesn't report that value, returns the first of all
 /// seeds, because releases before 0.3.0 always choose that one and all nodes must agree.
 fn bootstrap_seed<'a>(responses: &BTreeMap<&'a str, SeedResponse>) -> Option<&'a str> {
@@ -217,7 +217,7 @@ fn describe_awaited_seeds(responses: &BTreeMap<&str, SeedResponse>) -> Vec<Strin
 
 /// Handler of join requests on a node that is in no cluster yet. Refuses each request with the node's temporary ID and
 /// the kind of data that the node already has, so that all new nodes can agree on which one creates the cluster.
-struct NewNode(NodeId, InitialData);
+struct NewNode(NodeId, DataBeforeJoining);
 
 impl CertificateIssuer for NewNode {
     fn issue(&self, _: CertificateRequest) -> BoxFuture<Result<CertificateResponse, IssueError>> {

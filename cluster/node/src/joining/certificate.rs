@@ -78,7 +78,7 @@ pub(crate) async fn keep_valid(
         } else if may_renew || !identity.is_signed_by_newest() {
             obtain_renewed_identity(&identity, &authority, &metadata).await
         } else {
-            let overlap = trust.overlap_end();
+            let overlap = trust.previous_authority_trusted_until();
             let overlap = overlap.and_then(|end| end.duration_since(now).ok());
             tokio::select! {
                 () = sleep(overlap.map_or(CHECK_INTERVAL, |overlap| overlap.min(CHECK_INTERVAL))) => {}

@@ -58,7 +58,7 @@ pub fn bootstrap(directory: &Path, nodes: u16) -> io::Result<JoinToken> {
     let id = u128::from(random_u64()?) << 64 | u128::from(random_u64()?);
     // If the clock has not been set yet, a plausible date is used. Node certificates are renewed once the clock is
     // correct, but the certificate authority is not.
-    let now = SystemTime::now().max(ClusterClock::earliest());
+    let now = SystemTime::now().max(ClusterClock::earliest_plausible_time());
     let authority = Authority::generate(ClusterId(id), now)?;
     let token = JoinToken::new(authority.cluster(), authority.fingerprint())?;
     let first = FirstToken { token, nodes };

@@ -36,7 +36,7 @@ pub fn record_instance(data: &Path, instance: &str) -> io::Result<()> {
 
 /// Returns whether `cluster.instance` has changed since the node was last a member of the cluster.
 #[must_use]
-pub fn is_other_instance(data: &Path, instance: &str) -> bool {
+pub fn has_instance_setting_changed(data: &Path, instance: &str) -> bool {
     let recorded = INSTANCE_FILE.read(&data.join("cluster"));
     matches!(recorded, Ok(Some(recorded)) if recorded != instance.as_bytes())
 }
@@ -62,7 +62,7 @@ pub fn retire(data: &Path) -> io::Result<()> {
 ///
 /// # Errors
 /// Returns an error if the disk fails. The call can be repeated.
-pub fn archive_retired(data: &Path) -> io::Result<()> {
+pub fn archive_removed_node_data(data: &Path) -> io::Result<()> {
     let (directory, removed) = (data.join("cluster"), data.join(REMOVED_DIRECTORY));
     if !directory.join(REMOVED_FILE).exists() {
         return Ok(());
@@ -89,13 +89,15 @@ mod tests {
         for time in ["first", "second"] {
             fs::create_dir(data.join("cluster")).expect("a directory");
             fs::write(data.join("1.log"), time).expect("a file");
-            assert!(!is_other_instance(data, "a"));
+            assert!(!has_instance_setting_changed(data, "a"));
             record_instance(data, "a").expect("it is written");
-            assert!(!is_other_instance(data, "a") && is_other_instance(data, "b"));
-            archive_retired(data).expect("it is a member");
+            assert!(
+                !has_instance_setting_changed(data, "a") && has_instance_setting_changed(data, "b")
+            );
+            archive_removed_node_data(data).expect("it is a member");
             assert!(data.join("1.log").exists());
             retire(data).expect("it is written");
-            archive_retired(data).expect("it is moved");
+            archive_removed_node_data(data).expect("it is moved");
             assert!(!data.join("1.log").exists() && !data.join("cluster").exists());
             let left = fs::read(data.join("removed/1.log")).expect("a file");
             assert_eq!(left, time.as_bytes());

@@ -76,7 +76,9 @@ pub(super) async fn confirm(
         for mut confirmation in batches.drain(..) {
             for published in std::mem::take(&mut confirmation.incomplete) {
                 durable.take_all().for_each(send);
-                confirmation.commit = confirmation.commit.max(published.complete().await.commit);
+                confirmation.commit = confirmation
+                    .commit
+                    .max(published.wait_until_queued_for_all().await.commit);
             }
             if !confirmation.is_durable(&router) {
                 durable.take_all().for_each(send);

@@ -10,7 +10,8 @@ use dunlin_meta::{Epoch, NodeId};
 use dunlin_peer::{Channel, ReturnPath, Transport};
 use dunlin_router::ports::{Commit, Forwarder as _, ShareOutcome};
 use dunlin_router::{
-    Dispatch, FullQueue, Origin, Publication, Published, RepeatFilter, Router, Session, WaitLevel,
+    Dispatch, FullQueue, Origin, Publication, Published, QueueFillLevel, RepeatFilter, Router,
+    Session,
 };
 use dunlin_session::{Message, MessageParts};
 use dunlin_time::Monotonic;
@@ -156,7 +157,7 @@ impl Incoming {
         // Whether the confirmation may wait for later batches. An empty or repeated batch asks for a confirmation.
         let mut may_wait = is_new && header.number > 0 && reply.is_some() && !messages.is_empty();
         if is_new {
-            let (now, us) = self.routing.clock.now_us();
+            let (now, us) = self.routing.clock.now_and_uptime_us();
             let latency = match reply {
                 Some(path) => path.round_trip().as_micros() as u64 / 2,
                 None => state
@@ -237,7 +238,7 @@ impl Incoming {
         let queue = FullQueue::Local(session.clone());
         if self.routing.is_cluster_version_at_least_4()
             && queue
-                .wait_until(&self.router, WaitLevel::Full, None)
+                .wait_until(&self.router, QueueFillLevel::Full, None)
                 .is_some()
         {
             // Sending fails only during shutdown.
@@ -284,9 +285,9 @@ impl Incoming {
             Some(ShareOutcome::Queue(destination)) => {
                 state.dispatch.queue_for_node(&message_copy, destination)
             }
-            Some(ShareOutcome::NoMembers) | None => {
-                state.dispatch.queue_unaccepted(&message_copy, subscription)
-            }
+            Some(ShareOutcome::NoMembers) | None => state
+                .dispatch
+                .queue_on_full_member_or_drop(&message_copy, subscription),
         };
         published
     }

@@ -9,7 +9,7 @@ use dunlin_codec::Qos;
 use dunlin_log::Watermark;
 use dunlin_meta::Interest;
 use dunlin_router::Router;
-use dunlin_router::ports::{Barrier, LocalInterest};
+use dunlin_router::ports::{Barrier, LocalSubscriptionAnnouncement};
 use foldhash::fast::RandomState;
 use parking_lot::Mutex;
 
@@ -88,7 +88,7 @@ impl InterestTable {
     pub fn restore(&self, router: &Router) {
         for session in router.list_sessions(usize::MAX) {
             for subscription in router.subscriptions_of(&session) {
-                let interest = LocalInterest {
+                let interest = LocalSubscriptionAnnouncement {
                     qos: Qos::ExactlyOnce,
                     is_persistent: session.is_stored(),
                     replaces: false,
@@ -100,7 +100,7 @@ impl InterestTable {
 
     /// Adds a subscriber to a filter. Returns whether this node's interest in the filter has
     /// changed, and the barrier after which all nodes know the subscription.
-    pub fn add(&self, filter: &str, added: LocalInterest) -> (bool, Barrier) {
+    pub fn add(&self, filter: &str, added: LocalSubscriptionAnnouncement) -> (bool, Barrier) {
         let mut counts = self.filters.entry(filter.into()).or_default();
         let before = counts.highest_subscribed_qos();
         let count = counts.subscriber_count_mut(added.is_persistent);
@@ -191,8 +191,8 @@ impl InterestTable {
 mod tests {
     use super::*;
 
-    fn clean(qos: Qos) -> LocalInterest {
-        LocalInterest {
+    fn clean(qos: Qos) -> LocalSubscriptionAnnouncement {
+        LocalSubscriptionAnnouncement {
             qos,
             is_persistent: false,
             replaces: false,

@@ -161,7 +161,7 @@ impl OutgoingBatchLane {
         if self.batch_number_covering_all_messages() > self.last {
             self.add_waiter(acks, awaited);
         } else if let Some(last) = self.unconfirmed.back_mut() {
-            acks.add();
+            acks.expect_one_more_ack();
             match awaited {
                 AwaitedConfirmation::Queue => last.waiters.push((acks.clone(), 1)),
                 AwaitedConfirmation::Node => last.node_waiters.push((acks.clone(), 1)),
@@ -171,7 +171,7 @@ impl OutgoingBatchLane {
 
     /// Makes a publisher wait for the confirmation of the next batch.
     pub fn add_waiter(&mut self, acks: &Arc<PendingAcks>, awaited: AwaitedConfirmation) {
-        acks.add();
+        acks.expect_one_more_ack();
         let waiters = match awaited {
             AwaitedConfirmation::Queue => &mut self.waiters,
             AwaitedConfirmation::Node => &mut self.node_waiters,

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use dunlin_meta::NodeId;
 use dunlin_peer::{Channel, Transport};
-use dunlin_router::{FullQueue, Router, Session, WaitLevel};
+use dunlin_router::{FullQueue, QueueFillLevel, Router, Session};
 use dunlin_session::SessionId;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::{Instant, sleep_until};
@@ -39,7 +39,7 @@ pub(super) struct QueueFilledByRemotePublisher {
 struct QueueWithPausedPublishers {
     session: Arc<Session>,
     /// Fill level that was last reported to the nodes of the publishers.
-    level: WaitLevel,
+    level: QueueFillLevel,
     publishers: BTreeMap<NodeId, BTreeSet<u64>>,
 }
 
@@ -95,7 +95,7 @@ impl RemotePublisherPauses {
             .entry(session.id)
             .or_insert_with(|| QueueWithPausedPublishers {
                 session,
-                level: WaitLevel::Full,
+                level: QueueFillLevel::Full,
                 publishers: BTreeMap::new(),
             });
         if paused.publishers.entry(node).or_default().insert(publisher) {
@@ -115,12 +115,12 @@ impl RemotePublisherPauses {
         self.queues.retain(|_, paused| {
             let queue = FullQueue::Local(paused.session.clone());
             let has_reached = |level, waker| queue.wait_until(&self.router, level, waker).is_some();
-            let level = if !has_reached(WaitLevel::Full, Some(context.waker())) {
+            let level = if !has_reached(QueueFillLevel::Full, Some(context.waker())) {
                 None
-            } else if has_reached(WaitLevel::Overflowing, None) {
-                Some(WaitLevel::Overflowing)
+            } else if has_reached(QueueFillLevel::Overflowing, None) {
+                Some(QueueFillLevel::Overflowing)
             } else {
-                Some(WaitLevel::Full)
+                Some(QueueFillLevel::Full)
             };
             if level != Some(paused.level) {
                 paused.announce(&*self.transport, level);
@@ -133,7 +133,7 @@ impl RemotePublisherPauses {
 }
 
 impl QueueWithPausedPublishers {
-    fn announce(&self, transport: &dyn Transport, level: Option<WaitLevel>) {
+    fn announce(&self, transport: &dyn Transport, level: Option<QueueFillLevel>) {
         for (node, publishers) in &self.publishers {
             let publishers = Vec::from_iter(publishers.iter().copied());
             for part in publishers.chunks(MAX_PUBLISHERS_PER_FRAME) {
@@ -143,7 +143,7 @@ impl QueueWithPausedPublishers {
     }
 }
 
-fn send(transport: &dyn Transport, to: NodeId, level: Option<WaitLevel>, publishers: &[u64]) {
+fn send(transport: &dyn Transport, to: NodeId, level: Option<QueueFillLevel>, publishers: &[u64]) {
     // Errors are ignored: requests to pause are repeated every `PAUSE_RENEWAL_INTERVAL`, and if the request to end a
     // pause is lost, the pause expires.
     let _ = transport.send(

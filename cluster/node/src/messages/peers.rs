@@ -153,7 +153,7 @@ impl Peers {
             {
                 link.record_store_failover(member.epoch);
             }
-            for (filter, interest) in store.interests() {
+            for (filter, interest) in store.topic_filter_interests() {
                 self.set_route(id, filter, interest, state);
             }
         }

@@ -35,7 +35,7 @@ impl Reconnects {
     pub fn wait_for_earlier_messages(&self, client_id: &str) -> Option<Arc<PendingAcks>> {
         let missing = self.missing_confirmations(client_id)?;
         let done = Arc::<PendingAcks>::default();
-        done.add();
+        done.expect_one_more_ack();
         let confirmed = done.clone();
         tokio::spawn(async move {
             let _ = tokio::time::timeout(CONFIRMATION_TIMEOUT, missing.wait()).await;
@@ -79,7 +79,7 @@ mod tests {
         reconnects.connection_ended(&client, |_| ());
         assert!(reconnects.missing_confirmations(&client).is_none());
         for _ in 0..2 {
-            reconnects.connection_ended(&client, |acks| acks.add());
+            reconnects.connection_ended(&client, |acks| acks.expect_one_more_ack());
         }
         assert!(reconnects.missing_confirmations("other").is_none());
         for _ in 0..2 {
@@ -96,7 +96,7 @@ mod tests {
         let reconnects = Reconnects::default();
         for number in 0..1_000 {
             let client = Arc::from(number.to_string());
-            reconnects.connection_ended(&client, |acks| acks.add());
+            reconnects.connection_ended(&client, |acks| acks.expect_one_more_ack());
             reconnects
                 .missing_confirmations(&client)
                 .expect("missing")

@@ -180,7 +180,7 @@ impl RerouteCompletion {
         // Each `PendingAcks` can only wake one waiter, so the second group of publishers waits for
         // the first one.
         let first = Arc::<PendingAcks>::default();
-        first.add();
+        first.expect_one_more_ack();
         waiters.push((first.clone(), 1));
         let second = RerouteCompletion {
             router: self.router.clone(),

@@ -299,7 +299,7 @@ impl RetainedSync {
             ..Envelope::default()
         };
         let mut parts = message.parts();
-        if !self.router.keeps_provenance() {
+        if !self.router.all_nodes_support_message_provenance() {
             parts = without_provenance(&parts);
         }
         put_message(&parts, envelope, self.router.now().wall, out);

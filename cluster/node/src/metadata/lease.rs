@@ -21,7 +21,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use dunlin_meta::{ClusterState, Command, Epoch, NodeId, UNANNOUNCED_LEASE};
+use dunlin_meta::{ClusterState, Command, DEFAULT_MEMBER_LEASE_DURATION, Epoch, NodeId};
 use dunlin_time::{ClockSample, Monotonic};
 
 use crate::metadata::consensus::Consensus;
@@ -98,7 +98,7 @@ impl Lease {
         Lease {
             // Rounded down to milliseconds, so that the value can equal the duration in the metadata log.
             configured: Duration::from_millis(configured.as_millis() as u64),
-            duration: UNANNOUNCED_LEASE,
+            duration: DEFAULT_MEMBER_LEASE_DURATION,
             ..Lease::default()
         }
     }
@@ -111,7 +111,7 @@ impl Lease {
     /// Updates the duration from the metadata log. The new duration also applies to the current lease.
     pub fn update_duration(&mut self, state: &ClusterState, me: NodeId) {
         self.duration = if state.version() < CONFIGURABLE_SINCE_VERSION {
-            UNANNOUNCED_LEASE
+            DEFAULT_MEMBER_LEASE_DURATION
         } else {
             self.configured.min(state.lease(me))
         };
@@ -403,7 +403,7 @@ mod tests {
         let (lease, manual, clock) = granted();
         manual.set_system_clock(0);
         assert_eq!(state(&lease, clock), Serving);
-        manual.advance(UNANNOUNCED_LEASE);
+        manual.advance(DEFAULT_MEMBER_LEASE_DURATION);
         assert_eq!(state(&lease, clock), Expired);
     }
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use dunlin_meta::{ClusterState, MemberStatus, NodeId, StoreId};
-use dunlin_replication::ReserveShare;
+use dunlin_replication::FullDiskSpaceShare;
 
 use crate::frames::control::{NodeCondition, NodeMemory};
 use crate::metadata::deleted_stores::DeletedStore;
@@ -97,12 +97,12 @@ impl ClusterView {
         &self,
         store: StoreId,
         min_copies: usize,
-    ) -> ReserveShare {
+    ) -> FullDiskSpaceShare {
         let store = self.state.store(store);
         match store.filter(|store| self.lacks_room_for_copies(store.owner, min_copies)) {
-            Some(store) if store.followers.contains(&self.me) => ReserveShare::Half,
-            Some(_) => ReserveShare::Eighth,
-            None => ReserveShare::Nothing,
+            Some(store) if store.followers.contains(&self.me) => FullDiskSpaceShare::Half,
+            Some(_) => FullDiskSpaceShare::Eighth,
+            None => FullDiskSpaceShare::Nothing,
         }
     }
 

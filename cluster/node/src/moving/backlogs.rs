@@ -68,12 +68,16 @@ pub(super) async fn fetch(
         check_offsets(first_offset, &damaged)?;
         source.expect(MoveFrame::Done {}, PART_TIMEOUT).await?;
         let deliveries = entries.iter().filter_map(MovedEntry::delivery).cloned();
-        import.prepend(BacklogPart {
+        import.prepend_to_local_backlog(BacklogPart {
             deliveries: deliveries.collect(),
             first_offset,
             damaged,
         })?;
-        timeout(PART_TIMEOUT, router.commit_now(router.last_recorded())).await?;
+        timeout(
+            PART_TIMEOUT,
+            router.commit_now(router.last_recorded_log_position()),
+        )
+        .await?;
     }
     Err(MoveError::Unavailable)
 }

@@ -29,7 +29,7 @@ pub const BRIDGE_DELAY: Duration = Duration::from_secs(3);
 /// [`serve_peers`](crate::serve_peers).
 ///
 /// A client's session moves here once this node has relayed the client for the duration that `relay_time_before_move`
-/// returns. If that is `None`, sessions only follow their clients after [`expedite_moves`] or the removal of a node.
+/// returns. If that is `None`, sessions only follow their clients after [`expedite_session_moves`] or the removal of a node.
 /// This node also takes its share of the sessions of removed nodes. `prepare` must apply this node's access rules to a
 /// new session.
 pub async fn move_sessions_here(
@@ -79,7 +79,7 @@ pub async fn move_sessions_here(
 
 /// For the next minute, makes every node take over the session of a relayed client without the usual delay. Call it
 /// when clients are about to change their nodes. Returns `false` if sessions cannot move at the moment.
-pub async fn expedite_moves(node: &Node) -> bool {
+pub async fn expedite_session_moves(node: &Node) -> bool {
     let owners = node.moves().cluster_session_stores().owners;
     for owner in owners.iter().filter(|it| **it != node.id()) {
         let call = async {

@@ -55,9 +55,12 @@ pub(super) async fn unregister_deleted_session_copies(
     // After a timeout, the metadata log keeps listing the deleted session copies until this node restarts, which is
     // harmless.
     if !clients.is_empty()
-        && timeout(STEP_TIMEOUT, router.commit_now(router.last_recorded()))
-            .await
-            .is_ok()
+        && timeout(
+            STEP_TIMEOUT,
+            router.commit_now(router.last_recorded_log_position()),
+        )
+        .await
+        .is_ok()
     {
         node.metadata().propose_detached(Command::SetCopies {
             store,

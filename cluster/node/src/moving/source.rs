@@ -169,7 +169,8 @@ impl Source<'_> {
             "a session is held once"
         );
         debug_assert_eq!(*guard.client_id, *departing.session().client_id);
-        self.size.add(departing.session(), departing.transfer());
+        self.size
+            .add(departing.session(), departing.backlog_transfer_mode());
         self.held.push(FrozenSession {
             client,
             departing,
@@ -214,7 +215,12 @@ impl Source<'_> {
                 let inflight = std::mem::take(&mut connection.inflight);
                 self.add(
                     begun,
-                    DepartingSession::parked(&self.router, session, inflight, transfer),
+                    DepartingSession::begin_for_paused_connection(
+                        &self.router,
+                        session,
+                        inflight,
+                        transfer,
+                    ),
                     Some(connection),
                 );
             }
@@ -274,7 +280,7 @@ impl Source<'_> {
             {
                 let client_id = &session.client_id;
                 if let Some(departing) =
-                    DepartingSession::offline(&self.router, client_id, transfer)
+                    DepartingSession::begin_for_offline_client(&self.router, client_id, transfer)
                 {
                     self.add(begun, departing, None);
                     break;
@@ -303,11 +309,13 @@ impl Source<'_> {
             let Some(begun) = self.lock_session_for_move(&client_id.as_str().into()) else {
                 continue;
             };
-            if let Some(departing) = DepartingSession::offline(&self.router, client_id, transfer) {
+            if let Some(departing) =
+                DepartingSession::begin_for_offline_client(&self.router, client_id, transfer)
+            {
                 self.add(begun, departing, None);
             } else if self.router.session(client_id).is_none() {
                 // The bridge keeps no session, so any node can claim it.
-                self.node.release_bridge(client_id).await;
+                self.node.let_other_nodes_run_bridge(client_id).await;
             }
         }
     }
@@ -318,7 +326,7 @@ impl Source<'_> {
         for held in &self.held {
             let departing = &held.departing;
             let is_feed = is_feed_client_id(&departing.session().client_id);
-            if departing.transfer() == BacklogTransfer::ByPages && !is_feed {
+            if departing.backlog_transfer_mode() == BacklogTransfer::ByPages && !is_feed {
                 // Stop loading the backlog into memory before the target creates its copy of the session. New messages
                 // then reach both sessions, and such duplicates are only detected while they are in the backlog.
                 timeout(STEP_TIMEOUT, departing.prepare_export()).await?;
@@ -358,7 +366,7 @@ impl Source<'_> {
             if !is_feed && departing.session().revocation().is_some() {
                 continue;
             }
-            match departing.transfer() {
+            match departing.backlog_transfer_mode() {
                 BacklogTransfer::InMemory => {
                     timeout(STEP_TIMEOUT, departing.prepare_export()).await?
                 }
@@ -375,7 +383,8 @@ impl Source<'_> {
         // accept the publisher's resend as new, and the moved session would get the message twice.
         timeout(
             STEP_TIMEOUT,
-            self.router.commit_now(self.router.last_recorded()),
+            self.router
+                .commit_now(self.router.last_recorded_log_position()),
         )
         .await?;
         for (session, queue) in queues {
@@ -449,7 +458,7 @@ impl Source<'_> {
             held.departing.complete(&mut dispatch.borrow_mut());
             held.connection
                 .into_iter()
-                .for_each(ParkedConnection::leave);
+                .for_each(ParkedConnection::close_after_session_moved);
             moved.push((held.client, held.guard));
         }
         self.node

@@ -178,13 +178,13 @@ impl Target {
         } else {
             None
         };
-        arriving.open(&mut self.dispatch.borrow_mut());
+        arriving.allow_connections(&mut self.dispatch.borrow_mut());
         if let Some((relay, state)) = connection
             && relay.continue_locally(state).await
         {
             return;
         }
-        arriving.lose_connection(&mut self.dispatch.borrow_mut());
+        arriving.detach_after_client_disconnected(&mut self.dispatch.borrow_mut());
     }
 }
 
@@ -247,7 +247,7 @@ impl Batch<'_> {
             bridges: wanted.bridges,
         };
         let hold = if node.cluster_version() >= PAGED_SESSIONS_VERSION {
-            let free_bytes = router.free_backlog_bytes();
+            let free_bytes = router.remaining_backlog_budget_bytes();
             MoveFrame::HoldWithBacklogs {
                 request,
                 free_bytes,
@@ -370,7 +370,7 @@ impl Batch<'_> {
             let session = copy.arriving.session();
             let is_feed = is_feed_client_id(&session.client_id);
             if copy.has_queue {
-                copy.arriving.merge().await;
+                copy.arriving.merge_imported_and_local_messages().await;
             } else if !is_feed {
                 continue;
             }
@@ -384,7 +384,11 @@ impl Batch<'_> {
             );
             clients.push(copy.offer.client);
         }
-        timeout(STEP_TIMEOUT, router.commit_now(router.last_recorded())).await?;
+        timeout(
+            STEP_TIMEOUT,
+            router.commit_now(router.last_recorded_log_position()),
+        )
+        .await?;
         // Check again: a commit also completes if an unresponsive follower is dropped, which can leave the session
         // copies without a replica.
         self.check_replica().await?;
@@ -417,7 +421,11 @@ impl Batch<'_> {
                 _ => return Err(MoveError::UnexpectedFrame),
             }
             if router.is_store_busy() {
-                timeout(STEP_TIMEOUT, router.commit_now(router.last_recorded())).await?;
+                timeout(
+                    STEP_TIMEOUT,
+                    router.commit_now(router.last_recorded_log_position()),
+                )
+                .await?;
             }
             if !self.target.has_room() {
                 return Err(MoveError::Unavailable);

@@ -57,7 +57,7 @@ pub struct NodeBuilder {
     pub threads: u16,
     /// Time for which the node serves clients without contact to a majority.
     pub lease: Duration,
-    /// Whether the node stays down until [`Node::come_up`], so that it can check its session store first.
+    /// Whether the node stays down until [`Node::announce_node_as_up`], so that it can check its session store first.
     pub checks_store: bool,
     /// Router with restored sessions and no connections.
     pub router: Arc<Router>,

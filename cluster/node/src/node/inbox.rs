@@ -126,7 +126,8 @@ impl MessageHandler {
                 for filter in &filters {
                     let filter = TopicFilter::new_bounded(filter, usize::MAX);
                     let filter = filter.map_err(|_| DecodeError("invalid topic filter"))?;
-                    (self.incoming.router()).refuse_for_full_remote_queue(filter, PAUSE_DURATION);
+                    (self.incoming.router())
+                        .refuse_publishes_for_full_remote_queue(filter, PAUSE_DURATION);
                 }
             }
             MessageFrame::Usage { store, tenants } => {
@@ -193,7 +194,10 @@ impl LinkHandler for TransportReceiver {
 
     fn process_exited(&self, secret: &ExitSecret) {
         if let Some(messages) = self.messages.get()
-            && let Some((node, epoch)) = messages.routing.links.find_process(process_number(secret))
+            && let Some((node, epoch)) = messages
+                .routing
+                .links
+                .find_process(process_id_from_exit_secret(secret))
         {
             let _ = self.events.send(MetadataEvent::ProcessEnded(node, epoch));
         }
@@ -207,7 +211,7 @@ impl LinkHandler for TransportReceiver {
 
 /// Returns the number that identifies a node's process in the metadata log, derived from its
 /// secret.
-pub fn process_number(secret: &ExitSecret) -> u64 {
+pub fn process_id_from_exit_secret(secret: &ExitSecret) -> u64 {
     let digest = Sha256::digest(secret);
     let first = digest.iter().take(8);
     first.fold(0, |number, byte| number << 8 | u64::from(*byte))

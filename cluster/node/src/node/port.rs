@@ -7,7 +7,9 @@ use std::task::Waker;
 
 use dunlin_codec::Qos;
 use dunlin_meta::Command;
-use dunlin_router::ports::{Barrier, LocalInterest, MemberCounts, PendingAcks, RemoteMembers};
+use dunlin_router::ports::{
+    Barrier, LocalSubscriptionAnnouncement, MemberCounts, PendingAcks, RemoteMembers,
+};
 use dunlin_router::{NODE_CLIENT_ID_PREFIX, Recipients, ports};
 use dunlin_session::{SessionId, Will};
 use dunlin_topic::SubscriptionBuf;
@@ -36,7 +38,11 @@ impl ports::Cluster for Node {
         self.transport.attach_worker(worker)
     }
 
-    fn subscribed(&self, subscription: &SubscriptionBuf, interest: LocalInterest) -> Barrier {
+    fn subscribed(
+        &self,
+        subscription: &SubscriptionBuf,
+        interest: LocalSubscriptionAnnouncement,
+    ) -> Barrier {
         let interests = &self.interests;
         let (is_new, barrier) = interests.add(subscription.as_str(), interest);
         if is_new && barrier != Barrier::default() {
@@ -123,8 +129,8 @@ impl ports::Cluster for Node {
         self.wills.save_presence(client_id, record)
     }
 
-    fn withdraw_presence(&self, client_id: &Arc<str>) {
-        self.wills.withdraw_presence(client_id);
+    fn discard_presence_record(&self, client_id: &Arc<str>) {
+        self.wills.discard_presence_record(client_id);
     }
 
     fn publish_disconnect(
@@ -142,15 +148,15 @@ impl ports::Cluster for Node {
         );
     }
 
-    fn has_due_disconnect(&self, client_id: &str) -> bool {
-        self.wills.has_due_disconnect(client_id)
+    fn is_about_to_publish_disconnect_event(&self, client_id: &str) -> bool {
+        self.wills.is_about_to_publish_disconnect_event(client_id)
     }
 
     fn is_ready(&self) -> bool {
         self.not_ready_reason().is_none()
     }
 
-    fn wait_for_earlier_connections(&self, client_id: &str) -> Option<Arc<PendingAcks>> {
+    fn pending_acks_of_earlier_connections(&self, client_id: &str) -> Option<Arc<PendingAcks>> {
         // A will is only published after the earlier messages of its client.
         let wills = self.wills.pending_will_removal_acks(client_id);
         wills.or_else(|| {
@@ -161,7 +167,7 @@ impl ports::Cluster for Node {
         })
     }
 
-    fn node_counts(&self) -> (u64, u64) {
+    fn total_and_live_node_counts(&self) -> (u64, u64) {
         let links = self.routing.links.load();
         let up = links.values().filter(|link| link.is_up()).count();
         (links.len() as u64 + 1, up as u64 + 1)

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dunlin_log::Disk;
 use dunlin_meta::StoreId;
-use dunlin_replication::ReserveShare;
+use dunlin_replication::FullDiskSpaceShare;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, sleep};
 
@@ -35,7 +35,7 @@ impl Node {
         let open = async move |store: StoreId| open(store, store == own).await;
         let share = async |store| match self.view().await {
             Some(view) => view.disk_reserve_usable_by_replica(store, min_copies),
-            None => ReserveShare::Nothing,
+            None => FullDiskSpaceShare::Nothing,
         };
         let latest = async |store| Some(self.view().await?.state.store(store)?.incarnation);
         self.replica_streams

@@ -28,7 +28,7 @@ use crate::metadata::roster::RosterFile;
 use crate::metadata::saved_log::SavedLog;
 use crate::mirrored_file::open_directory;
 use crate::node::builder::{NodeBuilder, NodeParts};
-use crate::node::inbox::{TransportInbox, process_number};
+use crate::node::inbox::{TransportInbox, process_id_from_exit_secret};
 use crate::node::scrub::repair_at_start;
 use crate::settings::Settings;
 
@@ -48,7 +48,7 @@ impl Node {
         let membership = Membership::load(directory, roster.get(), settings.secret.as_deref())?;
         let mut process_secret = ExitSecret::default();
         getrandom::fill(&mut process_secret).map_err(io::Error::other)?;
-        let process = process_number(&process_secret);
+        let process = process_id_from_exit_secret(&process_secret);
         let files = Directory::open(directory.join("log")).map_err(io::Error::other)?;
         let log = SavedLog::open_with(Arc::new(files), roster, process)?;
         let known_members = if log.restored.is_empty() && log.roster.get().is_none() {
@@ -105,7 +105,7 @@ impl Node {
             confirmations,
         } = builder.build(inbox, log)?;
         if FailoverRecord::load(directory)?.is_some() {
-            metadata.stay_down();
+            metadata.stay_down_until_failback();
         }
         let named = |name: &str| std::thread::Builder::new().name(name.into());
         let confirm = Builder::new_current_thread().enable_time().build()?;

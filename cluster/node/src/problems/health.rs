@@ -156,7 +156,7 @@ impl<'a> ClusterHealth<'a> {
                 owner: name(store.owner)?,
                 replica: store.followers.first().copied().and_then(name),
                 outdated: self
-                    .best_outdated(id)
+                    .newest_reachable_outdated_replica(id)
                     .and_then(|it| Some((name(it.node)?, it.since))),
                 sessions: state.sessions().filter(|(_, it)| it.store == id).count(),
             })
@@ -165,7 +165,7 @@ impl<'a> ClusterHealth<'a> {
     }
 
     /// Returns the newest outdated replica of a store on a reachable node.
-    pub fn best_outdated(self, store: StoreId) -> Option<OutdatedReplica> {
+    pub fn newest_reachable_outdated_replica(self, store: StoreId) -> Option<OutdatedReplica> {
         let mut outdated = self.view.state.store(store)?.outdated.iter();
         outdated
             .find(|replica| self.is_reachable(replica.node))

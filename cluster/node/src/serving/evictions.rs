@@ -141,7 +141,7 @@ async fn end_session(
         // crash.
         let ended = timeout(
             CONFIRMATION_TIMEOUT,
-            router.wait_for_commit(router.last_recorded()),
+            router.wait_for_commit(router.last_recorded_log_position()),
         );
         ended
             .await

@@ -89,7 +89,7 @@ async fn resume_direct_delivery(link: &Link, router: &Router) {
         LinkMode::Draining => {
             let queued = link.queued_count();
             let is_drained = match queue() {
-                Some(queue) => queue.has_delivered_qos_1().await,
+                Some(queue) => queue.query_all_qos_1_messages_acknowledged().await,
                 None => true,
             };
             if is_drained {

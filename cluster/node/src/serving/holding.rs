@@ -19,9 +19,9 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Finds sessions like [`ClusterSessionLocator`], but waits for a session that is expected back instead of failing. The
 /// caller limits the wait to the client's connect timeout.
-pub struct HoldingSessionLocator(pub ClusterSessionLocator);
+pub struct WaitingSessionLocator(pub ClusterSessionLocator);
 
-impl SessionLocator for HoldingSessionLocator {
+impl SessionLocator for WaitingSessionLocator {
     fn relays(&self) -> &Arc<Relays> {
         self.0.relays()
     }

@@ -43,7 +43,7 @@ pub(super) async fn end_orphans(
                 {
                     dispatch
                         .borrow_mut()
-                        .report_orphan_offline(client_id, false);
+                        .report_offline_if_connection_node_failed(client_id, false);
                 }
                 node.release_if_unused(client_id);
             }

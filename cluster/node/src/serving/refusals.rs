@@ -22,7 +22,7 @@ pub(super) async fn announce_refusals(node: Arc<Node>, router: Arc<Router>) {
     loop {
         let filters = router.refused_filters();
         if filters.is_empty() {
-            router.wait_for_refused_filter().await;
+            router.wait_for_new_topic_filter_to_refuse().await;
             continue;
         }
         for part in filters.chunks(MAX_FILTERS_PER_FRAME) {
@@ -30,6 +30,10 @@ pub(super) async fn announce_refusals(node: Arc<Node>, router: Arc<Router>) {
         }
         // The delay lets many new filters share one announcement.
         sleep(PAUSE_RENEWAL_INTERVAL / 10).await;
-        let _ = timeout(PAUSE_RENEWAL_INTERVAL, router.wait_for_refused_filter()).await;
+        let _ = timeout(
+            PAUSE_RENEWAL_INTERVAL,
+            router.wait_for_new_topic_filter_to_refuse(),
+        )
+        .await;
     }
 }

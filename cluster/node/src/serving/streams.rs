@@ -16,7 +16,11 @@ use crate::serving::relay::{acknowledge_client_header, read_description};
 
 /// From now on, passes each stream from another node to `serve` if its header names `listener`. All other streams are
 /// queued until [`accept_relayed_clients`] runs. Call it once, before that function.
-pub fn divert_streams(node: &Node, listener: &'static str, serve: impl Fn(LinkStream) + 'static) {
+pub fn route_peer_streams_of_listener(
+    node: &Node,
+    listener: &'static str,
+    serve: impl Fn(LinkStream) + 'static,
+) {
     start_reading_stream_headers(node, move |described| {
         if *described.client.listener != *listener {
             return Some(described);

@@ -64,5 +64,5 @@ async fn keep_tenant_usage_of_down_nodes(node: &Node, router: &Router, own: Stor
         stores.filter(|store| *store != own && live.iter().all(|(_, other)| other != store));
     let absent = Vec::from_iter(absent.map(|store| store.get()));
     (router.tenants())
-        .extend_usage_reports(|store| absent.contains(&store), router.now().monotonic);
+        .postpone_expiry_of_usage_reports(|store| absent.contains(&store), router.now().monotonic);
 }

@@ -141,7 +141,7 @@ impl WillPublisher {
         let commit = if is_confirmed {
             commit
         } else {
-            self.router.last_recorded()
+            self.router.last_recorded_log_position()
         };
         self.router.wait_for_commit(commit).await;
         let mut with_state: Vec<_> = wills.extract_if(.., |will| will.state.is_some()).collect();

@@ -19,7 +19,7 @@ pub struct ClusterClock {
 
 impl ClusterClock {
     /// Returns the start of 2025. A clock that shows an earlier time has not been set.
-    pub fn earliest() -> SystemTime {
+    pub fn earliest_plausible_time() -> SystemTime {
         SystemTime::UNIX_EPOCH + Duration::from_secs(1_735_689_600)
     }
 
@@ -40,7 +40,7 @@ impl ClusterClock {
         for (time, arrived_at) in self.reports.lock().values() {
             times.push(*time + arrived_at.elapsed());
         }
-        times.retain(|time| *time >= Self::earliest());
+        times.retain(|time| *time >= Self::earliest_plausible_time());
         if times.is_empty() {
             return own;
         }

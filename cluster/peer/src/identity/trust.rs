@@ -61,7 +61,7 @@ impl TrustBundle {
     }
 
     /// Returns when the previous CA stops being trusted, or `None` if only one CA is trusted.
-    pub fn overlap_end(&self) -> Option<SystemTime> {
+    pub fn previous_authority_trusted_until(&self) -> Option<SystemTime> {
         valid_until(self.0.get(1)?)
     }
 
@@ -105,8 +105,11 @@ mod tests {
         assert_eq!(&all.without_expired(now), all);
         let alone = TrustBundle::new(vec![third.certificate().clone()]).expect("one");
         assert_eq!(all.without_expired(now + 2 * HOUR), alone);
-        assert_eq!(alone.overlap_end(), None);
-        assert!(all.overlap_end() < second.trust().overlap_end());
+        assert_eq!(alone.previous_authority_trusted_until(), None);
+        assert!(
+            all.previous_authority_trusted_until()
+                < second.trust().previous_authority_trusted_until()
+        );
         for (older, newer) in [(&first, &second), (&second, &third), (&first, &third)] {
             assert!(older.trust().is_superseded_by(newer.trust()));
             assert!(!newer.trust().is_superseded_by(older.trust()));

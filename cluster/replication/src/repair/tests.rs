@@ -4,7 +4,7 @@ use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use dunlin_log::{
-    FaultyDisk, FileDamage, Log, LogSalvage, MemoryDisk, Options, Precedence, Salvaged, Scrub,
+    FaultyDisk, FileDamage, Log, LogSalvage, MemoryDisk, Options, RepairedLogRank, Salvaged, Scrub,
     Urgency, inspect, segment_name, segment_numbers,
 };
 use dunlin_meta::StoreId;
@@ -54,7 +54,7 @@ fn filled() -> MemoryDisk {
     let disk = MemoryDisk::default();
     append(&disk, 1..10);
     let log = open(&disk);
-    assert_eq!(log.attach(&[7; 5000]), 3);
+    assert_eq!(log.append_attachment(&[7; 5000]), 3);
     log.commit_all().expect("it is written");
     append(&disk, 10..14);
     // Opening the log removes its preallocated space.
@@ -96,11 +96,11 @@ async fn repair(own: &(impl Disk + Clone), other: &MemoryDisk, is_other_current:
         let source = RemoteCopy::open(near, store, is_other_current).await?;
         repair.sources.insert(NodeId(NonZeroU64::MIN), source);
         repair.fetch_end().await?;
-        repair.fetch_outdated_end().await?;
+        repair.fetch_end_from_outdated_copies().await?;
         for segment in damaged(own) {
             repair.repair_segment(segment, u64::MAX).await?;
         }
-        repair.confirm_end(&mut damaged(own))?;
+        repair.mark_log_complete_if_confirmed(&mut damaged(own))?;
         LogEnd::examine(own)
     };
     let other: Arc<dyn Disk> = Arc::new(other.clone());
@@ -234,7 +234,7 @@ async fn kept_headers_identify_the_newest_attachment_of_an_outdated_copy() {
         let forked = own.copy();
         for (disk, content) in [(&own, 8), (&forked, 9)] {
             let log = open(disk);
-            assert_eq!(log.attach(&[content; 5000]), 5);
+            assert_eq!(log.append_attachment(&[content; 5000]), 5);
             log.append(&[14; 600], Urgency::Now);
             log.commit_all().expect("it is written");
         }
@@ -290,7 +290,7 @@ async fn the_last_batch_of_an_outdated_copy_needs_no_remains_unless_it_is_from_a
         };
         let shared = Arc::new(disk.clone());
         let log = Log::open(shared, options, &mut |_, _| Ok(()), &mut |_| ()).expect("a log");
-        log.allow_one_writer_segments();
+        log.end_new_segments_on_reopen();
         let copies = records.map(|record| {
             log.append(&[record; 600], Urgency::Now);
             log.commit_all().expect("it is written");
@@ -400,7 +400,9 @@ async fn a_damaged_segment_is_given_up_only_if_a_current_copy_has_never_begun_it
             let mut repair = Repair::new(&own, true);
             let source = RemoteCopy::open(near, store, is_current).await?;
             repair.sources.insert(NodeId(NonZeroU64::MIN), source);
-            repair.give_up_unshared_segments(&mut remaining).await
+            repair
+                .cut_off_unreplicated_damaged_segments(&mut remaining)
+                .await
         };
         let other: Arc<dyn Disk> = Arc::new(rebooted(&torn, mark));
         let served = serve_copy(far, async |_| Ok(Some(other)));
@@ -470,12 +472,14 @@ async fn a_salvaged_copy_yields_to_an_intact_one() {
     let salvaged = intact.copy();
     change(&salvaged, 1, |file| file[200] ^= 1);
     let salvage = LogSalvage::scan(&salvaged, &mut |_| ()).expect("it is readable");
-    let mut successor = salvage.successor(Precedence::BelowOtherCopies, 1 << 20);
+    let mut replacement_log = salvage.replacement_log(RepairedLogRank::BelowOtherCopies, 1 << 20);
     // With a batch for each record, this copy would count as the longer one.
     for _ in 0..20 {
-        successor.append(&[99; 20_000]).expect("it is written");
+        replacement_log
+            .append(&[99; 20_000])
+            .expect("it is written");
     }
-    successor.commit().expect("it is written");
+    replacement_log.commit().expect("it is written");
 
     // A copy that doesn't know its end also looks for more in shorter copies.
     let unsure = intact.copy();

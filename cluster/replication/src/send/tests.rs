@@ -8,7 +8,7 @@ use tokio::task::JoinHandle;
 
 use super::*;
 use crate::receive::ReplicaStreams;
-use crate::space::ReserveShare;
+use crate::space::FullDiskSpaceShare;
 
 const BEGIN: ReplicationRequest = ReplicationRequest::Begin {
     store: dunlin_meta::StoreId::new(1).expect("not 0"),
@@ -26,7 +26,7 @@ async fn receive(
         .receive(
             stream,
             reserve,
-            async |_| ReserveShare::Nothing,
+            async |_| FullDiskSpaceShare::Nothing,
             async |_| None,
             async |_| Ok(disk),
         )
@@ -168,17 +168,17 @@ async fn nothing_is_sent_for_a_segment_that_was_dropped_during_the_comparison() 
 async fn attachments_are_sent_once_and_removed_with_the_original() {
     let (own, replication) = (MemoryDisk::default(), Replication::default());
     let (log, _) = open(&own);
-    let attach = || {
-        let attachment = log.attach(&[7; 5000]);
+    let append_attachment = || {
+        let attachment = log.append_attachment(&[7; 5000]);
         log.append(&[7; 100], Urgency::Now);
         log.commit_all().expect("it is written");
         let dropped = log.drop_before(attachment + 1);
         dropped.map(|()| attachment).expect("older segments")
     };
-    let (_, second) = (attach(), attach());
+    let (_, second) = (append_attachment(), append_attachment());
     let replica_disk = own.copy();
-    attach();
-    log.remove_attachment(second).expect("it is old");
+    append_attachment();
+    log.remove_attachment_segment(second).expect("it is old");
     let (mut sending, receiving) = align(&log, &replication, &replica_disk).await;
     assert!((5000..10_000).contains(&sending.missing_bytes()));
     // The outdated replica is still complete.
@@ -208,7 +208,8 @@ async fn damage_on_the_owner_never_shortens_a_replica() {
         file.write_at(at, &[0xff]).expect("it is written");
         let replication = Arc::new(Replication::default());
         log.set_replicator(replication.clone());
-        log.repairs().set_awaited(vec!["another node".into()]);
+        log.repairs()
+            .set_nodes_awaited_for_repair(vec!["another node".into()]);
         let (near, far) = tokio::io::duplex(1 << 20);
         let receiving = tokio::spawn(receive(far, 0, replica_disk.clone()));
         let started = ReplicaSender::begin(&log, &replication, FOLLOWER, near, &BEGIN);
@@ -279,10 +280,10 @@ async fn a_needed_replica_takes_only_its_share_of_a_full_disk() {
     const RECORD_BYTES: usize = 100_000;
     // The values are the share, the free bytes, whether old segments are dropped, and the records that fit out of 30.
     for (share, free_bytes, compacts, expected) in [
-        (ReserveShare::Half, 4_100_000, false, 20),
-        (ReserveShare::Eighth, 4_100_000, false, 5),
-        (ReserveShare::Half, 1_300_000, false, 2),
-        (ReserveShare::Half, 4_100_000, true, 30),
+        (FullDiskSpaceShare::Half, 4_100_000, false, 20),
+        (FullDiskSpaceShare::Eighth, 4_100_000, false, 5),
+        (FullDiskSpaceShare::Half, 1_300_000, false, 2),
+        (FullDiskSpaceShare::Half, 4_100_000, true, 30),
     ] {
         let (log, _) = open(&MemoryDisk::default());
         let disk = FaultyDisk::new(1);
@@ -338,7 +339,7 @@ async fn a_follower_gets_time_for_each_segment_of_a_commit() {
         let (near, _silent_follower) = tokio::io::duplex(1 << 20);
         sending.stream = near;
         for _ in 0..segments {
-            log.attach(b"page");
+            log.append_attachment(b"page");
         }
         log.commit_all().expect("it is written");
         if are_deferred {

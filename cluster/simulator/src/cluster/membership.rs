@@ -120,7 +120,9 @@ impl Cluster {
             .regular_nodes()
             .iter()
             .filter_map(|node| node.running());
-        let mut views = processes.filter(|it| !it.is_copier()).map(Process::voters);
+        let mut views = processes
+            .filter(|it| !it.is_store_copier_process())
+            .map(Process::voters);
         let voters = views.next()?;
         views.all(|other| other == voters).then_some(voters)
     }

@@ -99,9 +99,12 @@ impl Cluster {
             self.nodes[index].process = Some(self.spawn(index, *loader)?);
             self.log(|| {
                 let node = &self.nodes[index];
-                let is_copier = node.process.as_ref().is_some_and(Process::is_copier);
+                let is_store_copier_process = node
+                    .process
+                    .as_ref()
+                    .is_some_and(Process::is_store_copier_process);
                 format!(
-                    "node {index} started: {} ({}), copier: {is_copier}",
+                    "node {index} started: {} ({}), copier: {is_store_copier_process}",
                     node.info.name,
                     node.id()
                 )
@@ -143,7 +146,7 @@ impl Cluster {
         if environment.has_bug(Bug::ShorterLogTrusted)
             && inspect(&loader.disk, &mut |_, _| Ok(()), &mut |_| ()).is_ok()
         {
-            LogEnd::accept(&loader.disk)?;
+            LogEnd::declare_current_end_complete(&loader.disk)?;
             loader.is_checked = true;
         }
         let role = match (node.instance, state.machine.data.borrow().failover) {

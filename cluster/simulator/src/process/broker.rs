@@ -15,8 +15,8 @@ use dunlin_log::Options;
 use dunlin_meta::{ClusterIdentity, NodeId};
 use dunlin_metrics::Registry;
 use dunlin_node::{
-    ClusterSessionLocator, FailoverRecord, HoldingSessionLocator, Metadata, Node, NodeBuilder,
-    NodeCredentials, NodeParts, SavedLog, TransportInbox, process_number,
+    ClusterSessionLocator, FailoverRecord, Metadata, Node, NodeBuilder, NodeCredentials, NodeParts,
+    SavedLog, TransportInbox, WaitingSessionLocator, process_id_from_exit_secret,
 };
 use dunlin_peer::exit_notice::ExitSecret;
 use dunlin_peer::{Identity, MIN_SECRET_BYTES, derive_authority};
@@ -132,7 +132,7 @@ impl Broker {
         preload: Preload,
         is_unchecked: bool,
     ) -> io::Result<BrokerParts> {
-        let (environment, process) = (&machine.environment, process_number(secret));
+        let (environment, process) = (&machine.environment, process_id_from_exit_secret(secret));
         let disks = machine.data.borrow().of(id).clone();
         let options = Options {
             segment_bytes: environment.settings.segment_bytes,
@@ -141,12 +141,12 @@ impl Broker {
             has_copies: true,
             ..Options::default()
         };
-        let is_copier = matches!(role, Role::Copier(_));
+        let is_store_copier_process = matches!(role, Role::Copier(_));
         let open = || {
             let clock = ProcessClock::resume(machine, None).get();
             DiskStore::open_preloaded(Arc::new(disks.store), options, preload, clock, &mut |_| ())
         };
-        let store = (!is_copier)
+        let store = (!is_store_copier_process)
             .then(open)
             .transpose()
             .map_err(io::Error::other)?
@@ -218,14 +218,14 @@ impl Broker {
             !router.may_serve(router.now().monotonic),
             "a node serves only with a lease"
         );
-        if is_copier && !checks_store {
-            metadata.stay_down();
+        if is_store_copier_process && !checks_store {
+            metadata.stay_down_until_failback();
         }
 
         let locator = ClusterSessionLocator(node.clone());
         let locator: Arc<dyn SessionLocator> = match environment.bug {
             Some(Bug::ConnectNotHeld) => Arc::new(locator),
-            _ => Arc::new(HoldingSessionLocator(locator)),
+            _ => Arc::new(WaitingSessionLocator(locator)),
         };
         let feeds = Feeds::default();
         let worker = Worker::new(WorkerSettings {
@@ -291,7 +291,9 @@ impl Broker {
 
 fn configure_tenants(router: &Router, bug: Option<Bug>) {
     let quotas = QUOTA_BYTES.map(|quota| (bug != Some(Bug::QuotasIgnored)).then_some(quota));
-    router.tenants().configure(TENANTS.into_iter().zip(quotas));
+    router
+        .tenants()
+        .set_configured_tenants(TENANTS.into_iter().zip(quotas));
     if bug == Some(Bug::TenantOvercharged) {
         router.tenants().account(TENANTS[0]).queued_bytes.add(1);
     }

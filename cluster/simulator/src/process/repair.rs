@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use dunlin_failover::{CheckDepth, StoreCheck, check_own_store, own_store};
 use dunlin_log::Disk;
-use dunlin_node::divert_streams;
+use dunlin_node::route_peer_streams_of_listener;
 use dunlin_replication::{REPAIR_LISTENER, serve_copy};
 use tokio::task::spawn_local;
 
@@ -15,7 +15,7 @@ use super::broker::Broker;
 /// Lets other nodes read the copies on the broker's machine.
 pub fn serve_copies(broker: &Rc<Broker>) {
     let own = broker.clone();
-    divert_streams(&broker.node, REPAIR_LISTENER, move |stream| {
+    route_peer_streams_of_listener(&broker.node, REPAIR_LISTENER, move |stream| {
         let broker = own.clone();
         let open = async move |store| {
             let is_own = own_store(&broker.node).await? == store;

@@ -72,7 +72,7 @@ fn check_store(broker: &Broker) -> io::Result<()> {
     let Some(store) = &broker.store else {
         return Ok(());
     };
-    store.damage().retry();
+    store.damage().retry_failed_repairs();
     for (segment, _) in store.log().extents().into_iter().rev() {
         scrub_file(store, segment)?;
     }

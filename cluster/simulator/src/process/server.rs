@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use dunlin_auth::{AccessPolicy, Tenancy};
 use dunlin_connection::{
-    AdmissionLimits, Admissions, ConnectionLimits, ListenerAdmissions, ListenerContext,
-    NewConnection, PreAuthenticated, PresenceSource, Worker,
+    AdmissionLimits, Admissions, ConnectEventNodeAndPort, ConnectionLimits, ListenerAdmissions,
+    ListenerContext, NewConnection, PreAuthenticated, Worker,
 };
 use dunlin_net::{AcceptedConnection, ByteStream};
 use dunlin_node::{NODE_LISTENER, PEER_RECEIVE_MAXIMUM};
@@ -98,7 +98,7 @@ fn clients_listener(machine: &Machine, tenant: Option<&str>) -> Arc<ListenerCont
     }
     let is_silent = bug == Some(Bug::EventsNotPublished) && machine.index == 1;
     let limits = ConnectionLimits {
-        presence: (features.has_presence && !is_silent).then(|| PresenceSource {
+        presence: (features.has_presence && !is_silent).then(|| ConnectEventNodeAndPort {
             node: format!("node-{}", machine.index),
             port: None,
         }),

@@ -75,16 +75,16 @@ pub async fn run(broker: Rc<Broker>) -> io::Result<Exit> {
         biased;
         () = serve_until_stopped(&broker) => Ok(Exit::Stopped),
         () = wait_for_failover(&broker) => Ok(Exit::Restart(None)),
-        exit = come_up(&broker), if broker.checks_store.get() => exit,
+        exit = announce_node_as_up(&broker), if broker.checks_store.get() => exit,
     }
 }
 
 /// Lets the node come up once its store is checked. Returns only if the process has to start again.
-async fn come_up(broker: &Broker) -> io::Result<Exit> {
+async fn announce_node_as_up(broker: &Broker) -> io::Result<Exit> {
     match check_store(broker, CheckDepth::End).await? {
         StoreCheck::Unchanged => {
             broker.checks_store.set(false);
-            broker.node.come_up();
+            broker.node.announce_node_as_up();
         }
         StoreCheck::Repaired => return Ok(Exit::Restart(None)),
         StoreCheck::TakenOver(_) => {}

@@ -75,7 +75,7 @@ pub async fn shut_down(broker: &Broker) {
     node.stop().await;
     let _ = timeout(
         FINAL_COMMIT_TIMEOUT,
-        router.wait_for_commit(router.last_recorded()),
+        router.wait_for_commit(router.last_recorded_log_position()),
     )
     .await;
 }

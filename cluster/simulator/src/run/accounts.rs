@@ -151,7 +151,10 @@ fn find_usage_counter_mismatches(cluster: &Cluster, counts: &mut EventCounts) ->
         return differences;
     }
     for (node, member) in cluster.nodes.iter().enumerate() {
-        let Some(process) = member.running().filter(|process| !process.is_copier()) else {
+        let Some(process) = member
+            .running()
+            .filter(|process| !process.is_store_copier_process())
+        else {
             continue;
         };
         let Some(real) = measure(process) else {

@@ -263,11 +263,13 @@ impl World {
     fn random_seed_machine(&mut self) -> Option<MachineIndex> {
         self.random_ready_machine().or_else(|| {
             let cluster = &self.cluster;
-            let is_copier = |node: &MachineIndex| {
+            let is_store_copier_process = |node: &MachineIndex| {
                 let process = cluster.nodes[*node].running();
-                process.is_some_and(|process| process.is_copier())
+                process.is_some_and(|process| process.is_store_copier_process())
             };
-            let copiers: Vec<_> = (0..cluster.machines.len()).filter(is_copier).collect();
+            let copiers: Vec<_> = (0..cluster.machines.len())
+                .filter(is_store_copier_process)
+                .collect();
             (!copiers.is_empty()).then(|| self.rng.pick(&copiers))
         })
     }

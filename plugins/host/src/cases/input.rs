@@ -42,7 +42,7 @@ pub(super) fn connect_request(request: sdk::Request) -> Result<ConnectRequest, S
 
 pub(super) fn principal(client: sdk::Client) -> Result<Principal, String> {
     let principal = Principal::new(client.client_id.as_str(), client.username.map(Arc::from));
-    Ok(principal.with_details(PrincipalDetails {
+    Ok(principal.with_client_details(PrincipalDetails {
         attributes: client.attributes,
         rules: None,
         address: address(client.address)?,

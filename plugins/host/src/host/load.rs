@@ -203,7 +203,7 @@ fn new_context(
         key_sets: KeySets::new(key_sets).map_err(|error| error.to_string())?,
         broker: Arc::clone(&runtime.broker),
         hashing: Arc::clone(&runtime.hashing),
-        epoch: AtomicU64::new(0),
+        decision_cache_epoch: AtomicU64::new(0),
         memory_bytes: AtomicUsize::new(0),
     }))
 }

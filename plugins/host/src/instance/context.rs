@@ -26,7 +26,7 @@ pub(crate) struct PluginContext {
     pub(crate) broker: Arc<dyn Broker>,
     pub(crate) hashing: Arc<HashingSemaphore>,
     /// Counter that is incremented when the plugin invalidates its cached answers.
-    pub(crate) epoch: AtomicU64,
+    pub(crate) decision_cache_epoch: AtomicU64,
     /// Linear memory of all instances of the plugin, in bytes.
     pub(crate) memory_bytes: AtomicUsize,
 }

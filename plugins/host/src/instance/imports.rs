@@ -65,7 +65,7 @@ fn define(linker: &mut Linker<InstanceState>, class: PluginClass) -> wasmtime::R
         call: &state.call,
         limit: &state.context.broker_limit,
         effects: &mut state.effects,
-        epoch: &state.context.epoch,
+        decision_cache_epoch: &state.context.decision_cache_epoch,
     })?;
     if class.may_import("http") {
         contract::http::add_to_linker::<_, HttpImport<'static>>(linker, |state| HttpImport {

@@ -116,7 +116,7 @@ impl Authorizer for AclPlugin {
         }
     }
 
-    fn coverage(&self, _who: &Principal, _filter: TopicFilter<'_>) -> Coverage {
+    fn topic_filter_coverage(&self, _who: &Principal, _filter: TopicFilter<'_>) -> Coverage {
         Coverage::Mixed
     }
 
@@ -124,8 +124,11 @@ impl Authorizer for AclPlugin {
         Some(&self.core.context.name)
     }
 
-    fn epoch(&self) -> u64 {
-        self.core.context.epoch.load(Ordering::Relaxed)
+    fn decision_cache_epoch(&self) -> u64 {
+        self.core
+            .context
+            .decision_cache_epoch
+            .load(Ordering::Relaxed)
     }
 }
 
@@ -192,12 +195,12 @@ fn convert_answer(
 /// user `+` access to everybody's topics.
 fn is_valid_scope(scope: &str, principal: &Principal, topic: TopicName<'_>) -> bool {
     let widens = |is_level: bool, name: &str| !is_level && scope.contains(name);
-    let (client_id, username) = principal.local_names();
+    let (client_id, username) = principal.client_id_and_user_without_tenant();
     let username = username.unwrap_or_default();
     TopicFilter::new(scope).is_ok_and(|filter| filter.matches(topic))
-        && !widens(principal.client_id_is_level(), client_id)
+        && !widens(principal.client_id_is_valid_topic_level(), client_id)
         && !widens(
-            principal.username_is_level() || principal.username().is_none(),
+            principal.username_is_valid_topic_level() || principal.username().is_none(),
             username,
         )
 }

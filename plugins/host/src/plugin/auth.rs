@@ -138,7 +138,7 @@ impl AuthPlugin {
                     provide_network(store.data_mut(), network.as_deref())?;
                     let mut outcome = ask_guest(store, guest, &request, reply.as_ref())?;
                     if let CheckedOutcome::Granted(grant) = &mut outcome {
-                        Recheck::assign(grant, &core.context.name)
+                        Recheck::add_plugin_name_to_recheck_attribute(grant, &core.context.name)
                             .map_err(GuestError::InvalidAnswer)?;
                     }
                     Ok(outcome)

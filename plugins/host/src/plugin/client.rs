@@ -45,7 +45,7 @@ impl<'a> ClientView<'a> {
     }
 
     pub(crate) fn client(&self) -> Client<'_> {
-        let (client_id, username) = self.principal.local_names();
+        let (client_id, username) = self.principal.client_id_and_user_without_tenant();
         Client {
             client_id,
             username,

@@ -68,7 +68,7 @@ fn subscriptions_are_authorized() {
         acl.authorize(&bob(), &publish("a")).decision,
         Decision::Allow
     );
-    assert_eq!(acl.coverage(&bob(), filter), Coverage::Mixed);
+    assert_eq!(acl.topic_filter_coverage(&bob(), filter), Coverage::Mixed);
 }
 
 #[test]
@@ -116,7 +116,7 @@ fn invalidation_increments_the_epoch() {
     settings.grants.broker = true;
     let plugin = test_host.host.load("fixture", &settings).expect("it loads");
     let acl = as_acl(&plugin);
-    let before = acl.epoch();
+    let before = acl.decision_cache_epoch();
     acl.authorize(&bob(), &publish("a"));
-    assert_eq!(acl.epoch(), before + 1);
+    assert_eq!(acl.decision_cache_epoch(), before + 1);
 }

@@ -372,7 +372,7 @@ pub fn as_bridge(plugin: &Plugin) -> Arc<BridgePlugin> {
 }
 
 pub fn bob() -> Principal {
-    Principal::new("pump", Some("bob".into())).with_details(PrincipalDetails {
+    Principal::new("pump", Some("bob".into())).with_client_details(PrincipalDetails {
         attributes: vec![("role".into(), "driver".into())],
         address: Some("127.0.0.1:1883".parse().expect("an address")),
         listener: "default".into(),

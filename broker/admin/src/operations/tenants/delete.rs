@@ -87,7 +87,7 @@ async fn check_nodes_and_find_tenant(admin: &Admin, name: &str) -> Answer<bool> 
     let (replies, mut missing) = request.send_to_all(&admin.cluster).await;
     admin
         .access
-        .require_tenants()
+        .ensure_cluster_supports_tenants()
         .await
         .map_err(|error| refuse(error.to_string()))?;
     let mut is_known = admin.unconfigured_tenants().contains(name);

@@ -44,7 +44,7 @@ pub async fn erase_tenant_on_this_node(admin: &Admin, name: &str) -> Result<Tena
 
 /// Deletes the messages and dead letters of a tenant in a queue or stream on any node.
 pub async fn in_feed(admin: &Admin, id: &FeedId, name: &str) -> Result<DeletedMessages, String> {
-    let messages = match admin.feeds.feeds.delete_tenant(id, name).await {
+    let messages = match admin.feeds.feeds.delete_messages_of_tenant(id, name).await {
         Ok(messages) => messages,
         // No messages are left to delete: a queue or stream that is no longer declared disappears as soon as it is
         // empty.
@@ -176,7 +176,7 @@ async fn clear(admin: &Admin, topic: &str) -> Result<(), String> {
         let published = admin.dispatch.borrow_mut().publish(empty);
         admin.dispatch.borrow_mut().flush();
         if let Ok(published) = published {
-            published.complete().await;
+            published.wait_until_queued_for_all().await;
             return Ok(());
         }
         sleep(POLL_INTERVAL).await;
@@ -185,7 +185,9 @@ async fn clear(admin: &Admin, topic: &str) -> Result<(), String> {
 }
 
 async fn commit(admin: &Admin) -> Result<(), String> {
-    let committed = admin.router.commit_now(admin.router.last_recorded());
+    let committed = admin
+        .router
+        .commit_now(admin.router.last_recorded_log_position());
     timeout(TIMEOUT, committed)
         .await
         .map_err(|_| DISK_TIMEOUT_ERROR.into())

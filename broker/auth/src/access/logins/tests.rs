@@ -38,7 +38,7 @@ fn policy(file: &str, managed: &[(&str, u64)]) -> AccessPolicy {
     AccessPolicy::new(AllowAnonymous::No)
         .with_authenticator(Arc::new(Tokens))
         .with_password_file("users".into(), file)
-        .accepting_managed_users(false)
+        .with_managed_users_enabled(false)
         .with_managed(&managed.expect("valid hashes"))
 }
 

@@ -93,7 +93,7 @@ fn combined_response_has_shortest_validity() {
 #[test]
 fn granted_rules_count_as_an_authorizer() {
     let rules = GrantedRules::new([(Permission::ReadWrite, "a/%c"), (Permission::Read, "b")]);
-    let principal = Principal::new("c", None).with_details(PrincipalDetails {
+    let principal = Principal::new("c", None).with_client_details(PrincipalDetails {
         rules: Some(rules.expect("valid filters")),
         ..PrincipalDetails::default()
     });
@@ -109,9 +109,15 @@ fn granted_rules_count_as_an_authorizer() {
     assert_eq!(decide(&open, Action::Publish, "b"), Decision::Deny);
     assert_eq!(decide(&open, Action::Receive, "b"), Decision::Allow);
     assert_eq!(open.subscribe(&principal, &subscription()), Decision::Allow);
-    assert_eq!(open.coverage(&principal, filter()), Coverage::Mixed);
+    assert_eq!(
+        open.topic_filter_coverage(&principal, filter()),
+        Coverage::Mixed
+    );
     let elsewhere = TopicFilter::new("x/#").expect("a valid filter");
-    assert_eq!(open.coverage(&principal, elsewhere), Coverage::None);
+    assert_eq!(
+        open.topic_filter_coverage(&principal, elsewhere),
+        Coverage::None
+    );
 
     // An authorizer that abstains doesn't override the rules granted at login, which accept every subscription.
     let indifferent = AccessPolicy::allow_all().with_authorizer(Arc::new(ConstantAuthorizer {
@@ -141,16 +147,17 @@ fn coverage_is_the_lowest_of_all_authorizers() {
         (&[Mixed, None], None),
         (&[None, All], None),
     ] {
-        let access = coverages
-            .iter()
-            .fold(AccessPolicy::allow_all(), |access, &coverage| {
+        let access = coverages.iter().fold(
+            AccessPolicy::allow_all(),
+            |access, &topic_filter_coverage| {
                 access.with_authorizer(Arc::new(ConstantAuthorizer {
-                    coverage: Some(coverage),
+                    topic_filter_coverage: Some(topic_filter_coverage),
                     ..Default::default()
                 }))
-            });
+            },
+        );
         assert_eq!(
-            access.coverage(&principal, filter()),
+            access.topic_filter_coverage(&principal, filter()),
             expected,
             "{coverages:?}"
         );
@@ -167,18 +174,25 @@ fn epoch_changes_with_authorizers_and_reloads() {
         )
     };
     let first = access(1);
-    let mut seen = vec![first.epoch()];
+    let mut seen = vec![first.decision_cache_epoch()];
     for rules in &rules {
-        rules.epoch.fetch_add(1, Ordering::Relaxed);
-        seen.push(first.epoch());
+        rules.decision_cache_epoch.fetch_add(1, Ordering::Relaxed);
+        seen.push(first.decision_cache_epoch());
     }
-    seen.extend([access(2).epoch(), access(3).epoch()]);
+    seen.extend([
+        access(2).decision_cache_epoch(),
+        access(3).decision_cache_epoch(),
+    ]);
     let distinct: std::collections::HashSet<_> = seen.iter().collect();
     assert_eq!(distinct.len(), seen.len(), "{seen:?}");
 }
 
 #[test]
 fn details_are_required_if_an_authorizer_uses_them() {
-    assert!(!AccessPolicy::allow_all().wants_details());
-    assert!(AccessPolicy::allow_all().with_details().wants_details());
+    assert!(!AccessPolicy::allow_all().needs_principal_details());
+    assert!(
+        AccessPolicy::allow_all()
+            .with_client_details()
+            .needs_principal_details()
+    );
 }

@@ -33,7 +33,7 @@ impl Authorizer for Plugin {
         }
     }
 
-    fn coverage(&self, _: &Principal, _: TopicFilter<'_>) -> Coverage {
+    fn topic_filter_coverage(&self, _: &Principal, _: TopicFilter<'_>) -> Coverage {
         Coverage::Mixed
     }
 }
@@ -47,7 +47,7 @@ fn with_plugin(allows: fn(&Principal, &str) -> bool) -> AccessPolicy {
 }
 
 fn client([client_id, user, attribute]: [&str; 3], rule: Option<&str>) -> Principal {
-    Principal::new(client_id, Some(user.into())).with_details(PrincipalDetails {
+    Principal::new(client_id, Some(user.into())).with_client_details(PrincipalDetails {
         attributes: vec![("site".into(), attribute.into())],
         rules: rule.map(|filter| GrantedRules::new([(Permission::ReadWrite, filter)]).unwrap()),
         ..PrincipalDetails::default()
@@ -87,7 +87,7 @@ fn expect(policy: &AccessPolicy, client: &Principal, expected: Decision) {
     };
     assert_eq!(policy.subscribe(client, &shared), expected, "{client:?}");
     if expected == Decision::Deny {
-        assert_ne!(policy.coverage(client, filter), Coverage::All);
+        assert_ne!(policy.topic_filter_coverage(client, filter), Coverage::All);
     }
 }
 

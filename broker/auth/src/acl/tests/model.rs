@@ -184,14 +184,14 @@ proptest! {
             .filter(|name| filter(&text).matches(TopicName::new(name).expect("a name")))
             .map(|name| acl.allows(&principal, Action::Receive, name))
             .collect();
-        match acl.coverage(&principal, filter(&text)) {
+        match acl.topic_filter_coverage(&principal, filter(&text)) {
             Coverage::All => prop_assert!(readable.iter().all(|&yes| yes), "{:?} {}", lines, text),
             Coverage::None => prop_assert!(!readable.iter().any(|&yes| yes), "{:?} {}", lines, text),
             Coverage::Mixed => {}
         }
         // For a filter without wildcards, the result is either `All` or `None`.
         if !filter(&text).has_wildcards() {
-            prop_assert_ne!(acl.coverage(&principal, filter(&text)), Coverage::Mixed);
+            prop_assert_ne!(acl.topic_filter_coverage(&principal, filter(&text)), Coverage::Mixed);
         }
     }
 }

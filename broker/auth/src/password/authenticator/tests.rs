@@ -246,7 +246,9 @@ fn has_users_stays_true_after_reload_without_users() {
     let has_users = |text: &str, had_users| {
         let file = PasswordFile::parse("passwd".as_ref(), text);
         let passwords = PasswordAuthenticator::new(file, Arc::default()).expect("randomness");
-        passwords.with_earlier_users(had_users).has_users()
+        passwords
+            .with_had_users_before_reload(had_users)
+            .has_users()
     };
     assert!(!has_users("# none yet\n", false));
     assert!(has_users("", true));

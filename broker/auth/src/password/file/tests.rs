@@ -105,7 +105,10 @@ fn users_of_an_emptied_file_return_only_with_their_password() {
     let first = PasswordFile::parse(path.path(), &format!("ada:{old}\nbob:{old}\n"));
     let first = Arc::new(first);
     let emptied = save(&first, "");
-    assert!(emptied.has_lost_users() && emptied.deleted_since(&first).next().is_none());
+    assert!(
+        emptied.looks_truncated_with_users_missing()
+            && emptied.deleted_since(&first).next().is_none()
+    );
     let restored = save(&emptied, &format!("ada:{old}\nbob:{new}\n"));
     assert_eq!(Vec::from_iter(restored.deleted_since(&emptied)), ["bob"]);
 }

@@ -64,9 +64,12 @@ fn linear_coverage(
     filter: TopicFilter<'_>,
 ) -> Coverage {
     let rules = rules.iter().filter(|rule| rule.is(kind));
-    let each: Vec<_> = rules.map(|rule| rule.coverage(client, filter)).collect();
+    let each: Vec<_> = rules
+        .map(|rule| rule.topic_filter_coverage(client, filter))
+        .collect();
     let mut greatest_first = [Coverage::All, Coverage::Mixed].into_iter();
-    let greatest = greatest_first.find(|coverage| each.contains(coverage));
+    let greatest =
+        greatest_first.find(|topic_filter_coverage| each.contains(topic_filter_coverage));
     greatest.unwrap_or(Coverage::None)
 }
 
@@ -107,7 +110,7 @@ proptest! {
             for filter in &filters {
                 let filter = TopicFilter::new(filter).expect("a valid filter");
                 prop_assert_eq!(
-                    index.coverage(&rules, kind, client, filter),
+                    index.topic_filter_coverage(&rules, kind, client, filter),
                     linear_coverage(&rules, kind, client, filter),
                     "{:?} {:?} {}", kind, client, filter
                 );

@@ -115,7 +115,7 @@ impl Pipe {
             match rules.decide_whether_to_send(now, outbound, to) {
                 Admission::Send(omitted) => {
                     let message = outbound.adapted(to, omitted, &mut self.scratch);
-                    to.client.replace_waiting(id, message);
+                    to.client.replace_message_before_retransmission(id, message);
                     to.client.retransmit_next(now, &mut to.wire.output);
                     return false;
                 }
@@ -133,7 +133,8 @@ impl Pipe {
                 continue;
             }
             let message = outbound.adapted(to, rules.fallbacks, &mut self.scratch);
-            to.client.replace_waiting(*id, message);
+            to.client
+                .replace_message_before_retransmission(*id, message);
             if let Some(isolation) = &mut rules.isolation {
                 isolation.on_sent(now.monotonic, outbound, rules.fallbacks, to);
             }

@@ -24,11 +24,13 @@ pub fn find<'a>(database: &Database<'a>, bridges: &'a [BridgeSession]) -> Bridge
     // Matches the remaining bridges regardless of the host name in their client IDs, because the database may come from
     // another machine or a container. Ambiguous matches are skipped.
     for bridge in &missing {
-        let fits = |id: &&str| !names.contains_key(id) && bridge.matches_on_another_host(id);
+        let fits =
+            |id: &&str| !names.contains_key(id) && bridge.matches_client_id_ignoring_host_name(id);
         let found: Vec<_> = client_ids().filter(fits).collect();
         if let [client_id] = found[..] {
             let rivals = missing.iter();
-            let rivals = rivals.filter(|rival| rival.matches_on_another_host(client_id));
+            let rivals =
+                rivals.filter(|rival| rival.matches_client_id_ignoring_host_name(client_id));
             if rivals.count() == 1 {
                 names.insert(client_id, &bridge.name);
             }

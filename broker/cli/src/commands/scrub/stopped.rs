@@ -29,7 +29,7 @@ pub(super) fn check(data_dir: &Path) -> Result<NodeScrub> {
     let locked = Directory::open(data_dir).map_err(|error| {
         format_err!("{error}\nTo scrub a running broker, leave out the directory")
     })?;
-    let mut pass = documents::check(data_dir, false);
+    let mut pass = documents::verify_access_and_ban_files(data_dir, false);
     pass.started_at = unix_millis(SystemTime::now());
     // Repairable files count as damaged, because the scrub of a stopped broker changes nothing.
     let damaged = pass.repaired.drain(..).collect();

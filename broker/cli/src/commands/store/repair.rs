@@ -3,7 +3,7 @@
 use std::io;
 use std::path::Path;
 
-use dunlin_backup::complete_staging;
+use dunlin_backup::complete_interrupted_restore;
 use dunlin_log::Directory;
 use dunlin_subsystems::documents;
 use dunlin_subsystems::storage::repair::{CopyRole, Repair};
@@ -23,10 +23,10 @@ const CLUSTER_NODE_ADVICE: &str = "This is a node of a cluster, so its store is 
 pub fn repair(path: &Path, is_dry_run: bool, is_forced: bool) -> Result<()> {
     become_owner(path)?;
     if !is_dry_run {
-        complete_staging(path)?;
+        complete_interrupted_restore(path)?;
     }
     let directory = Directory::open(path)?;
-    let documents = documents::check(path, !is_dry_run);
+    let documents = documents::verify_access_and_ban_files(path, !is_dry_run);
     for file in &documents.repaired {
         print(&format!("damaged   {file}: its intact copy replaces it\n"))?;
     }

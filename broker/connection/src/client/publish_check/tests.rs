@@ -242,7 +242,7 @@ fn plugin_time_is_not_charged_to_the_client() {
             it.add_plugin_time(std::time::Duration::from_secs(1));
             Decision::Allow.into()
         }
-        fn coverage(
+        fn topic_filter_coverage(
             &self,
             _: &Principal,
             _: dunlin_topic::TopicFilter<'_>,
@@ -253,7 +253,7 @@ fn plugin_time_is_not_charged_to_the_client() {
     let listener = listener(ConnectionLimits::default());
     let access = AccessPolicy::allow_all().with_authorizer(Arc::new(SlowRules));
     listener.access.store(Arc::new(access));
-    let principal = Principal::new("pump", None).with_details(PrincipalDetails::default());
+    let principal = Principal::new("pump", None).with_client_details(PrincipalDetails::default());
     assert!(check_publish(&listener, &principal, &publish("a"), false).is_ok());
     assert!(principal.take_plugin_time().is_zero());
 }

@@ -47,7 +47,9 @@ impl Lookahead {
         let expiry = self.demand.expiry.take();
         let mut is_taken = Vec::with_capacity(messages.len());
         for message in messages {
-            let is_outdated = expiry.as_ref().is_some_and(|limit| limit.excludes(message));
+            let is_outdated = expiry
+                .as_ref()
+                .is_some_and(|limit| limit.is_too_old(message));
             // An expired message is always loaded, because the queue can only drop messages that are in memory.
             let is_chosen = if is_outdated {
                 true

@@ -9,7 +9,7 @@ use dunlin_metrics::WorkerCounters;
 use dunlin_session::{Delivery, SessionId};
 
 use super::Capacity;
-use crate::admission::{ShortageCase, SubscriberProgress, Verdict, decide};
+use crate::admission::{ResourceShortageDecisionInputs, SubscriberProgress, Verdict, decide};
 use crate::queues::limits::{QueueLimits, WhenFull};
 use crate::sessions::queue::PushOutcome;
 use crate::sessions::session::{QueueOwner, Session};
@@ -78,7 +78,7 @@ impl Capacity {
             // disk, so it is asked to, and woken unless such a request was already pending.
             let is_new = self.backlogs.request_load_or_trim(session, true);
             if is_new {
-                self.store.load_requested();
+                self.store.wake_pager_to_load_backlog();
             }
         }
         (outcome, is_deferred.get())
@@ -131,7 +131,7 @@ impl Capacity {
             return outcome;
         }
         // The message can no longer wait or be refused: that was decided when it was planned.
-        let mut case = ShortageCase {
+        let mut case = ResourceShortageDecisionInputs {
             can_wait: false,
             can_be_refused: false,
             ..self.decision_inputs_for_full_queue(session, limits, qos)

@@ -6,7 +6,9 @@ use dunlin_codec::Qos;
 use dunlin_session::Delivery;
 
 use super::Capacity;
-use crate::admission::{Shortage, ShortageCase, SubscriberProgress, Verdict, decide};
+use crate::admission::{
+    ResourceShortageDecisionInputs, Shortage, SubscriberProgress, Verdict, decide,
+};
 use crate::memory::MemoryPressure;
 use crate::queues::limits::QueueLimits;
 use crate::sessions::session::{FullReason, QueueOwner, Session};
@@ -38,13 +40,13 @@ impl Capacity {
         session: &Session,
         limits: &QueueLimits,
         qos: Qos,
-    ) -> ShortageCase {
-        ShortageCase {
+    ) -> ResourceShortageDecisionInputs {
+        ResourceShortageDecisionInputs {
             pace: SubscriberProgress::progressing_if(self.overflow.makes_progress(session)),
             when_full: limits.when_full,
             // `decide` treats `Shortage::Queue` and `Shortage::DiskBudget` alike, so there is no need to find out which
             // of the two limits the queue has reached.
-            ..ShortageCase::of_client(Shortage::Queue, qos != Qos::AtMostOnce)
+            ..ResourceShortageDecisionInputs::of_client(Shortage::Queue, qos != Qos::AtMostOnce)
         }
     }
 
@@ -77,9 +79,9 @@ impl Capacity {
         } else {
             return None;
         };
-        let case = ShortageCase {
+        let case = ResourceShortageDecisionInputs {
             can_be_stored: true,
-            ..ShortageCase::of_client(shortage, false)
+            ..ResourceShortageDecisionInputs::of_client(shortage, false)
         };
         (decide(case) != Verdict::Accept).then_some(shortage)
     }
@@ -101,14 +103,17 @@ impl Capacity {
                 && messages < KEEPING_UP_THRESHOLD.0
                 && bytes < KEEPING_UP_THRESHOLD.1
         };
-        let case = ShortageCase {
+        let case = ResourceShortageDecisionInputs {
             can_be_refused: !is_from_node,
             can_be_stored: self.may_store_in_disk_backlog(session, delivery.qos),
             pace: SubscriberProgress::progressing_if(
                 self.pressure.get() < MemoryPressure::Exhausted && keeps_up(),
             ),
             when_full: self.limits_of(session).when_full,
-            ..ShortageCase::of_client(Shortage::Memory, delivery.qos != Qos::AtMostOnce)
+            ..ResourceShortageDecisionInputs::of_client(
+                Shortage::Memory,
+                delivery.qos != Qos::AtMostOnce,
+            )
         };
         decide(case) == Verdict::Accept
     }

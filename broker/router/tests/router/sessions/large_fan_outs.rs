@@ -24,12 +24,12 @@ async fn crowded(settings: Settings, filters: &[&str]) -> (Broker, Vec<Arc<Sessi
     (broker, sessions)
 }
 
-fn run_slice(broker: &Broker) -> SliceOutcome {
-    broker.dispatch.borrow_mut().run_slice()
+fn run_large_fan_out_step(broker: &Broker) -> SliceOutcome {
+    broker.dispatch.borrow_mut().run_large_fan_out_step()
 }
 
 fn run_all_slices(broker: &Broker) {
-    while run_slice(broker) == SliceOutcome::More {}
+    while run_large_fan_out_step(broker) == SliceOutcome::More {}
     assert!(!broker.router.has_large_fan_outs());
 }
 
@@ -38,11 +38,14 @@ async fn each_session_gets_the_message_once_and_no_step_serves_all() {
     let (broker, sessions) = crowded(Settings::default(), &["all/x", "all/#", "+/x"]).await;
     let published = broker.publish(&broker.dispatch, "all/x", b"1");
     assert!(!published.is_complete());
-    assert_eq!(run_slice(&broker), SliceOutcome::More);
+    assert_eq!(run_large_fan_out_step(&broker), SliceOutcome::More);
     let served = sessions.iter().filter(|it| it.queued_bytes() > 0).count();
     assert!((1..SESSIONS / 2).contains(&served), "{served}");
     run_all_slices(&broker);
-    assert_eq!(published.complete().await.matched, SESSIONS);
+    assert_eq!(
+        published.wait_until_queued_for_all().await.matched,
+        SESSIONS
+    );
     assert!(sessions.iter().all(|session| queued(session) == [b"1"]));
 }
 
@@ -87,7 +90,10 @@ async fn a_shared_subscription_gets_the_message_once() {
     );
     let published = broker.publish(&broker.dispatch, "all/x", b"1");
     run_all_slices(&broker);
-    assert_eq!(published.complete().await.matched, SESSIONS + 1);
+    assert_eq!(
+        published.wait_until_queued_for_all().await.matched,
+        SESSIONS + 1
+    );
     assert_eq!(queued(&member), [b"1"]);
 }
 
@@ -105,8 +111,14 @@ async fn the_publisher_learns_that_all_queues_are_full() {
     let first = broker.publish(&broker.dispatch, "all/x", b"1");
     let second = broker.publish(&broker.dispatch, "all/x", b"2");
     run_all_slices(&broker);
-    assert_eq!(first.complete().await.reason(), ReasonCode::Success);
-    assert_eq!(second.complete().await.reason(), ReasonCode::QuotaExceeded);
+    assert_eq!(
+        first.wait_until_queued_for_all().await.reason(),
+        ReasonCode::Success
+    );
+    assert_eq!(
+        second.wait_until_queued_for_all().await.reason(),
+        ReasonCode::QuotaExceeded
+    );
 }
 
 #[tokio::test]
@@ -121,7 +133,7 @@ async fn slices_wait_for_a_worker_that_falls_behind() {
     let other = RefCell::new(broker.router.dispatch(Some(1), counters));
     broker.publish(&other, "all/x", b"1");
     let run_slices = || loop {
-        match other.borrow_mut().run_slice() {
+        match other.borrow_mut().run_large_fan_out_step() {
             SliceOutcome::More => {}
             outcome => break outcome,
         }

@@ -82,7 +82,7 @@ async fn a_retained_message_that_is_too_large_clears_the_older_one() {
     assert_eq!(broker.retained("1").map(|payload| payload.len()), Some(100));
     broker.retain("1", &large);
     assert_eq!(broker.retained("1"), None);
-    assert_eq!(broker.router.total_retained().0, 1);
+    assert_eq!(broker.router.retained_count_and_bytes().0, 1);
 }
 
 #[tokio::test]
@@ -97,7 +97,7 @@ async fn messages_accepted_by_other_nodes_or_the_store_are_always_retained() {
     broker.router.restore_retained(&message("2"));
     let mut for_peers = broker.router.dispatch_for_peers(Arc::default());
     for_peers.publish_message(&message("3"), Origin::Untracked);
-    assert_eq!(broker.router.total_retained().0, 3);
+    assert_eq!(broker.router.retained_count_and_bytes().0, 3);
     // Even above the limits, a retained message may be replaced by one that isn't larger.
     assert_eq!(broker.check("3", b"y"), Ok(()));
     assert_eq!(broker.check("3", b"yy"), Err(RetainedLimit::Bytes));
@@ -181,12 +181,12 @@ async fn a_session_that_refuses_qos_0_counts_it() {
     let broker = with_queue(10, 1 << 20, true);
     let session = broker.attach("a", false).await.unwrap().session;
     broker.subscribe(&session, "t");
-    assert_eq!(session.accept_qos_0(false), 0);
+    assert_eq!(session.set_accepts_qos_0_and_count_refused(false), 0);
     for _ in 0..3 {
         broker.publish_with(Qos::AtMostOnce, b"0");
     }
     broker.publish_with(Qos::AtLeastOnce, b"1");
-    assert_eq!(session.accept_qos_0(true), 3);
+    assert_eq!(session.set_accepts_qos_0_and_count_refused(true), 3);
     broker.publish_with(Qos::AtMostOnce, b"0");
     assert_eq!(queued(&session), [b"1", b"0"]);
 }

@@ -23,7 +23,7 @@ fn client_ids(broker: &Broker) -> Vec<String> {
 
 fn subscription_keys(broker: &Broker, filter: Option<&str>) -> Vec<String> {
     let listing = Listing::of(&broker.router);
-    while listing.index_subscriptions() {}
+    while listing.continue_building_subscription_index() {}
     let mut all: Vec<String> = Vec::new();
     loop {
         let after = all.last().map_or("", String::as_str);
@@ -107,7 +107,7 @@ async fn the_index_of_subscriptions_is_freed_when_idle_or_short_of_memory() {
     assert_eq!(subscription_keys(&broker, None), ["a c", "b c"]);
     broker.router.set_memory_pressure(MemoryPressure::Elevated);
     clean_up(&broker, 0);
-    assert!(!listing.index_subscriptions());
+    assert!(!listing.continue_building_subscription_index());
     assert!(listing.subscriptions("", None, 1).is_none());
 }
 

@@ -8,8 +8,9 @@ use dunlin_journal::Change;
 use dunlin_router::admission::{Shortage, Verdict};
 use dunlin_router::ports::{
     Barrier, Cluster, Commit, Durability, Forwarded, Forwarder, GroupDelivery, GroupDestination,
-    LocalInterest, LocalMembers, MemberCounts, OfflineDestination, PendingAcks, PlanRequest,
-    RemoteMembers, RemotePlan, ShareOutcome, Store, StoreAction, StoreDelivery, Urgency,
+    LocalMembers, LocalSubscriptionAnnouncement, MemberCounts, OfflineDestination, PendingAcks,
+    PlanRequest, RemoteMembers, RemotePlan, ShareOutcome, Store, StoreAction, StoreDelivery,
+    Urgency,
 };
 use dunlin_router::{
     NodeDelivery, NodeDeliveryState, PlannedGroup, PlannedSession, QueueState, RetainedLimit,
@@ -64,7 +65,7 @@ impl Store for CountingStore {
         self.is_expedited.store(true, Ordering::Relaxed);
     }
 
-    fn last_recorded(&self) -> Commit {
+    fn last_recorded_log_position(&self) -> Commit {
         Commit::default()
     }
 
@@ -100,7 +101,7 @@ impl Cluster for OtherNodes {
         None
     }
 
-    fn withdraw_presence(&self, _: &Arc<str>) {}
+    fn discard_presence_record(&self, _: &Arc<str>) {}
 
     fn publish_disconnect(
         &self,
@@ -111,7 +112,7 @@ impl Cluster for OtherNodes {
     ) {
     }
 
-    fn has_due_disconnect(&self, _: &str) -> bool {
+    fn is_about_to_publish_disconnect_event(&self, _: &str) -> bool {
         false
     }
 
@@ -127,7 +128,7 @@ impl Cluster for OtherNodes {
         Ok(Box::pin(async {}))
     }
 
-    fn subscribed(&self, _: &SubscriptionBuf, _: LocalInterest) -> Barrier {
+    fn subscribed(&self, _: &SubscriptionBuf, _: LocalSubscriptionAnnouncement) -> Barrier {
         Barrier::default()
     }
 
@@ -152,11 +153,11 @@ impl Cluster for OtherNodes {
 
     fn discard_will(&self, _: &Arc<str>) {}
 
-    fn wait_for_earlier_connections(&self, _: &str) -> Option<Arc<PendingAcks>> {
+    fn pending_acks_of_earlier_connections(&self, _: &str) -> Option<Arc<PendingAcks>> {
         None
     }
 
-    fn node_counts(&self) -> (u64, u64) {
+    fn total_and_live_node_counts(&self) -> (u64, u64) {
         (2, 2)
     }
 

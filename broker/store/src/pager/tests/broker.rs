@@ -198,7 +198,7 @@ impl Broker {
             session_expiry: u32::MAX,
             will: None,
             worker: 0,
-            connection_number: self.router.next_number(),
+            connection_number: self.router.next_unique_id(),
             mount_points: None,
         };
         let runtime = tokio::runtime::Builder::new_current_thread()

@@ -123,7 +123,13 @@ fn an_interrupted_write_that_drops_the_newest_ban_is_no_damage() {
     assert!(write(&path, &[]).is_err());
     let copy = fs::read(path.with_extension("json.copy")).expect("a copy");
     assert!(copy.ends_with(b"[]"), "the copy is written first");
-    assert_eq!(protected(&path).heal().expect("a list").damaged, None);
+    assert_eq!(
+        file_with_redundant_copy(&path)
+            .heal()
+            .expect("a list")
+            .damaged,
+        None
+    );
     fs::remove_dir(obstacle).expect("it is removed");
     write(&path, &[]).expect("it is written");
     assert!(read(&path).expect("a list").is_empty());

@@ -233,7 +233,7 @@ impl OwnWills {
             // The cluster has marked this node as down, so no node would publish the will. Return a handle that never
             // completes, so that the client gets no CONNACK before its connection is closed.
             let never = Arc::<PendingAcks>::default();
-            never.add();
+            never.expect_one_more_ack();
             return Some(never);
         }
         let unfinished = self.unfinished.get(client_id).into_iter().flatten();

@@ -168,7 +168,10 @@ fn a_message_with_a_stored_packet_id_is_queued_for_nodes_that_are_up() {
         routes.subscribe(2, state, "t", [Some(0), None]);
         let planned = routes.plan(Qos::ExactlyOnce, true, LocalMembers::None);
         let expected = is_queued.then_some(queue(Qos::ExactlyOnce, Recipients::Unshared));
-        assert!(planned.queued().eq(expected), "{state:?}");
+        assert!(
+            planned.destinations_to_queue_for().eq(expected),
+            "{state:?}"
+        );
     }
 }
 
@@ -192,7 +195,7 @@ fn overlapping_filters_of_a_store_lead_to_one_delivery() {
         )
     );
     let destination = queue(Qos::AtLeastOnce, Recipients::Unshared);
-    assert!(planned.queued().eq([destination]));
+    assert!(planned.destinations_to_queue_for().eq([destination]));
 }
 
 #[test]
@@ -362,7 +365,7 @@ fn new_messages_for_a_node_that_goes_down_are_queued_after_unconfirmed_ones() {
         let send = |thread, plan: &RemotePlan| {
             let mut forwarder = Forwarder::new(routes.0.clone(), thread);
             let forwarded = forwarder.send(&message(Qos::AtLeastOnce), None, plan);
-            plan.queued().count() + forwarded.offline.len()
+            plan.destinations_to_queue_for().count() + forwarded.offline.len()
         };
         let earlier = plan();
         // The batch of the first thread is moved first, so the lane of the publisher is still unlocked then.

@@ -5,7 +5,7 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dunlin_backup::{Locations, Merge, Part, Source};
+use dunlin_backup::{BackupPart, Locations, Merge, Source};
 use dunlin_log::MemoryDisk;
 use dunlin_meta::{ClusterState, Incarnation, MemberStatus, NodeId, StoreId};
 use dunlin_session::Message;
@@ -164,7 +164,7 @@ impl Backup {
         let merge = Merge {
             sources: &self.sources,
             locations: &self.locations,
-            part: Part::WHOLE,
+            part: BackupPart::WHOLE,
             keeps_tombstones: false,
             now_ms: 0,
         };

@@ -180,7 +180,7 @@ fn budget_conditions(process: &Process) -> [(&'static str, bool); 5] {
     [
         (
             "samples with a full disk budget",
-            space.is_some_and(|space| space.used >= space.full_at()),
+            space.is_some_and(|space| space.used >= space.full_threshold_bytes()),
         ),
         (
             "samples with a full tenant",
@@ -188,7 +188,11 @@ fn budget_conditions(process: &Process) -> [(&'static str, bool); 5] {
         ),
         (
             "samples with a full queue",
-            unread.is_some_and(|queue| router.verdict(&queue, Qos::AtLeastOnce).is_some()),
+            unread.is_some_and(|queue| {
+                router
+                    .outcome_if_queue_is_full(&queue, Qos::AtLeastOnce)
+                    .is_some()
+            }),
         ),
         (
             "samples with a shortened stream",

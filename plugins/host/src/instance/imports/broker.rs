@@ -21,7 +21,7 @@ pub(super) struct BrokerImport<'a> {
     pub(super) limit: &'a RateLimiter,
     pub(super) effects: &'a mut PendingBrokerRequests,
     /// Counter that is incremented when the plugin invalidates its cached answers.
-    pub(super) epoch: &'a AtomicU64,
+    pub(super) decision_cache_epoch: &'a AtomicU64,
 }
 
 impl HasData for BrokerImport<'static> {
@@ -68,7 +68,7 @@ impl Host for BrokerImport<'_> {
     fn invalidate(&mut self) -> wasmtime::Result<()> {
         self.call.check_serving()?;
         if self.try_pass_rate_limit() {
-            self.epoch.fetch_add(1, Ordering::Relaxed);
+            self.decision_cache_epoch.fetch_add(1, Ordering::Relaxed);
         }
         Ok(())
     }

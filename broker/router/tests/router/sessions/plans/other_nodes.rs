@@ -1,6 +1,6 @@
 //! Plans that involve other nodes of a cluster.
 
-use dunlin_router::{Obstacle, Sender, WaitLevel, balance_groups};
+use dunlin_router::{Obstacle, QueueFillLevel, Sender, balance_groups};
 use tokio::time::timeout;
 
 use super::*;
@@ -277,12 +277,15 @@ async fn a_qos_2_message_is_queued_after_earlier_ones_are_confirmed() {
         ..publication("t", b"1")
     };
     let sender = Sender {
-        waits_at: Some(WaitLevel::Full),
+        waits_at: Some(QueueFillLevel::Full),
         ..Sender::default()
     };
-    other_nodes.acks.add();
+    other_nodes.acks.expect_one_more_ack();
     let mut dispatch = broker.dispatch.borrow_mut();
-    let delayed = dispatch.publish_for(&publication, &sender).err().unwrap();
+    let delayed = dispatch
+        .publish_from_sender(&publication, &sender)
+        .err()
+        .unwrap();
     assert!(matches!(delayed.obstacle, Obstacle::EarlierMessages(_)));
     assert!(store.records.lock().is_empty());
     other_nodes.acks.confirm(1);

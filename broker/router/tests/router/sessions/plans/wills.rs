@@ -10,7 +10,7 @@ async fn publish_will(
     session_expiry: u32,
 ) -> (Broker, Arc<CountingStore>, Arc<PendingAcks>) {
     let other_nodes = OtherNodes::default();
-    other_nodes.acks.add();
+    other_nodes.acks.expect_one_more_ack();
     let (broker, store) = Broker::in_cluster(Settings::default(), &other_nodes);
     let watcher = broker.attach("watcher", false).await.unwrap().session;
     broker.subscribe(&watcher, "gone");

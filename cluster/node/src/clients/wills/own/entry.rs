@@ -191,7 +191,7 @@ impl OwnWill {
     pub fn add_waiter(&mut self, milestone: Milestone, acks: &Arc<PendingAcks>) {
         // Forgets tasks that have stopped waiting.
         self.waiters.retain(|(_, it)| Arc::strong_count(it) > 1);
-        acks.add();
+        acks.expect_one_more_ack();
         self.waiters.push((milestone, acks.clone()));
     }
 
