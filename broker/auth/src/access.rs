@@ -167,8 +167,8 @@ impl AccessPolicy {
         self
     }
 
-    /// Disables [`checks_publisher_of_retained_messages`](Self::checks_publisher_of_retained_messages): retained messages are then also delivered if
-    /// their publisher has lost the permission to publish to the topic.
+    /// Disables [`checks_publisher_of_retained_messages`](Self::checks_publisher_of_retained_messages): retained
+    /// messages are then also delivered if their publisher has lost the permission to publish to the topic.
     #[must_use]
     pub fn without_retained_publisher_check(mut self) -> Self {
         self.checks_publisher_of_retained_messages = false;

@@ -25,8 +25,8 @@ pub trait Authorizer: Send + Sync {
 
     /// Decides whether `principal` may subscribe at all.
     ///
-    /// The default accepts every subscription. [`topic_filter_coverage`](Self::topic_filter_coverage) then decides what is delivered, and
-    /// [`authorize`](Self::authorize) checks each message if that returns `Mixed`.
+    /// The default accepts every subscription. [`topic_filter_coverage`](Self::topic_filter_coverage) then decides what
+    /// is delivered, and [`authorize`](Self::authorize) checks each message if that returns `Mixed`.
     fn subscribe(
         &self,
         principal: &Principal,
@@ -39,7 +39,8 @@ pub trait Authorizer: Send + Sync {
     /// Returns whether `principal` may receive all, some or none of the topics that match `filter`.
     ///
     /// For a shared subscription, `filter` doesn't include `$share/group/`. [`Coverage::Mixed`] is always a valid
-    /// result. The other values must be certain, because they are cached until [`decision_cache_epoch`](Self::decision_cache_epoch) changes.
+    /// result. The other values must be certain, because they are cached until
+    /// [`decision_cache_epoch`](Self::decision_cache_epoch) changes.
     fn topic_filter_coverage(&self, principal: &Principal, filter: TopicFilter<'_>) -> Coverage;
 
     /// Returns the name of the plugin for logs, or `None` if the authorizer is not a plugin.
@@ -71,7 +72,8 @@ pub struct AccessResponse {
 /// How long, and for which topics, an [`AccessResponse`] may be reused for the same client and action.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Validity {
-    /// The response is valid for the requested topic until the [`decision_cache_epoch`](Authorizer::decision_cache_epoch) of the authorizer changes.
+    /// The response is valid for the requested topic until the
+    /// [`decision_cache_epoch`](Authorizer::decision_cache_epoch) of the authorizer changes.
     UntilEpoch,
     /// The response is valid for a limited time.
     For {
@@ -86,7 +88,8 @@ pub enum Validity {
 }
 
 impl From<Decision> for AccessResponse {
-    /// Creates a response that is valid until the [`decision_cache_epoch`](Authorizer::decision_cache_epoch) of the authorizer changes.
+    /// Creates a response that is valid until the [`decision_cache_epoch`](Authorizer::decision_cache_epoch) of the
+    /// authorizer changes.
     fn from(decision: Decision) -> Self {
         AccessResponse {
             decision,

@@ -115,8 +115,8 @@ impl ConnectionLimits {
     }
 }
 
-/// Returns whether a client ID is reserved for bridges, nodes, queues and streams of this broker. Their sessions contain messages of
-/// other clients, and several cluster nodes have a session with the same ID.
+/// Returns whether a client ID is reserved for bridges, nodes, queues and streams of this broker. Their sessions
+/// contain messages of other clients, and several cluster nodes have a session with the same ID.
 pub fn is_reserved_client_id(client_id: &str) -> bool {
     let prefixes = [BRIDGE_CLIENT_ID_PREFIX, NODE_CLIENT_ID_PREFIX];
     prefixes.iter().any(|prefix| client_id.starts_with(prefix))

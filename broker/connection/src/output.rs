@@ -178,7 +178,8 @@ impl Output {
     }
 
     /// Called at the end of the connection. Releases the output that the store and other nodes have confirmed, unless
-    /// this node has lost its lease, and drops the rest. Returns whether CONNACK was sent: otherwise, no other packet may be sent [MQTT-3.2.0-1].
+    /// this node has lost its lease, and drops the rest. Returns whether CONNACK was sent: otherwise, no other packet
+    /// may be sent [MQTT-3.2.0-1].
     pub fn release_confirmed_output_and_check_connack_sent(&mut self, worker: &Worker) -> bool {
         self.sender.leave_batch(&worker.write_batch);
         let Some(mut pending) = self.pending.take() else {

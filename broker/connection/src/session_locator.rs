@@ -37,7 +37,8 @@ pub trait SessionLocator: Send + Sync + 'static {
 pub struct PreAuthenticated {
     /// Permissions that the client got when the other node authenticated it.
     pub grant: Grant,
-    /// Address of the client, which also encodes whether it is local: see [`client_address_and_is_local`](Self::client_address_and_is_local).
+    /// Address of the client, which also encodes whether it is local: see
+    /// [`client_address_and_is_local`](Self::client_address_and_is_local).
     pub address: Option<SocketAddr>,
     /// [Key](crate::ListenerContext::key) of the listener that accepted the client.
     pub listener: Arc<str>,

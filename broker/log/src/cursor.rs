@@ -8,8 +8,8 @@ use crate::recovery::{
 };
 use crate::segment::{Segment, SegmentEnd, damaged};
 
-/// Position in a log that another process appends to, such as a replica. [`Log::open_skipping_replayed_records`](crate::Log::open_skipping_replayed_records)
-/// continues from this position.
+/// Position in a log that another process appends to, such as a replica.
+/// [`Log::open_skipping_replayed_records`](crate::Log::open_skipping_replayed_records) continues from this position.
 #[derive(Default)]
 pub struct LogCursor {
     /// Number of the segment that is being read, and the end of its last replayed batch. `None` before the first read.

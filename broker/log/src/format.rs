@@ -8,15 +8,18 @@
 //!           body[length] = records × (length:u32 bytes)
 //! ```
 //!
-//! - `version` is 1 for a segment with records, and 2 for an [attachment](crate::Attachment), which has one batch with
-//! one   record. 257 is like 1, but no later opening of the log adds records to the segment. - `crc` is the CRC-32
-//! (IEEE) of the other header fields, except for the `tag` of a frame. `body_crc` is that of the   body. - `tag` is a
-//! secret random number of the segment. Frames with another tag are invalid. This excludes frames that a   client put
-//! into a message, and remains of other files. - `position` numbers the batches of all segments without gaps. `first`
-//! is the position of the segment's first batch.   A frame without records is a marker that repeats the previous
-//! position. A large write is stored as several   batches, each in its own frame. - `oldest` is the oldest segment of
-//! the log. Older files are attachments, or leftovers that are being removed. - `synced` is the length of the segment
-//! that had been synced when the frame was written. A segment is synced   completely before the next one is created.
+//! - `version` is 1 for a segment with records, and 2 for an [attachment](crate::Attachment), which has one batch with one
+//!   record. 257 is like 1, but no later opening of the log adds records to the segment.
+//! - `crc` is the CRC-32 (IEEE) of the other header fields, except for the `tag` of a frame. `body_crc` is that of the
+//!   body.
+//! - `tag` is a secret random number of the segment. Frames with another tag are invalid. This excludes frames that a
+//!   client put into a message, and remains of other files.
+//! - `position` numbers the batches of all segments without gaps. `first` is the position of the segment's first batch.
+//!   A frame without records is a marker that repeats the previous position. A large write is stored as several
+//!   batches, each in its own frame.
+//! - `oldest` is the oldest segment of the log. Older files are attachments, or leftovers that are being removed.
+//! - `synced` is the length of the segment that had been synced when the frame was written. A segment is synced
+//!   completely before the next one is created.
 
 use std::ops::{Range, RangeInclusive};
 

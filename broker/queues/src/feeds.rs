@@ -192,7 +192,8 @@ impl Feeds {
         }
     }
 
-    /// Returns up to `limit` dead letters from a [position](DeadLetter::position) on, oldest first. Returns fewer if they are large.
+    /// Returns up to `limit` dead letters from a [position](DeadLetter::position) on, oldest first. Returns fewer if
+    /// they are large.
     pub async fn dead_letters(
         &self,
         id: &FeedId,

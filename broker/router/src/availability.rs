@@ -87,8 +87,8 @@ impl Availability {
 
     pub fn pause_serving_clients_at(&self, system_ms: u64) {
         if self.pause_serving_clients_at.load(Ordering::Relaxed) != system_ms {
-            // `Release` ensures that a thread that reads this `pause_serving_clients_at` also sees the `serve_until` that was stored
-            // before.
+            // `Release` ensures that a thread that reads this `pause_serving_clients_at` also sees the `serve_until`
+            // that was stored before.
             self.pause_serving_clients_at
                 .store(system_ms, Ordering::Release);
         }

@@ -196,8 +196,8 @@ impl FeedSession {
     }
 
     /// Removes up to `limit` of the oldest messages, with about `bytes` in total, from the queue in memory and returns
-    /// them. They stay on disk until [`Self::delete_consumed_messages`] deletes them. If there are no messages, wakes `waker` when the
-    /// next one arrives.
+    /// them. They stay on disk until [`Self::delete_consumed_messages`] deletes them. If there are no messages, wakes
+    /// `waker` when the next one arrives.
     pub fn take(&self, limit: usize, bytes: usize, waker: &Waker) -> VecDeque<Delivery> {
         let mut taken = VecDeque::new();
         let outcome = self.session.take(limit, bytes, &mut taken, waker);

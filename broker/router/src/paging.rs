@@ -104,8 +104,9 @@ impl Paging {
     }
 
     /// Returns the session that has waited longest for the store to load or drop messages of its backlog. The caller
-    /// drops the [messages beyond the queue's limits](Paging::trim_memory_and_get_backlog_excess), [loads](Paging::load) the next messages if the
-    /// session [needs them](Paging::needs_load), and then calls [`Paging::finish_backlog_request`].
+    /// drops the [messages beyond the queue's limits](Paging::trim_memory_and_get_backlog_excess),
+    /// [loads](Paging::load) the next messages if the session [needs them](Paging::needs_load), and then calls
+    /// [`Paging::finish_backlog_request`].
     pub fn next_request(&self) -> Option<Arc<Session>> {
         self.capacity().backlogs.next_request()
     }

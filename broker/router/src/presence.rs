@@ -18,8 +18,8 @@ use crate::presence::seen::SeenEvents;
 #[derive(Default)]
 pub(crate) struct PresenceState {
     /// Retained presence message ("online") of each client that is connected to this node, by client ID.
-    // Locked while a disconnect is reported, so that `report_offline_if_connection_node_failed` on another thread doesn't report the client as
-    // offline too.
+    // Locked while a disconnect is reported, so that `report_offline_if_connection_node_failed` on another thread
+    // doesn't report the client as offline too.
     pub online: Mutex<HashMap<Arc<str>, Message>>,
     /// Recently handled connect and disconnect events, to detect duplicates in a cluster. Locked until an event is
     /// queued, so that no other event of the connection overtakes it.

@@ -126,7 +126,8 @@ impl SharedMessageOnDisk {
     }
 
     /// Makes the message on disk available to the balancer, which offers it to other members of its shared
-    /// subscription. Until one accepts it, the message waits in the in-memory part of the queue [`SHARED_MESSAGES_ON_DISK_QUEUE_ID`].
+    /// subscription. Until one accepts it, the message waits in the in-memory part of the queue
+    /// [`SHARED_MESSAGES_ON_DISK_QUEUE_ID`].
     pub fn requeue(self) {
         self.queue.put_back([self.original].into_iter());
     }

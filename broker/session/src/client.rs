@@ -7,8 +7,8 @@
 //! ```
 //!
 //! The caller owns the socket and the clock. It passes decoded packets to [`Connecting::receive`] and then to
-//! [`Client::receive`], sends the bytes appended to `out`, and calls [`Client::handle_keep_alive_timer`] at [`Client::deadline`]. To
-//! resume a session on a new connection, pass its [`SessionState`] to [`Options::connect`].
+//! [`Client::receive`], sends the bytes appended to `out`, and calls [`Client::handle_keep_alive_timer`] at
+//! [`Client::deadline`]. To resume a session on a new connection, pass its [`SessionState`] to [`Options::connect`].
 
 mod connecting;
 mod event;

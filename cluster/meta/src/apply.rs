@@ -1,8 +1,8 @@
 //! Applies entries of the metadata log to the cluster state.
 //!
 //! This file decides which rule handles each command. The rules are in `apply/membership.rs` for nodes, in
-//! `apply/stores.rs` for session stores, and in `apply/replicas.rs` for their replicas. Rules that involve a single part of the state are methods of this part, such as
-//! `Tokens`.
+//! `apply/stores.rs` for session stores, and in `apply/replicas.rs` for their replicas. Rules that involve a single
+//! part of the state are methods of this part, such as `Tokens`.
 
 mod membership;
 mod moves;

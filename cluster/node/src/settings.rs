@@ -32,7 +32,8 @@ pub struct Settings {
     /// store and so could not serve its replica. It is above 1 if the store was written in a newer format, by a single
     /// broker or in a newer cluster.
     pub oldest_version: u16,
-    /// Whether the node stays down until [`Node::announce_node_as_up`](crate::Node::announce_node_as_up), so that it can check its session store first.
+    /// Whether the node stays down until [`Node::announce_node_as_up`](crate::Node::announce_node_as_up), so that it
+    /// can check its session store first.
     pub checks_store: bool,
     /// Ends this process so that it starts again. Called after the node has discarded its metadata log.
     pub restart: fn(),

@@ -228,7 +228,7 @@ mod tests {
             (Some(FieldType::String), number("1.0"), Some("\"1.0\"")),
         ] {
             assert_eq!(
-                written(|line| value(line, kind, &input)).as_deref(),
+                written(|line| append_field_value(line, kind, &input)).as_deref(),
                 expected,
                 "{input:?}"
             );

@@ -1,4 +1,5 @@
-//! Steps that all changes of managed users, rules, queues and streams share: the check of the version, the commit and the audit log.
+//! Steps that all changes of managed users, rules, queues and streams share: the check of the version, the commit and
+//! the audit log.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

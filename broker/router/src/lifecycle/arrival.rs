@@ -32,8 +32,8 @@ use crate::sessions::session::Session;
 /// message is newer.
 const MAX_SERIAL_NUMBER_GAP_WITHIN_THREAD: u64 = 1 << 32;
 
-/// Stored session that collects messages, but that no client can use yet. Must end with [`allow_connections`](Self::allow_connections) or
-/// [`discard`](Self::discard).
+/// Stored session that collects messages, but that no client can use yet. Must end with
+/// [`allow_connections`](Self::allow_connections) or [`discard`](Self::discard).
 pub struct ArrivingSession {
     router: Arc<Router>,
     session: Arc<Session>,
@@ -246,7 +246,8 @@ impl ArrivingSession {
     }
 
     /// Lets connections attach to the session. If the client was connected to the original session, the copy waits for
-    /// this connection: call [`detach_after_client_disconnected`](Self::detach_after_client_disconnected) if the connection doesn't attach.
+    /// this connection: call [`detach_after_client_disconnected`](Self::detach_after_client_disconnected) if the
+    /// connection doesn't attach.
     pub fn allow_connections(&mut self, dispatch: &mut Dispatch) {
         let record = &mut self.record;
         let now = self.router.now();

@@ -38,8 +38,8 @@ pub enum SliceOutcome {
 }
 
 impl FanOut {
-    /// Registers a message with very many recipients, which [`FanOut::run_large_fan_out_step`] then queues for one batch of sessions
-    /// at a time.
+    /// Registers a message with very many recipients, which [`FanOut::run_large_fan_out_step`] then queues for one
+    /// batch of sessions at a time.
     ///
     /// A QoS 2 packet ID or the deletion of a stored will must be written to the store atomically with all deliveries
     /// of the message. If `origin` has such a change, the deliveries that are already prepared are therefore held back

@@ -94,8 +94,8 @@ impl Router {
             .add(filter, self.now().monotonic + duration);
     }
 
-    /// Returns the filters that other nodes must [refuse](Router::refuse_publishes_for_full_remote_queue), because a queue on this node is
-    /// full.
+    /// Returns the filters that other nodes must [refuse](Router::refuse_publishes_for_full_remote_queue), because a
+    /// queue on this node is full.
     pub fn refused_filters(&self) -> Vec<Box<str>> {
         self.queues.capacity.refused_filters()
     }

@@ -1,8 +1,7 @@
 //! The router's access to the store's log of changes.
 
-use std::future::poll_fn;
 use std::sync::atomic::Ordering;
-use std::task::{Poll, Waker};
+use std::task::Waker;
 use std::time::Duration;
 
 use dunlin_journal::{AgeLimit, Change, FormatVersion, Progress};
@@ -90,19 +89,6 @@ impl Router {
     /// Waits until the store's log is committed up to position `commit`, with full durability.
     pub async fn wait_for_commit(&self, commit: Commit) {
         self.store.wait_for_commit(commit).await;
-    }
-
-    /// Waits until the store has handed its next batch of changes to the operating system. Unlike waiting for a commit,
-    /// this doesn't make the store sync the disk.
-    pub fn wait_for_next_log_write(&self) -> impl Future<Output = ()> {
-        let next = Commit(self.store.last_committed(Durability::Os).0 + 1);
-        poll_fn(move |context| {
-            if self.wake_on_durable(next, Durability::Os, context.waker()) {
-                Poll::Pending
-            } else {
-                Poll::Ready(())
-            }
-        })
     }
 
     /// Starts to commit the changes up to position `commit`. Callers that poll [`Router::is_committed`] need this,

@@ -79,8 +79,9 @@ pub(super) struct DiskBacklogState {
 pub(super) struct ColdState {
     pub(super) control: VecDeque<Control>,
     congestion: Option<Box<Congestion>>,
-    /// Number of QoS 0 messages refused since the last call of [`Session::set_accepts_qos_0_and_count_refused`](crate::Session::set_accepts_qos_0_and_count_refused).
-    /// Set only while the session's client is a bridge that can't reach its remote broker.
+    /// Number of QoS 0 messages refused since the last call of
+    /// [`Session::set_accepts_qos_0_and_count_refused`](crate::Session::set_accepts_qos_0_and_count_refused). Set only
+    /// while the session's client is a bridge that can't reach its remote broker.
     pub(super) refused_qos_0: Option<u32>,
     /// Number of queued messages that have no entry of their own, because one entry holds a whole burst of messages.
     extra_messages_in_batched_entries: usize,
@@ -107,8 +108,8 @@ pub(super) struct ColdState {
 pub(super) struct FeedState {
     /// Bytes that new messages may take in memory. Further ones go into the backlog.
     pub(super) window_bytes: usize,
-    /// Whether a new message has gone into the backlog on disk instead of memory. `Session::set_memory_limit_and_take_spill_flag` returns and
-    /// clears this flag.
+    /// Whether a new message has gone into the backlog on disk instead of memory.
+    /// `Session::set_memory_limit_and_take_spill_flag` returns and clears this flag.
     pub(super) has_grown: bool,
     /// Whether the store has been asked to run the declared queue's [`Selector`](crate::Selector), which chooses the
     /// messages to load from disk.

@@ -431,6 +431,23 @@ async fn stored_messages_are_not_dropped_to_save_memory() {
 }
 
 #[tokio::test]
+async fn a_copy_counts_towards_the_quota_only_after_it_has_replaced_the_original() {
+    let broker = Broker::new();
+    let account = broker.router.tenants().account("acme");
+    let record = SessionRecord::new("$tenant/acme/a".into(), 60, None);
+    let mut arriving =
+        ArrivingSession::new(record, BacklogTransfer::ByPages, &broker.dispatch.borrow()).unwrap();
+    let collected = delivery("$tenant/acme/t", b"collected");
+    let bytes = collected.memory_bytes() as u64;
+    arriving.session().put_back([collected].into_iter());
+    assert_eq!(account.stored_bytes(), 0);
+    arriving.adopt_queue().await;
+    assert_eq!(account.stored_bytes(), bytes);
+    arriving.discard(&mut broker.dispatch.borrow_mut());
+    assert_eq!(account.stored_bytes(), 0);
+}
+
+#[tokio::test]
 async fn a_connection_that_follows_its_session_keeps_its_stored_will() {
     let broker = Broker::new();
     let record = SessionRecord::new("a".into(), 60, Some(will(0)));

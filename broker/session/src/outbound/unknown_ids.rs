@@ -32,7 +32,8 @@ impl Outbound {
     }
 
     /// Stops clearing possibly stale QoS 2 packet IDs at the peer with PUBREL, and allows all IDs for new messages
-    /// again. Only has an effect while the [first of these PUBRELs is unanswered](Outbound::connections_with_unanswered_pubrel_probe).
+    /// again. Only has an effect while the [first of these PUBRELs is
+    /// unanswered](Outbound::connections_with_unanswered_pubrel_probe).
     pub(crate) fn stop_clearing_stale_packet_ids(&mut self) {
         if let Some(at) = self.find_first_release() {
             self.finish(at);

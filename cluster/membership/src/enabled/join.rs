@@ -48,7 +48,7 @@ pub async fn join(
         }
         sleep(Duration::from_secs(2)).await;
         // The operator may have replaced a join token that was used or has expired, so read it again.
-        if let Ok(newer) = self::token(config) {
+        if let Ok(newer) = read_configured_token(config) {
             token = newer;
         }
     }

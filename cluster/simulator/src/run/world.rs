@@ -67,7 +67,7 @@ impl World {
         }
     }
 
-    /// Logs an event of any client of `node`. `persistent_id` is the client ID if the session is persistent.
+    /// Logs an event of any client of `node`.
     ///
     /// # Errors
     /// The node has violated the protocol, or has served the client without a valid lease.

@@ -115,7 +115,7 @@ impl Rights {
     }
 }
 
-/// Returns the lines of an ACL file. Adds a note to `lost` for each permission that gets lost, because deny lines
+/// Returns the lines of an ACL file. Adds a warning for each permission that gets lost, because deny lines
 /// override all allow lines.
 pub fn to_acl(
     read: &Rights,
@@ -134,7 +134,7 @@ pub fn to_acl(
         for filter in filters {
             denied.entry(filter).or_default()[direction] = true;
             let note = |part| format!("can no longer {action} {part}, because {filter} is denied");
-            lost.extend(rights.allowed_filters_within(filter).map(note));
+            lost_access_warnings.extend(rights.allowed_filters_within(filter).map(note));
         }
     }
     let line = |(filter, directions): (&str, [bool; 2]), [both, read, write]: [&str; 3]| {
