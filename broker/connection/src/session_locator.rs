@@ -120,9 +120,7 @@ pub enum SessionLocation {
 /// Reason why a client's session is not available.
 #[derive(Debug, thiserror::Error)]
 pub enum LocateError {
-    #[error(
-        "this node is still starting and has not joined the cluster yet, refusing the client: try again later"
-    )]
+    #[error("this node has not finished starting, refusing the client: try again later")]
     Starting,
     #[error(
         "this node refuses clients until it has received the latest users and access rules of the admin API from \

@@ -209,8 +209,8 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
                     if let Err(error) = self.check_copy(store, CheckDepth::Records).await {
                         tracing::warn!(
                             %error,
-                            "cannot repair an outdated replica with data from other nodes, taking over its sessions \
-                             with only the undamaged part; changes in the rest of the replica are lost"
+                            "cannot repair an outdated replica with data from other nodes, trying to take over its \
+                             sessions anyway; changes that are missing or damaged in the replica may be lost"
                         );
                     }
                     self.host.trim_replica(store).await?;

@@ -67,8 +67,7 @@ impl fmt::Display for RemovalObstacle {
 pub fn removal_obstacles(view: &ClusterView, leaving: NodeId) -> Vec<RemovalObstacle> {
     let state = &*view.state;
     let stores = state.stores();
-    let lacking =
-        stores.filter_map(|(id, store)| current_and_needed_copy_counts(state, id, store, leaving));
+    let lacking = stores.filter_map(|(id, store)| too_few_copies(state, id, store, leaving));
     let mut obstacles: Vec<_> = lacking.collect();
     let voters = view.voters.iter().filter(|voter| **voter != leaving);
     let up = voters.clone().filter(|voter| is_up(state, **voter));
@@ -142,7 +141,7 @@ pub(crate) async fn complete_removals(node: Arc<Node>) {
 
 /// Returns the reason why the node `leaving` can't be removed yet, if it has a copy of the store and the remaining
 /// nodes have too few copies of that store.
-fn current_and_needed_copy_counts(
+fn too_few_copies(
     state: &ClusterState,
     id: StoreId,
     store: &SessionStore,

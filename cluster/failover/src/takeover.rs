@@ -96,7 +96,7 @@ impl Takeover {
         !self.absences.is_empty()
     }
 
-    /// Returns the steps that are due. Report a step that fails with [`Takeover::failed`].
+    /// Returns the steps that are due. Report a step that fails with [`Takeover::schedule_retry`].
     pub fn poll(
         &mut self,
         situation: &TakeoverContext<'_>,

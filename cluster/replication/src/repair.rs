@@ -142,9 +142,9 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Repair<'a, S> {
 
     /// Cuts off damage in segments that exist only in the local copy, and marks the rest of the log as complete.
     ///
-    /// No acknowledged change is lost: every up-to-date copy must store a change before it is acknowledged, and durably
+    /// No committed change is lost: every up-to-date copy must store a change before it is committed, and durably
     /// records the start of each segment in its end mark file. So if none of the other up-to-date copies has started a
-    /// segment, nothing in that segment was acknowledged. All nodes must have answered, and the log must not be in use.
+    /// segment, nothing in that segment was committed. All nodes must have answered, and the log must not be in use.
     pub async fn cut_off_unreplicated_damaged_segments(
         &mut self,
         damaged: &mut Vec<u64>,
@@ -174,8 +174,9 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Repair<'a, S> {
         }
         tracing::warn!(
             file = segment_name(first.unwrap_or(last + 1)),
-            "cut off the damaged end of a store, starting at this file; no acknowledged data is lost, because changes \
-             are only acknowledged after they are replicated, and no other node has received this file or a later one"
+            "cut off the damaged end of a store, starting at this file; no current replica has this file or a later \
+             one, so their changes were not acknowledged, except by listeners whose own `durability` setting \
+             lets them acknowledge without waiting for a replica"
         );
         self.local.changed.insert(first.unwrap_or(last + 1));
         LogEnd::declare_current_end_complete(disk)

@@ -38,7 +38,8 @@ pub enum LogEvent<'e> {
         /// Name of the reason code.
         reason: &'e str,
     },
-    /// The remote system has accepted a batch of messages, for the first time or after a failure.
+    /// The remote system has accepted a batch of messages, or all directions of a connector work, for the first time or
+    /// after a failure.
     Delivering {
         /// Address of the remote system, without secrets.
         server: &'e str,
@@ -115,7 +116,7 @@ macro_rules! kind {
                         "local broker refused a subscription of the {KIND}, so messages on this topic are not forwarded to the remote system: check the reason and the local access rules"
                     ),
                     LogEvent::Delivering { server } => {
-                        info!($kind = name, server, "{KIND} is now delivering messages: the remote system accepted a batch, for the first time or after a failure");
+                        info!($kind = name, server, "{KIND} delivers messages, for the first time or after a failure");
                     }
                     LogEvent::DeliveryFailed { server, error, pause, blocking } => warn!(
                         $kind = name,

@@ -30,8 +30,8 @@ impl StartingBridges {
                     bridge,
                     timeout = ?SUBSCRIBE_TIMEOUT,
                     "a starting bridge has not subscribed to its local topics within the timeout, accepting clients \
-                     anyway: messages that are published before the bridge has subscribed to their topic are never \
-                     forwarded"
+                     anyway: messages that are published before the bridge has subscribed to their topic are not \
+                     forwarded, except possibly retained ones"
                 );
             }
         }

@@ -76,7 +76,7 @@ fn open_and_recover_log_end(
                 tracing::warn!(
                     %error,
                     "cannot save the unreadable last bytes of the store's log in data_dir for inspection, removing \
-                     them without a copy; the next log entry says whether data was lost"
+                     them without a copy; see the next log entry for whether acknowledged messages may be lost"
                 )
             }
         }

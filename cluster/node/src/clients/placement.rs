@@ -41,7 +41,8 @@ pub enum PlacementError {
     NotAMember,
     /// The client's session moved between nodes at each attempt to find it.
     #[error(
-        "cannot locate the client's session, because it keeps moving: the client is connecting to several nodes at the same time"
+        "cannot locate or create the client's session after several attempts, probably because the client is \
+         connecting to several nodes at the same time"
     )]
     Moving,
 }

@@ -30,7 +30,11 @@ impl Membership {
         secret: Option<&[u8]>,
     ) -> io::Result<Self> {
         let authority = Authority::load(directory).unwrap_or_else(|error| {
-            tracing::warn!(%error, "cannot read the private key of the certificate authority, restoring it automatically: from cluster.secret if that is set, otherwise from another voter");
+            tracing::warn!(
+                %error,
+                "cannot read the private key of the certificate authority, trying to restore it: from cluster.secret \
+                 if the authority is derived from that secret, otherwise from another voter"
+            );
             None
         });
         let identity = match Identity::load(directory) {
