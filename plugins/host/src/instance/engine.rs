@@ -14,6 +14,12 @@ const MAX_COMPONENT_INSTANCES: u32 = 512;
 /// native module. The pool only counts core instances, so the limit costs no memory.
 const MAX_CORE_INSTANCES_PER_COMPONENT: u32 = 128;
 
+/// Maximum number of linear memories in a component.
+pub(crate) const MAX_MEMORIES_PER_COMPONENT: usize = 4;
+
+/// Maximum number of WebAssembly tables in a component.
+pub(crate) const MAX_TABLES_PER_COMPONENT: usize = 32;
+
 /// Maximum number of WebAssembly tables of all plugins.
 const MAX_TABLES: u32 = 4 * MAX_COMPONENT_INSTANCES;
 
@@ -92,8 +98,8 @@ fn pool() -> PoolingAllocationConfig {
         .total_memories(MAX_COMPONENT_INSTANCES)
         .total_tables(MAX_TABLES)
         .max_core_instances_per_component(MAX_CORE_INSTANCES_PER_COMPONENT)
-        .max_memories_per_component(4)
-        .max_tables_per_component(32)
+        .max_memories_per_component(MAX_MEMORIES_PER_COMPONENT as u32)
+        .max_tables_per_component(MAX_TABLES_PER_COMPONENT as u32)
         .max_memories_per_module(1)
         .table_elements(MAX_TABLE_ELEMENTS)
         .max_memory_size(MAX_MEMORY_BYTES)

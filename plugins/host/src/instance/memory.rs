@@ -4,7 +4,10 @@ use std::sync::{Arc, atomic::Ordering};
 
 use wasmtime::ResourceLimiter;
 
-use crate::instance::{context::PluginContext, engine::MAX_TABLE_ELEMENTS};
+use crate::instance::{
+    context::PluginContext,
+    engine::{MAX_MEMORIES_PER_COMPONENT, MAX_TABLE_ELEMENTS, MAX_TABLES_PER_COMPONENT},
+};
 
 /// Limits the linear memory of an instance, summed over all its memories.
 pub(crate) struct MemoryLimiter {
@@ -51,6 +54,15 @@ impl ResourceLimiter for MemoryLimiter {
         _maximum: Option<usize>,
     ) -> wasmtime::Result<bool> {
         Ok(desired <= MAX_TABLE_ELEMENTS)
+    }
+
+    // The instance pool has these limits too, but 32-bit systems have no pool.
+    fn memories(&self) -> usize {
+        MAX_MEMORIES_PER_COMPONENT
+    }
+
+    fn tables(&self) -> usize {
+        MAX_TABLES_PER_COMPONENT
     }
 }
 
