@@ -55,6 +55,13 @@ impl OrphanedBacklogs {
         self.waiting.lock().pop_front()
     }
 
+    /// Returns the sessions of the waiting backlogs that are [copies](OrphanedBacklog::is_copy).
+    pub fn copies(&self) -> Vec<SessionId> {
+        let waiting = self.waiting.lock();
+        let copies = waiting.iter().filter(|backlog| backlog.is_copy);
+        copies.map(|backlog| backlog.session).collect()
+    }
+
     pub fn register_client(&self, client_id: &Arc<str>) -> OrphanedBacklogRegistration {
         *self.guards.lock().entry(client_id.clone()).or_default() += 1;
         OrphanedBacklogRegistration {

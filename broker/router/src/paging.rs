@@ -5,12 +5,13 @@ use std::sync::atomic::Ordering;
 
 use dunlin_journal::{Amount, Change};
 use dunlin_metrics::WorkerCounters;
-use dunlin_session::Delivery;
+use dunlin_session::{Delivery, SessionId};
 
 use crate::admission::Shortage;
 use crate::memory::MemoryPressure;
 use crate::orphaned_backlogs::{OrphanedBacklog, id_of_shared_subscription_matching};
 use crate::publish::dispatch::Dispatch;
+use crate::publish::shared::has_remote_member;
 use crate::queues::backlogs::{QueueMemory, TenantMessageErasureRequest};
 use crate::queues::capacity::Capacity;
 use crate::queues::limits::{QueueLimits, WhenFull, clamp_bytes};
@@ -232,11 +233,20 @@ impl Paging {
         self.router.orphaned_backlogs.add(backlog);
     }
 
+    /// Returns the ended sessions that continue on another node, and whose backlogs must still be passed on.
+    pub fn orphaned_copies(&self) -> Vec<SessionId> {
+        self.router.orphaned_backlogs.copies()
+    }
+
     /// Returns whether the store should wait before it passes on more shared subscription messages from the backlog of
     /// an ended session. That is the case if the connected members of one of its shared subscriptions all have
     /// congested queues, and at least one of them makes progress.
     pub fn must_delay_redistribution(&self, backlog: &OrphanedBacklog) -> bool {
         self.current_groups(backlog).iter().any(|group| {
+            if backlog.is_copy && has_remote_member(&self.router, group) {
+                // The messages go to other nodes.
+                return false;
+            }
             let members = group.fallback_members(false);
             let makes_progress =
                 |session: &Session| self.capacity().overflow.makes_progress(session);

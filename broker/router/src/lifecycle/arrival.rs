@@ -243,6 +243,12 @@ impl ArrivingSession {
         self.session.put_back(pending.into_iter());
         self.session.set_moving(None);
         self.session.charge_to(self.router.tenants());
+        // The imported and the collected messages together may exceed the limits of the queue.
+        let backlogs = &self.router.queues.capacity.backlogs;
+        let is_feed = self.session.owner().is_feed();
+        if !is_feed && backlogs.request_load_or_trim(&self.session, true) {
+            self.router.store.wake_pager_to_load_backlog();
+        }
     }
 
     /// Lets connections attach to the session. If the client was connected to the original session, the copy waits for

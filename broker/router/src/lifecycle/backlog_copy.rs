@@ -161,9 +161,9 @@ impl BacklogExport {
 }
 
 impl BacklogImport {
-    /// Begins to import the backlog of a session that moves to this node. Call it only after all messages of the old
-    /// node's [`BacklogExport`] that publishers also send directly to this node have arrived, so that duplicates are
-    /// recognized.
+    /// Begins to import the backlog of a session that moves to this node. Recent messages can be both in the old
+    /// node's [`BacklogExport`] and on their way from their publishers to the copy. Call it only after those from the
+    /// publishers have arrived, so that the duplicates are recognized.
     ///
     /// # Errors
     /// The messages that the session already has on this node cannot be read.

@@ -59,7 +59,7 @@ impl Pager {
         if self.store.journal.lock().state.files.is_removing() {
             return;
         }
-        let space = self.store.backlog_space();
+        let space = self.budgeted_space();
         let promised = promised_to_tenants(
             self.router
                 .tenants()
@@ -113,6 +113,26 @@ impl Pager {
         self.set_queues_marked_as_full(closed);
     }
 
+    /// Returns the use of the disk budget. Once it is used up, the backlogs that moves of sessions have left behind don't
+    /// count. They only shrink, and have no owner that could be limited, so other sessions would lose messages instead.
+    fn budgeted_space(&self) -> BacklogSpace {
+        let mut space = self.store.backlog_space();
+        if space.used < space.full_threshold_bytes() {
+            return space;
+        }
+        for session in self.paging.orphaned_copies() {
+            let journal = self.store.journal.lock();
+            let backlog = journal.state.backlog(session);
+            let pages = backlog
+                .map(|backlog| backlog.pages.clone())
+                .unwrap_or_default();
+            drop(journal);
+            let bytes = pages.iter().map(|page| u64::from(page.file_bytes)).sum();
+            space.used = space.used.saturating_sub(bytes);
+        }
+        space
+    }
+
     /// Enforces the disk budget once it is used up: drops the backlog messages that exceed it, and sets the backlog
     /// size in bytes from which a client session counts as full. Returns the declared queues that must be marked as
     /// full.
@@ -156,7 +176,7 @@ impl Pager {
                 .list
                 .sort_by_key(|owner| (Reverse(owner.bytes), owner.session.id));
         }
-        let used = self.store.backlog_space().used;
+        let used = self.budgeted_space().used;
         // Update `ceiling`, the disk use above which messages are dropped. Disk use can also rise without new messages,
         // when backlogs that shared one copy of a message get separate copies. That alone doesn't raise the ceiling, so
         // the bytes above it are dropped the next time that backlogs grow.
@@ -224,8 +244,7 @@ impl Pager {
         let mut has_dropped = false;
         for _ in 0..MAX_DROPS {
             let excess = self
-                .store
-                .backlog_space()
+                .budgeted_space()
                 .used
                 .saturating_sub(ceiling)
                 .min(max_bytes);

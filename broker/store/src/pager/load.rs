@@ -104,15 +104,16 @@ impl Pager {
         if self.store.is_busy() || self.paging.must_delay_redistribution(orphan) {
             return true;
         }
-        // The backlog of a session that has moved goes to other nodes, whose links are slower than the disk.
-        orphan.is_copy && self.is_sending_node_backlog()
+        // The backlog of a session that has moved goes to other nodes. Its messages are safest where they are until those
+        // nodes have taken the earlier ones, because the disk budget can make a queue for a node drop messages.
+        orphan.is_copy && self.has_node_backlog()
     }
 
-    /// Returns whether a queue for another node has a backlog that is being delivered.
-    fn is_sending_node_backlog(&self) -> bool {
+    /// Returns whether a queue for another node has a backlog.
+    fn has_node_backlog(&self) -> bool {
         let queues = Vec::from_iter(self.store.journal.lock().state.node_queues.sessions());
         let mut queues = queues.into_iter().filter_map(|id| self.session(id));
-        queues.any(|queue| queue.is_connected() && queue.deferred().messages > 0)
+        queues.any(|queue| queue.deferred().messages > 0)
     }
 
     /// Offers the first page of an orphaned backlog, or else a part of its tail, to other members of shared

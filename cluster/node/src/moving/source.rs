@@ -41,6 +41,9 @@ const SHORT_QUEUE: (usize, usize) = (1_000, 1 << 20);
 const FRAME_BYTES: usize = 256 << 10;
 /// Maximum time for a connection to handle its last packets, or to close.
 const PARK_TIMEOUT: Duration = Duration::from_millis(500);
+/// Maximum backlog with which the session of a connected client moves. A relay only pauses for some seconds, so a client
+/// with a longer backlog stays and shortens it.
+const MAX_CONNECTED_BACKLOG_BYTES: u64 = 128 << 20;
 
 struct Source<'a> {
     node: &'a Node,
@@ -146,9 +149,9 @@ impl Source<'_> {
                 free_bytes = self.size.target_free_bytes(),
                 has_overlapping_shared_subscriptions =
                     session.has_overlapping_shared_subscriptions(),
-                "cannot move a session from the store of a removed node, retrying later: its backlog needs more room in \
-                 limits.disk of another node or, with overlapping shared subscriptions, must fit into a quarter of \
-                 limits.memory"
+                "cannot move a session from the store of a removed node, retrying later: its backlog exceeds a \
+                 quarter of limits.memory, so all nodes must be updated, another node needs room for it in \
+                 limits.disk, and its shared subscriptions must not overlap"
             );
         }
         transfer
@@ -204,9 +207,7 @@ impl Source<'_> {
             {
                 continue;
             }
-            // A relay only pauses for some seconds, so a client with a longer backlog stays and shortens it.
-            let max_backlog_bytes = self.router.settings().node_queue_bytes as u64;
-            let is_transfer_quick = session.backlog_bytes() <= max_backlog_bytes;
+            let is_transfer_quick = session.backlog_bytes() <= MAX_CONNECTED_BACKLOG_BYTES;
             if session.is_stored()
                 && (has_short_queue(&session) || is_abandoned && is_transfer_quick)
                 && let Some(transfer) = self.admit(&session)

@@ -38,6 +38,10 @@ pub(super) enum MoveError {
     Timeout(#[from] Elapsed),
     #[error(transparent)]
     Decode(#[from] DecodeError),
+    #[error(
+        "this node cannot create the sessions: it has reached limits.sessions, or is still deleting earlier sessions of these clients"
+    )]
+    NoCopies,
     #[error("another node has sent an unexpected frame")]
     UnexpectedFrame,
     #[error(transparent)]

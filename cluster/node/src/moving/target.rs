@@ -345,6 +345,9 @@ impl Batch<'_> {
                 );
             }
         }
+        if self.copies.is_empty() {
+            return Err(MoveError::NoCopies);
+        }
         // Wait until the subscriptions of the session copies are in the metadata log. Requesting the view also waits
         // until this node has applied that entry, so the flush below makes all other nodes apply it too.
         let announced = async {
