@@ -44,7 +44,7 @@ fn decisions(users: usize) {
         });
     }
     let filter = TopicFilter::new("plant/+/#").expect("a valid filter");
-    report("topic_filter_coverage of a filter", || {
+    report("coverage of a filter", || {
         acl.topic_filter_coverage(black_box(&principal), black_box(filter))
     });
 
@@ -70,7 +70,7 @@ fn many_patterns(count: usize) {
         let request = AccessRequest::new(Action::Publish, black_box(topic));
         acl.authorize(black_box(&principal), &request)
     });
-    report("topic_filter_coverage of a filter", || {
+    report("coverage of a filter", || {
         acl.topic_filter_coverage(black_box(&principal), black_box(topic.into()))
     });
 }

@@ -139,7 +139,7 @@ impl Connection {
         self.resume_delayed_packets(turn)?;
         let read = self.read(turn)?;
         self.reauthentication.poll(&mut self.client, turn)?;
-        // `unblock` is called again to register a waker for packets that have just started to wait because of
+        // `resume_delayed_packets` is called again to register a waker for packets that have just started to wait because of
         // back-pressure.
         self.resume_delayed_packets(turn)?;
         self.check_keep_alive(turn)?;
@@ -345,7 +345,7 @@ impl Connection {
         follow_address(self, turn.context)?;
         self.resume_delayed_packets(turn)?;
         if self.publisher.back_pressure.is_blocked() {
-            // `unblock` has registered a waker, so the connection is polled again when its packets may be handled.
+            // `resume_delayed_packets` has registered a waker, so the connection is polled again when its packets may be handled.
             return Ok(0);
         }
         if self.read_more(turn)? {

@@ -147,7 +147,9 @@ fn inherited_sockets_with_another_address_are_ignored() {
     let (code, said) = Daemon::refused(with_inherited_socket(&socket), directory, &taken);
     assert_ne!(code, Some(0));
     assert!(
-        said.contains(&format!("uses this port at {address}")),
+        said.contains(&format!(
+            "already listens on this port with the address {address}"
+        )),
         "{said}"
     );
     assert!(daemon.wait().success());

@@ -160,7 +160,7 @@ fn forwarded_addresses_may_have_a_port_and_unreadable_ones_are_logged_once() {
         let bytes = [request.as_bytes(), connect].concat();
         stream.write_all(&bytes).expect("write to stream");
         if warns {
-            let line = daemon.expect_log("cannot read the client address");
+            let line = daemon.expect_log("cannot read the client's address");
             assert!(line.contains(header), "{line}");
         }
         let line = daemon.expect_log("client connected");

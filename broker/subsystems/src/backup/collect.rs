@@ -64,7 +64,7 @@ impl Backup {
         let served = cluster.served_stores().await;
         let served = served.map_err(BackupError::cluster)?;
         if admissions.bans().gate().missing().is_some() {
-            return Err(BackupError::MissingBanListReason);
+            return Err(BackupError::MissingBans);
         }
         let alone = [ServedStore {
             node: name.into(),

@@ -22,7 +22,7 @@ pub enum BackupError {
         "cannot start a backup, because this node is waiting for the bans of another node, and a backup must include \
          the ban list; try again when this node is ready"
     )]
-    MissingBanListReason,
+    MissingBans,
     #[error("the backup was aborted, because its client has stopped reading it")]
     Abandoned,
 }

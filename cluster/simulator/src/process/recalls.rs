@@ -10,11 +10,11 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::environment::Environment;
 
-/// Encoding of the frame `Offer::Recall`, including its length prefix. The frame is sent after an idle period, so it is
+/// Encoding of the frame `FrameToConsumer::Recall`, including its length prefix. The frame is sent after an idle period, so it is
 /// the only content of its write.
 const RECALL: [u8; 5] = [0, 0, 0, 1, 6];
 
-/// Counts the `Offer::Recall` frames that the node hosting a stream writes to a consumer on another node.
+/// Counts the `FrameToConsumer::Recall` frames that the node hosting a stream writes to a consumer on another node.
 pub struct RecallCounter {
     stream: Box<dyn ByteStream>,
     environment: Rc<Environment>,
