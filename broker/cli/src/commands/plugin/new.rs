@@ -88,7 +88,11 @@ fn crate_name(directory: &Path) -> Result<&str> {
 fn write(from: &Dir<'_>, prefix: &str, to: &Path, name: &str) -> io::Result<()> {
     for entry in from.entries() {
         let path = entry.path();
-        let place = to.join(path.strip_prefix(prefix).unwrap_or(path));
+        let mut place = to.join(path.strip_prefix(prefix).unwrap_or(path));
+        // Manifests have this ending, because `cargo install --git` reports every invalid `Cargo.toml` in a repository.
+        if place.ends_with("Cargo.toml.in") {
+            place.set_extension("");
+        }
         match entry {
             DirEntry::Dir(directory) => write(directory, prefix, to, name)?,
             DirEntry::File(file) => {
