@@ -79,9 +79,10 @@ pub use feed_session::FeedSession;
 pub use lifecycle::arrival::ArrivingSession;
 pub use lifecycle::attach::Attached;
 pub use lifecycle::backlog_copy::{BacklogExport, BacklogImport, BacklogPart};
-pub use lifecycle::departure::{DepartingSession, MovedEntry};
+pub use lifecycle::departure::DepartingSession;
 pub use lifecycle::detach::DetachRequest;
 pub use lifecycle::downtime::Downtime;
+pub use lifecycle::moved_entry::MovedEntry;
 pub use lifecycle::presence::{OnlineScan, Presence};
 pub use lifecycle::purge::purge;
 pub use lifecycle::removed_store::drain_node_queue;
@@ -121,13 +122,13 @@ pub use router::Router;
 pub use router::waiting::FullQueue;
 pub use selection::{BacklogView, SelectionStep, Selector};
 pub use sessions::access::{CheckScope, SessionAccess};
+pub use sessions::backlog_transfer::BacklogTransfer;
 pub use sessions::claim::{AttachError, AttachRequest};
 pub use sessions::client_info::{ClientInfo, ConnectionDetails, Revocation};
 pub use sessions::control::{ANY_CONNECTION, Control};
 pub use sessions::detached::DetachedSession;
 pub use sessions::disconnects::DisconnectRecord;
 pub use sessions::mount_points::MountPoints;
-pub use sessions::moving::BacklogTransfer;
 pub use sessions::queue::{PushOutcome, TakeOutcome};
 pub use sessions::session::{
     BRIDGE_CLIENT_ID_PREFIX, DEAD_LETTERS_CLIENT_ID_PREFIX, NODE_CLIENT_ID_PREFIX,

@@ -7,6 +7,7 @@ pub mod departure;
 pub mod detach;
 pub mod downtime;
 pub mod ending;
+pub mod moved_entry;
 pub(crate) mod presence;
 pub mod purge;
 pub mod removed_store;

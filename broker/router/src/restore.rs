@@ -9,11 +9,11 @@ use dunlin_session::{Delivery, SessionId, SessionState, Will};
 use dunlin_time::{Now, WallTime};
 use dunlin_topic::{SubscriptionBuf, TopicName};
 
+use crate::sessions::backlog_transfer::BacklogTransfer;
 use crate::sessions::client_info::ClientInfo;
 use crate::sessions::detached::DetachedSession;
 use crate::sessions::directory::{DirectoryEntry, SessionOwner};
 use crate::sessions::memory_limit::filter_bytes;
-use crate::sessions::moving::BacklogTransfer;
 use crate::sessions::session::Session;
 use crate::sessions::table::SessionTable;
 use crate::subscriptions::subscribe::Subscriptions;

@@ -2,6 +2,7 @@
 
 pub mod access;
 pub mod back_pressure;
+pub mod backlog_transfer;
 pub mod claim;
 pub mod client_info;
 pub mod control;
@@ -15,7 +16,7 @@ pub mod inbox;
 pub mod leftovers;
 pub mod memory_limit;
 pub mod mount_points;
-pub mod moving;
+mod moving;
 pub mod owner;
 pub mod page;
 pub mod queue;

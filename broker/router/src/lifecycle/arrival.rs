@@ -16,15 +16,15 @@ use dunlin_metrics::Counter;
 use dunlin_session::{Delivery, MessageId, Provenance, SessionState};
 use dunlin_topic::SubscriptionBuf;
 
-use super::departure::MovedEntry;
 use super::detach::DetachRequest;
+use super::moved_entry::{MovedEntry, deduplication_key};
 use crate::ports::{LocalSubscriptionAnnouncement, Urgency};
 use crate::publish::dispatch::Dispatch;
 use crate::restore::{RestoredSession, find_group};
 use crate::router::Router;
+use crate::sessions::backlog_transfer::BacklogTransfer;
 use crate::sessions::detached::DetachedSession;
 use crate::sessions::memory_limit::{filter_bytes, will_bytes};
-use crate::sessions::moving::BacklogTransfer;
 use crate::sessions::session::Session;
 
 /// Maximum difference between the serial numbers of two messages that are assumed to have been accepted by the same
@@ -344,14 +344,6 @@ impl ArrivingSession {
             });
         rewrite.await;
     }
-}
-
-/// Returns the bytes by which a message is recognized in the queues of a moving session on both its old and its new
-/// node: the encoded provenance (acceptance time, serial number and publisher). Returns `None` for a message that can
-/// be on only one of the nodes, because it belongs to a shared subscription or has no provenance.
-pub(super) fn deduplication_key(delivery: &Delivery) -> Option<&[u8]> {
-    let provenance = delivery.message.provenance();
-    (delivery.group.is_none() && !provenance.is_empty()).then_some(provenance)
 }
 
 /// Client ID of a publisher, and a topic. The messages of a flow keep their order.

@@ -12,7 +12,7 @@ use std::time::Duration;
 use dunlin_journal::{Amount, Change, Page, ProgressChange, QueuePart, QueueSnapshot};
 use dunlin_session::Delivery;
 
-use super::arrival::deduplication_key;
+use super::moved_entry::deduplication_key;
 use crate::orphaned_backlogs::belongs_to_shared_subscriptions;
 use crate::ports::Urgency;
 use crate::router::Router;

@@ -7,47 +7,21 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use dunlin_codec::PacketId;
 use dunlin_journal::SessionRecord;
-use dunlin_session::{Delivery, MessageId, Outbound};
+use dunlin_session::{MessageId, Outbound};
 use dunlin_topic::SubscriptionBuf;
 
 use super::backlog_copy::BacklogExport;
+use super::moved_entry::MovedEntry;
 use crate::orphaned_backlogs::OrphanedBacklogRegistration;
 use crate::publish::dispatch::Dispatch;
 use crate::router::Router;
+use crate::sessions::backlog_transfer::BacklogTransfer;
 use crate::sessions::detached::DetachedSession;
-use crate::sessions::moving::BacklogTransfer;
 use crate::sessions::session::Session;
 use crate::subscriptions::groups::Group;
 use crate::subscriptions::subscriber::SessionTarget;
 use crate::subscriptions::target::Target;
-
-/// Entry in the queue of a session that moves to another node.
-#[derive(Clone, Debug)]
-pub enum MovedEntry {
-    /// The message was not sent to the client yet.
-    Pending(Delivery),
-    /// The message was sent with this packet ID. After PUBREC, only the packet ID is left.
-    Sent(PacketId, Option<Delivery>),
-}
-
-impl MovedEntry {
-    /// Returns the message, unless the client has confirmed it.
-    pub fn delivery(&self) -> Option<&Delivery> {
-        match self {
-            MovedEntry::Pending(delivery) => Some(delivery),
-            MovedEntry::Sent(_, delivery) => delivery.as_ref(),
-        }
-    }
-
-    pub(super) fn delivery_mut(&mut self) -> Option<&mut Delivery> {
-        match self {
-            MovedEntry::Pending(delivery) => Some(delivery),
-            MovedEntry::Sent(_, delivery) => delivery.as_mut(),
-        }
-    }
-}
 
 /// Stored session that is held for a move. Must end with [`complete`](Self::complete) or [`cancel`](Self::cancel).
 pub struct DepartingSession {

@@ -8,8 +8,8 @@ use dunlin_time::Now;
 
 use super::Router;
 use crate::restore::RestoredSession;
+use crate::sessions::backlog_transfer::BacklogTransfer;
 use crate::sessions::disconnects::DisconnectRecord;
-use crate::sessions::moving::BacklogTransfer;
 use crate::sessions::session::{NODE_CLIENT_ID_PREFIX, Session};
 use crate::will_access::WillAccess;
 

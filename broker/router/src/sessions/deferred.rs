@@ -6,8 +6,8 @@
 
 use dunlin_journal::Amount;
 
+use super::backlog_transfer::BacklogTransfer;
 use super::inbox::{DiskBacklogState, Inbox};
-use super::moving::BacklogTransfer;
 use crate::queues::limits::clamp_bytes;
 
 impl Inbox {

@@ -9,8 +9,8 @@ use dunlin_journal::Amount;
 use dunlin_session::Delivery;
 use dunlin_time::Monotonic;
 
+use super::backlog_transfer::BacklogTransfer;
 use super::control::Control;
-use super::moving::BacklogTransfer;
 use super::traffic::TrafficMeter;
 use crate::queues::limits::QueueLimits;
 use crate::tenants::{TenantAccount, UsageCounter};
