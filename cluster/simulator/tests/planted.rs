@@ -17,10 +17,10 @@ const SEEDS: u64 = 2_000;
 fn first_seed(bug: Bug) -> u64 {
     match bug {
         Bug::ReplicaNotAwaited => 19,
-        Bug::MinCopiesIgnored => 90,
-        Bug::StandbyNotFollowing => 110,
-        Bug::ReplicasNotListed => 49,
-        Bug::WholeStoreCopiedBack => 9,
+        Bug::MinCopiesIgnored => 265,
+        Bug::StandbyNotFollowing => 195,
+        Bug::ReplicasNotListed => 52,
+        Bug::WholeStoreCopiedBack => 80,
         Bug::StopNotAnnounced => 69,
         Bug::EventsNotPublished
         | Bug::TenantsMerged
