@@ -70,6 +70,13 @@ impl Presence<'_> {
             .map_or(now_ms, |previous| previous.timestamp_for_next_event(now_ms));
         record.ts = record.connected_at;
         record.connected = true;
+        let node_counts = self
+            .0
+            .cluster()
+            .map(|cluster| cluster.total_and_live_node_counts());
+        if node_counts.is_some_and(|(total, live)| live < total) {
+            record.previous_seq = Some(previous.as_ref().map_or(0, |previous| previous.seq));
+        }
         // The current time is a lower bound for the sequence number, so that the numbers keep growing after the
         // client's retained state has expired. One number is skipped, because the previous connection's disconnect
         // event may still be published with it.
@@ -202,6 +209,31 @@ impl Dispatch {
             && let Some(ending) = self.prepare_disconnect(SessionId::SERVER, &state, NODE_DOWN)
         {
             self.publish_disconnect_event_messages(client_id, SessionId::SERVER, ending);
+        }
+    }
+
+    /// Publishes late disconnect events for some connections that a later connection of their client didn't know,
+    /// because all nodes with their state were down. The states stay as they are, because they describe the later
+    /// connections. No rules apply, because their results would be outdated.
+    pub fn report_overlooked_connections(&mut self) {
+        const MAX_EVENTS_PER_CALL: usize = 256;
+        let router = self.router().clone();
+        let overlooked = router
+            .retained
+            .lock()
+            .take_overlooked_connections(MAX_EVENTS_PER_CALL);
+        for record in overlooked {
+            let record = record.ended(NODE_DOWN, router.system_ms());
+            let [event, _] = self.presence_messages(&record, SessionId::SERVER);
+            let mut repeats = RepeatFilter::new(&router);
+            let origin = if repeats.is_redundant_event(&record) {
+                Origin::Repeated
+            } else {
+                Origin::Untracked
+            };
+            self.publish_in_order(&[event], origin);
+            drop(self.take_pending_acks());
+            self.flush();
         }
     }
 

@@ -34,6 +34,10 @@ pub struct PresenceRecord {
     /// Sequence number that grows with each event of the client ID. A disconnect has the number of its connect plus
     /// one.
     pub seq: u64,
+    /// `seq` of the client's last state that the node of this connection knew, or 0. Only set if another node was down
+    /// at the connect, because that node may have a later state.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub previous_seq: Option<u64>,
     pub node: String,
     pub listener: String,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -50,6 +54,19 @@ impl PresenceRecord {
 
     pub(crate) fn encode(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("texts and numbers are valid JSON")
+    }
+
+    /// Returns the record in the state `earlier` if its connection is still open, and the connection in the state `later`
+    /// began without knowing of it. No node has then published the disconnect event of the earlier connection.
+    pub(crate) fn overlooked_connection(earlier: &[u8], later: &[u8]) -> Option<Self> {
+        // Few states have this field, and searching for it is much cheaper than decoding.
+        if !str::from_utf8(later).ok()?.contains("\"previous_seq\"") {
+            return None;
+        }
+        let earlier = Self::decode(earlier).filter(|earlier| earlier.connected)?;
+        let later = Self::decode(later)?.to_connect_record();
+        let is_overlooked = later.previous_seq? < earlier.seq && earlier.seq < later.seq;
+        is_overlooked.then_some(earlier)
     }
 
     /// Returns the client ID under which the broker knows the client.

@@ -19,6 +19,7 @@ use dunlin_topic::{Cursor, NameTree, ScanPage, TopicFilter, TopicName};
 
 use super::limits::RetainedLimit;
 use super::withholding::{RetainedEntry, RetainedVisibilityFilter, WithholdCheck};
+use crate::presence::record::PresenceRecord;
 use crate::presence::topics;
 use crate::settings::RetainedLimits;
 use crate::tenants::{TenantAccount, Tenants};
@@ -54,6 +55,9 @@ pub(crate) struct RetainedMessages {
     /// State topics of clients whose "offline" state was [set without delivery](Self::set_without_delivery), so that
     /// the subscribers on this node have not received it. A subset of `values`.
     unannounced: BTreeSet<Box<str>>,
+    /// Connections whose "online" state was replaced by that of a connection which didn't know of them, and whose
+    /// disconnect events must still be published. At most `limits.messages`.
+    overlooked_connections: Vec<PresenceRecord>,
     /// Topics of tenants' expired retained messages, which no longer count towards a quota. A subset of `values`. An
     /// expired message is only removed once it is replicated to all nodes, because a node with an older message for the
     /// topic would otherwise bring that one back.
@@ -79,6 +83,7 @@ impl RetainedMessages {
             withholding: RetainedVisibilityFilter::default(),
             states: (0, 0),
             unannounced: BTreeSet::new(),
+            overlooked_connections: Vec::new(),
             uncharged: BTreeSet::new(),
             downtime: (0, Duration::ZERO),
             tenants,
@@ -241,6 +246,15 @@ impl RetainedMessages {
         let entry = self.withholding.new_visible_entry(message.clone());
         if let Some(earlier) = self.values.insert(topic, entry) {
             self.subtract(topic, &earlier.message);
+            if topics::is_state(topic.as_str())
+                && self.overlooked_connections.len() < self.limits.messages
+            {
+                let overlooked = PresenceRecord::overlooked_connection(
+                    earlier.message.payload(),
+                    message.payload(),
+                );
+                self.overlooked_connections.extend(overlooked);
+            }
         }
         if is_tombstone {
             self.tombstones.insert(tombstone_entry(message));
@@ -288,6 +302,12 @@ impl RetainedMessages {
         self.get(topic)
             .is_some_and(|state| state.expires().is_none())
             || self.unannounced.contains(topic.as_str())
+    }
+
+    /// Removes and returns up to `limit` connections that a later connection of their client has overlooked.
+    pub fn take_overlooked_connections(&mut self, limit: usize) -> Vec<PresenceRecord> {
+        let kept = self.overlooked_connections.len().saturating_sub(limit);
+        self.overlooked_connections.split_off(kept)
     }
 
     fn remove(&mut self, topic: TopicName<'_>) -> bool {

@@ -28,6 +28,9 @@ pub(super) async fn end_orphans(
         while let Some(mut clients) = scan.next_page(&router) {
             clients.retain(|it| must_check_online_state_of(&node, it));
             sleep(PAGE_INTERVAL).await;
+            if node.not_ready_reason().is_none() {
+                dispatch.borrow_mut().report_overlooked_connections();
+            }
             for client_id in clients
                 .iter()
                 .filter(|it| must_check_online_state_of(&node, it))

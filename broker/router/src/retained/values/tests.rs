@@ -198,3 +198,40 @@ fn expired_messages_are_removed() {
         (vec!["$fleet/a".to_owned(), "a".to_owned()], None)
     );
 }
+
+#[test]
+fn only_a_connection_that_the_next_one_did_not_know_needs_a_late_disconnect() {
+    let connect = |seq, previous_seq| PresenceRecord {
+        clientid: "pump".into(),
+        connected: true,
+        seq,
+        previous_seq,
+        ..PresenceRecord::default()
+    };
+    let first = connect(20, Some(10));
+    let first_ended = first.clone().ended("normal", 0);
+    for (earlier, later, is_overlooked) in [
+        (&first, connect(30, Some(11)), true),
+        (&first, connect(30, Some(0)).ended("normal", 0), true),
+        (&first, connect(30, Some(20)), false),
+        (&first, connect(30, Some(21)), false),
+        (&first, connect(30, None), false),
+        (&first, first_ended.clone(), false),
+        (&first_ended, connect(30, Some(11)), false),
+    ] {
+        let mut retained = retained();
+        for (record, stamp) in [(earlier, 1), (&later, 2)] {
+            let payload = String::from_utf8(record.encode()).unwrap();
+            set(
+                &mut retained,
+                &message(&topics::state_topic("pump"), &payload, stamp),
+            );
+        }
+        let expected = Vec::from_iter(is_overlooked.then(|| earlier.clone()));
+        assert_eq!(
+            retained.take_overlooked_connections(10),
+            expected,
+            "{later:?}"
+        );
+    }
+}
