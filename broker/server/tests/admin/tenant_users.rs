@@ -125,8 +125,8 @@ fn rules_and_bans_with_the_short_name_cause_warnings() {
         );
     }
     assert_eq!(ada(&broker, 1).1, ReasonCode::Success);
-    broker.expect_log("a rule does not apply");
-    broker.expect_log("a ban does not apply");
+    broker.expect_log("a rule names a user without @TENANT");
+    broker.expect_log("a ban names a user without @TENANT");
     broker.crash();
     broker.start_again();
     assert!(broker.has_logged("full_name=\"ada@a\""));
