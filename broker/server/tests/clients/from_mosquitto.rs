@@ -209,7 +209,10 @@ fn a_store_of_an_earlier_version_is_found() {
     std::fs::create_dir(own).expect("a directory");
     let mut broker = start(directory, named);
     let output = broker.program().output().join("\n");
-    assert!(output.contains("ERROR the store in `data_dir` is empty"), "{output}");
+    assert!(
+        output.contains("ERROR the store in `data_dir` is empty"),
+        "{output}"
+    );
 }
 
 /// Imports sessions, queued messages and retained messages from `mosquitto.db`.

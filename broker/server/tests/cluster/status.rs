@@ -5,6 +5,7 @@ use std::process::Command;
 use dunlin_testkit::{Daemon, Wait, binary};
 use serde_json::Value;
 
+use crate::failover::expect_even_replicas;
 use crate::nodes::{
     cluster_address, cluster_command, connect_persistent, node, own_status, three_nodes_with,
 };
@@ -161,6 +162,8 @@ fn a_node_with_a_full_disk_is_not_shown_as_ready() {
 #[test]
 fn a_survivor_reports_the_dead_leader_lost_voters_and_unavailable_sessions() {
     let mut nodes = three_nodes_with(NAMES);
+    // Until the replicas are spread evenly, the owner's replica could still move to the survivor.
+    expect_even_replicas(&nodes);
     let name = |node: &Daemon| {
         own_status(node)["name"]
             .as_str()
