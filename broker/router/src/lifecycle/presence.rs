@@ -225,13 +225,7 @@ impl Dispatch {
         for record in overlooked {
             let record = record.ended(NODE_DOWN, router.system_ms());
             let [event, _] = self.presence_messages(&record, SessionId::SERVER);
-            let mut repeats = RepeatFilter::new(&router);
-            let origin = if repeats.is_redundant_event(&record) {
-                Origin::Repeated
-            } else {
-                Origin::Untracked
-            };
-            self.publish_in_order(&[event], origin);
+            self.publish_unless_repeated(&record, &[event]);
             drop(self.take_pending_acks());
             self.flush();
         }
@@ -278,6 +272,12 @@ impl Dispatch {
         publisher: SessionId,
     ) -> (Commit, Message) {
         let (messages, state) = self.event_messages(record, publisher);
+        (self.publish_unless_repeated(record, &messages), state)
+    }
+
+    /// Publishes the event for `record`, which is the first of `messages`, and then the other messages. Subscribers on
+    /// this node that already have the event don't get it again.
+    fn publish_unless_repeated(&mut self, record: &PresenceRecord, messages: &[Message]) -> Commit {
         let router = self.router().clone();
         let mut repeats = RepeatFilter::new(&router);
         let origin = if repeats.is_redundant_event(record) {
@@ -285,8 +285,7 @@ impl Dispatch {
         } else {
             Origin::Untracked
         };
-        let commit = self.publish_in_order(&messages, origin);
-        (commit, state)
+        self.publish_in_order(messages, origin)
     }
 
     /// Creates the disconnect event for a connection from its retained "online" message `state`.
