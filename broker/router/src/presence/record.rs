@@ -141,4 +141,21 @@ mod tests {
             json(r#""disconnected_at":8,"reason":"normal","ts":8,"connected":false,"seq":7001"#);
         assert_eq!(record.ended("normal", 8).encode(), offline);
     }
+
+    #[test]
+    fn previous_seq_has_fixed_bytes_and_stays_in_the_disconnect() {
+        let connect = PresenceRecord {
+            connected: true,
+            seq: 7000,
+            previous_seq: Some(11),
+            ..PresenceRecord::default()
+        };
+        let disconnect = connect.ended("normal", 8);
+        let json = String::from_utf8(disconnect.encode()).expect("JSON is UTF-8");
+        assert!(
+            json.contains(r#""seq":7001,"previous_seq":11,"node":"#),
+            "{json}"
+        );
+        assert_eq!(PresenceRecord::decode(json.as_bytes()), Some(disconnect));
+    }
 }
