@@ -53,7 +53,7 @@ impl StallDetector {
     /// Interval between samples.
     pub const INTERVAL: Duration = Duration::from_millis(250);
 
-    /// Creates a detector that reports a stall, which is lasting slowness, when the disk has been
+    /// Creates a detector that reports a stall when the disk has been
     /// [slow](DiskState::is_slow) for `tolerance` minus [`SLOW_OPERATION`]. That is the time that an operation must run
     /// before it is noticed as slow.
     pub fn new(tolerance: Duration) -> Self {
